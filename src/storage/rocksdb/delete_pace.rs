@@ -4,8 +4,8 @@
 //! log of 33 MB, of which a busy writer leaves one behind each second, held up all syncs on the disk for 25 ms, and a blob file of 256 MiB for 200 ms.
 //!
 //! So RocksDB renames a file to `*.trash`, cuts off one piece after the other on a thread of its own, and syncs each, so that the file system frees it by
-//! itself. What is left after a crash goes at the next open. The order is safe: a renamed file is not taken for a log again, since file
-//! systems that keep a journal do not bring back the old name of a file whose later change they have kept.
+//! itself. What is left after a crash goes at the next open. A file system without a journal may bring the old name back for a log that was cut: the manifest says that it is done with,
+//! so that it is neither replayed nor taken for a hole (`wal_scan`).
 #![allow(unsafe_code)]
 
 use ::rocksdb::{AsRawPtr, Options};

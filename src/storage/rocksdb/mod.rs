@@ -33,8 +33,8 @@
 //! ordinary power cut). So every commit carries its number and that of the last synced one before it. Before RocksDB opens
 //! the WAL, [`wal_scan`] reads it block by block, goes on behind damage, and takes the largest number that any valid commit
 //! names as synced. The mark file names another. If RocksDB then recovers fewer commits than either, synced data is gone:
-//! `log.lost` is written before anything else. What neither sees: the very last commit rotting after its sync, before the
-//! next commit and before the next mark (at most a second).
+//! `log.lost` is written before anything else. What neither sees: a commit in the last 32 KiB of the WAL rotting after its sync, before the
+//! next block is begun and before the next mark (at most a second).
 //!
 //! All column families are flushed together (atomic flush; a flush that we ask for names all of them, since it takes along nothing else), so
 //! that they are always at one point of one history, and a WAL is never kept for the sake of a small one. One that is written

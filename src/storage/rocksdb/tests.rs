@@ -77,7 +77,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn newest_wal(path: &Path) -> PathBuf {
+pub(super) fn newest_wal(path: &Path) -> PathBuf {
     let files = fs::read_dir(path.join("log")).unwrap().map(|e| e.unwrap().path());
     files.filter(|p| p.extension().is_some_and(|e| e == "log")).max().unwrap()
 }

@@ -4,15 +4,27 @@
 //! a valid commit it takes from it which earlier commit was synced by then. The largest such number is what recovery must
 //! reach.
 //!
-//! A loss of power may leave the beginning of a new file and not the end of the one before it, neither of them synced. RocksDB would go from
-//! one to the other without a word, over a hole in the middle of the history. So files behind a hole are named here, and removed.
+//! # Damage
 //!
-//! Format (RocksDB `db/log_format.h`): blocks of 32 KiB; physical records `crc u32 LE masked | length u16 LE | type u8 |
+//! RocksDB (11.8) believes a record's type before its checksum. At a type of recycled files it reads the same bytes again for ever, and one flipped bit makes
+//! such a type; zeros it skips up to the next block without a word. So it is never shown damage: a file is cut where its first bad record begins.
+//!
+//! # Holes
+//!
+//! RocksDB goes from one file to the next without a word where the first is missing, empty or ends early between two records: over a hole in
+//! the middle of the history, up to a commit number that says that all is there. A loss of power can do that to what was not synced, a bad disk to
+//! anything. So each file has to go on where the one before it, or the tables ([`Flushed`]), end. Files behind a hole are named here, and removed; whether that
+//! costs synced commits, the witnesses say as of any other loss. Files that RocksDB is done with do not count: their deletion may have got half-way.
+//!
+//! # Format
+//!
+//! RocksDB's `db/log_format.h`: blocks of 32 KiB; physical records `crc u32 LE masked | length u16 LE | type u8 |
 //! payload`, the CRC-32C over type and payload; a logical record is FULL or FIRST, MIDDLE…, LAST; a rest of a block under
 //! seven bytes is zeros. A logical record is a write batch: sequence u64, count u32, then operations; the first one of ours
 //! puts the commit numbers under [`COMMIT`](super::keys::COMMIT) in the default column family.
 
 use super::keys::COMMIT;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -23,6 +35,8 @@ const FULL: u8 = 1;
 const FIRST: u8 = 2;
 const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
+/// Types of records in recycled files, of which we have none.
+const RECYCLABLE: [u8; 6] = [5, 6, 7, 8, 11, 131];
 /// Operation "put into the default column family" of a write batch.
 const PUT: u8 = 1;
 const BATCH_HEADER: usize = 12;
@@ -60,38 +74,86 @@ impl CommitNumbers {
     }
 }
 
-/// What the WAL files of a database say.
-#[derive(Default, PartialEq, Eq, Debug)]
-pub struct Told {
-    /// The largest commit number that they name as synced; 0 if they name none.
-    pub synced: u64,
-    /// The files behind a hole: nothing in them was synced.
-    pub behind_a_hole: Vec<PathBuf>,
+/// A place between two commits: how far things have been counted there.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Position {
+    /// Commits, by us. An open after a loss leaves numbers out.
+    pub commit: u64,
+    /// Operations, by RocksDB. Its tables may know of fewer than there were.
+    pub sequence: u64,
 }
 
-/// Reads them all.
-pub fn read(database: &Path) -> io::Result<Told> {
-    let entries = match std::fs::read_dir(database) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Told::default()),
-        other => other?,
-    };
-    let paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<PathBuf>>>()?;
-    // Their names are numbers of one length.
-    let mut files: Vec<PathBuf> = paths.into_iter().filter(|p| p.extension().is_some_and(|e| e == "log")).collect();
-    files.sort();
-    let (mut told, mut last) = (Told::default(), None);
-    for path in files {
-        let scan = scan_file(&path)?;
-        told.synced = told.synced.max(scan.synced);
-        // Where everything before it was synced, what is missing has rotted, or an open after a loss has begun to count anew.
-        let follows_a_hole =
-            |(last, first): (u64, CommitNumbers)| first.commit > last + 1 && first.synced + 1 < first.commit;
-        if !told.behind_a_hole.is_empty() || last.zip(scan.first).is_some_and(follows_a_hole) {
-            told.behind_a_hole.push(path);
-        }
-        last = scan.last.or(last);
+impl Position {
+    /// Whether something is missing between the two. Neither number proves that by itself.
+    fn is_apart_from(self, earlier: Self) -> bool {
+        self.commit > earlier.commit && self.sequence > earlier.sequence
     }
-    Ok(told)
+}
+
+/// What a database is without its WAL.
+#[derive(Clone, Copy, Debug)]
+pub struct Flushed {
+    /// Files of lower numbers are not replayed.
+    pub first_file: u64,
+    /// Where its tables end, if they can say.
+    pub end: Option<Position>,
+}
+
+/// The WAL files of a database that have commits or damage, by their numbers.
+#[derive(Default)]
+pub struct Wal(BTreeMap<u64, (PathBuf, Scan)>);
+
+impl Wal {
+    /// Reads them all.
+    pub fn read(database: &Path) -> io::Result<Self> {
+        let entries = match std::fs::read_dir(database) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            other => other?,
+        };
+        let mut files = BTreeMap::new();
+        for entry in entries {
+            let path = entry?.path();
+            let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".log")?.parse().ok());
+            let Some(number) = number else { continue };
+            let scan = scan_file(&path)?;
+            if scan.start.is_some() || scan.damage.is_some() {
+                files.insert(number, (path, scan));
+            }
+        }
+        Ok(Self(files))
+    }
+
+    /// Whether there is nothing to replay.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The largest commit number that they name as synced; 0 if they name none.
+    pub fn synced(&self) -> u64 {
+        self.0.values().map(|(_, scan)| scan.synced).max().unwrap_or(0)
+    }
+
+    /// The files that have to be cut, and to which length.
+    pub fn damaged(&self) -> impl Iterator<Item = (&Path, u64)> {
+        self.0.values().filter_map(|(path, scan)| Some((path.as_path(), scan.damage?)))
+    }
+
+    /// The files that must not be replayed, once those are cut.
+    pub fn behind_a_hole(&self, flushed: Flushed) -> impl Iterator<Item = &Path> {
+        let mut end = flushed.end;
+        let goes_on = move |(_, scan): &&(PathBuf, Scan)| {
+            let before = end;
+            // Damage with nothing known before it may have taken anything.
+            end = scan.end.or(before).or(Some(Position { commit: 0, sequence: 0 }));
+            !scan.start.zip(before).is_some_and(|(start, before)| start.is_apart_from(before))
+        };
+        self.0.range(flushed.first_file..).map(|(_, file)| file).skip_while(goes_on).map(|(path, _)| path.as_path())
+    }
+}
+
+/// Whether RocksDB would never come to the end of a manifest, which has the same format and cannot be cut.
+pub fn is_endless(manifest: &Path) -> io::Result<bool> {
+    Ok(scan_file(manifest)?.is_endless)
 }
 
 fn scan_file(path: &Path) -> io::Result<Scan> {
@@ -117,14 +179,22 @@ fn scan_file(path: &Path) -> io::Result<Scan> {
 #[derive(Default)]
 struct Scan {
     synced: u64,
-    first: Option<CommitNumbers>,
-    /// The last commit that can be read.
-    last: Option<u64>,
+    /// Bytes that were read.
+    length: u64,
+    /// Where the first bad record begins.
+    damage: Option<u64>,
+    /// Some bad record has a type of [`RECYCLABLE`].
+    is_endless: bool,
+    /// Of the commits before any damage: before the first, ...
+    start: Option<Position>,
+    /// ... and behind the last.
+    end: Option<Position>,
     beginning: Option<Vec<u8>>,
 }
 
 impl Scan {
     fn block(&mut self, mut block: &[u8]) {
+        self.length += block.len() as u64;
         while let Some((kind, payload, rest)) = physical_record(block) {
             self.record(kind, payload);
             block = rest;
@@ -132,6 +202,8 @@ impl Scan {
         if block.len() >= HEADER {
             // Damage, or the end of what was written: what began before does not go on behind it.
             self.beginning = None;
+            self.damage.get_or_insert(self.length - block.len() as u64);
+            self.is_endless |= RECYCLABLE.contains(&block[HEADER - 1]);
         }
     }
 
@@ -146,10 +218,12 @@ impl Scan {
         let missing = COMMIT_PREFIX - beginning.len();
         beginning.extend_from_slice(&payload[..missing.min(payload.len())]);
         if beginning.len() == COMMIT_PREFIX {
-            if let Some(numbers) = commit_numbers(beginning) {
+            if let Some((numbers, (before, after))) = commit_numbers(beginning).zip(sequences(beginning)) {
                 self.synced = self.synced.max(numbers.synced);
-                self.first = self.first.or(Some(numbers));
-                self.last = Some(numbers.commit);
+                if self.damage.is_none() {
+                    self.start.get_or_insert(Position { commit: numbers.commit.saturating_sub(1), sequence: before });
+                    self.end = Some(Position { commit: numbers.commit, sequence: after });
+                }
             }
             self.beginning = None;
         }
@@ -168,6 +242,13 @@ fn physical_record(block: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload);
     let masked = checksum.rotate_right(15).wrapping_add(0xa282_ead8);
     (masked.to_le_bytes() == header[..4]).then_some((kind, payload, rest))
+}
+
+/// RocksDB's sequence number before a write batch, and after it.
+fn sequences(beginning: &[u8]) -> Option<(u64, u64)> {
+    let (first, rest) = beginning.split_first_chunk()?;
+    let before = u64::from_le_bytes(*first).saturating_sub(1);
+    Some((before, before.saturating_add(u32::from_le_bytes(*rest.first_chunk()?).into())))
 }
 
 fn commit_numbers(beginning: &[u8]) -> Option<CommitNumbers> {
@@ -214,21 +295,12 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_behind_a_hole_between_two_files_is_named() {
-        let temp = tempfile::tempdir().unwrap();
-        let write = |name: &str, commits: &[(u64, u64)]| {
-            let records = commits.iter().flat_map(|(number, synced)| physical(FULL, &commit(*number, *synced)));
-            std::fs::write(temp.path().join(name), records.collect::<Vec<u8>>()).unwrap();
-        };
-        let behind = || read(temp.path()).unwrap().behind_a_hole.len();
-        write("000004.log", &[(1, 0), (2, 1), (3, 1)]);
-        write("000009.log", &[(4, 1), (5, 3)]);
-        write("000011.log", &[]);
-        assert_eq!((behind(), read(temp.path()).unwrap().synced), (0, 3));
-        write("000009.log", &[(6, 1), (7, 1)]);
-        assert_eq!(behind(), 2, "the end of the first was not written");
-        write("000009.log", &[(6, 5)]);
-        assert_eq!(behind(), 0, "another open, after a loss that is known");
+    fn a_file_of_nothing_but_damage_is_a_hole_also_where_the_tables_cannot_say_where_they_end() {
+        let damaged = Scan { damage: Some(0), ..Scan::default() };
+        let whole = Scan { start: Some(Position { commit: 3, sequence: 6 }), ..Scan::default() };
+        let wal = Wal([(4, ("4".into(), damaged)), (9, ("9".into(), whole))].into());
+        let behind = |first_file| wal.behind_a_hole(Flushed { first_file, end: None }).count();
+        assert_eq!((behind(4), behind(9)), (1, 0));
     }
 
     #[test]
