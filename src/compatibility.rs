@@ -170,6 +170,9 @@ fn difference(key: ApiKey) -> &'static str {
     match key {
         ApiKey::DescribeLogDirs => "deleted records do not count; in Kafka they do until their segment goes",
         ApiKey::UpdateFeatures => "the one feature is `metadata.version`, whose levels are Rookery's own",
+        ApiKey::OffsetFetch => {
+            "with `require_stable`, a broker that is not the coordinator also calls each partition unstable: only so does librdkafka ask again"
+        }
         ApiKey::FindCoordinator => "6 is for share groups",
         ApiKey::ApiVersions => "5 lets a client name the node it means (KIP-1242)",
         ApiKey::InitProducerId => "6 is not stable in Kafka itself (KIP-939)",

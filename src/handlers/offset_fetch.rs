@@ -1,7 +1,12 @@
 //! OffsetFetch (key 9): one group before version 8, several since; topics by id from version 10 on.
+//!
+//! librdkafka looks for the coordinator when it hears that this broker is none, but does not ask there: its partitions stay assigned and are not read
+//! until the next rebalance (its issue 5586). It does ask again for offsets that are not stable. So whoever knows that answer (`require_stable`, KIP-447)
+//! gets it for each partition, beside the group's error, which is all that other clients look at.
 
 use super::Handlers;
 use super::groups::{code_of, shared, text};
+use crate::coordinator::CoordinatorError;
 use crate::coordinator::group::{FetchTopic, FetchedTopic, OffsetFetchRequest as FetchOffsets};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -30,12 +35,11 @@ pub async fn handle(handlers: &Handlers, version: i16, request: OffsetFetchReque
             topics.into_iter().map(renamed).collect()
         });
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    single(version, fetch(handlers, &image, version, &group, request.require_stable).await)
+    single(fetch(handlers, &image, version, &group, request.require_stable).await)
 }
 
-/// The answer in the form of versions below 8. Version 1 has no place for a group's error but its partitions.
-fn single(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
-    let inside = if version < 2 { group.error_code } else { 0 };
+/// The answer in the form of versions below 8.
+fn single(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
         partitions: topic
@@ -46,7 +50,7 @@ fn single(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchResponse 
                 committed_offset: p.committed_offset,
                 committed_leader_epoch: p.committed_leader_epoch,
                 metadata: p.metadata,
-                error_code: if inside != 0 { inside } else { p.error_code },
+                error_code: p.error_code,
             })
             .collect(),
     });
@@ -68,10 +72,13 @@ async fn fetch(
         Ok(topics) => response.topics = found(image, version, topics),
         Err(error) => {
             response.error_code = code_of(error);
-            // Below version 2 the error has to stand in the partitions, so they have to be there.
-            if version < 2 {
-                response.topics = group.topics.iter().flatten().map(|t| missing(t, 0)).collect();
-            }
+            let of_partitions = match error {
+                // There is no other place for it.
+                _ if version < 2 => response.error_code,
+                CoordinatorError::NotCoordinator if require_stable => ErrorCode::UnstableOffsetCommit.code(),
+                _ => return response,
+            };
+            response.topics = group.topics.iter().flatten().map(|t| missing(t, of_partitions)).collect();
             return response;
         }
     }

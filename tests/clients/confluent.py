@@ -3,6 +3,7 @@
 Prints "ok CHECK" or "not ok CHECK: why"; any other line is a remark. Exit status 0: every check was run.
 """
 
+import os
 import sys
 import threading
 import time
@@ -21,7 +22,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewTopic, OffsetSpec
 
-from checks import BOOTSTRAP, CODECS, LARGEST_VALUE, check, check_others, compare, expect, kill_leader, records, wait_for
+from checks import BOOTSTRAP, CODECS, LARGEST_VALUE, check, check_others, command, compare, expect, kill_leader, records, wait_for
 
 BASE = {"bootstrap.servers": BOOTSTRAP, "log_level": 0}
 admin = AdminClient(BASE)
@@ -444,6 +445,36 @@ def check_kill():
     print(f"kill-leader: longest gap between acknowledgements {gap * 1000:.0f} ms", flush=True)
 
 
+def check_coordinator_moved():
+    """A consumer that asked the coordinator of a moment ago for its offsets never began to read."""
+    topic = group = "confluent-moved"
+
+    def coordinator():
+        asked = AdminClient(BASE)  # one that remembers none
+        with suppress(KafkaException):
+            return asked.describe_consumer_groups([group])[group].result(30).coordinator.id
+
+    create_led_by(topic, 1)
+    expect(not produce_all({}, [(topic, {"partition": 0, "value": b"x"})] * 2), "not written")
+    consumer = Consumer({**BASE, "group.id": group, "enable.auto.commit": False})
+    try:
+        consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+        wait_for(60, "preferred coordinators", lambda: all(p.leader and p.leader.id == p.replicas[0].id for p in describe("__consumer_offsets")))
+        preferred = coordinator()
+        command(os.environ["KILL_NODE"], preferred)
+        try:
+            consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+        finally:
+            command(os.environ["START_NODE"], preferred)
+        # It is no member, so no heartbeat tells it of that.
+        wait_for(60, "the coordinator is back", lambda: coordinator() == preferred)
+        consumer.assign([TopicPartition(topic, 0)])
+        message = consumer.poll(30)
+        expect(message is not None and message.offset() == 1, "nothing" if message is None else f"{message.offset()}, {message.error()}")
+    finally:
+        consumer.close()
+
+
 def gaps(count):
     """For scripts/bench: kill that many leaders that are not the active controller, and that many that are, by turns.
 
@@ -494,6 +525,7 @@ def main():
     check_errors()
     check("delete", check_delete)
     check("kill-leader", check_kill)
+    check("coordinator-moved", check_coordinator_moved)
 
 
 if __name__ == "__main__":
