@@ -22,16 +22,20 @@ use crate::telemetry::{self, LogFormat};
 use invariants::Violation;
 use parking_lot::Mutex;
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-/// The seeds to run: `ROOKERY_SIM_SEED` is one, `ROOKERY_SIM_SEEDS` says how many, of which a costly simulation takes one in `cost`.
+/// No more seeds are begun when so many have broken something.
+const BROKEN_MAX: usize = 5;
+
+/// The seeds to run: `ROOKERY_SIM_SEED` is one, `ROOKERY_SIM_SEEDS` says how many, from that one on or from 0, of which a costly simulation takes one in `cost`.
 pub(crate) fn seeds(default: u64, cost: u64) -> Range<u64> {
     match (number("ROOKERY_SIM_SEED"), number("ROOKERY_SIM_SEEDS")) {
-        (Some(seed), _) => seed..seed + 1,
-        (None, Some(seeds)) => 0..(seeds / cost).max(1),
+        (Some(seed), None) => seed..seed + 1,
+        (first, Some(seeds)) => first.unwrap_or(0)..first.unwrap_or(0) + (seeds / cost).max(1),
         (None, None) => 0..default,
     }
 }
@@ -45,16 +49,16 @@ fn number(name: &str) -> Option<u64> {
 /// of random numbers, whether disk work is done by the caller) belongs to that thread.
 ///
 /// # Panics
-/// Where one breaks something: with the first such seed and the command that repeats it.
+/// Where one breaks something: with the first such seeds and the commands that repeat them.
 pub(crate) fn every_seed<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> Result<T, Violation> + Sync) -> Vec<T> {
     if let Ok(filter) = std::env::var("ROOKERY_SIM_LOG") {
         // The first of the tests sets it up for all.
         drop(telemetry::init_log(LogFormat::Text, &filter));
     }
     let test = thread::current().name().filter(|name| *name != "main").unwrap_or("simulation").to_owned();
-    let (next, done, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()), Mutex::new(None::<(u64, String)>));
+    let (next, done, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()), Mutex::new(BTreeMap::new()));
     let work = || {
-        while broken.lock().is_none() {
+        while broken.lock().len() < BROKEN_MAX {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 return;
@@ -67,17 +71,15 @@ pub(crate) fn every_seed<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> Result
                 Ok(Err(violation)) => violation.to_string(),
                 Err(panic) => said(panic.as_ref()),
             };
-            let mut broken = broken.lock();
-            if broken.as_ref().is_none_or(|(first, _)| seed < *first) {
-                *broken = Some((seed, what));
-            }
+            broken
+                .lock()
+                .insert(seed, format!("seed {seed}: {what}\nagain: ROOKERY_SIM_SEED={seed} scripts/sim {test}\n"));
         }
     };
     let cores = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
-    if let Some((seed, what)) = broken.into_inner() {
-        panic!("seed {seed}: {what}\nagain: ROOKERY_SIM_SEED={seed} scripts/sim {test}");
-    }
+    let broken: String = broken.into_inner().into_values().collect();
+    assert!(broken.is_empty(), "{broken}");
     done.into_inner()
 }
 

@@ -25,6 +25,7 @@ use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, Node
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::supported_features;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_raft::quorum::seeded_runtime::paused_runtime;
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, QuorumConfig, QuorumNode, QuorumParts, StorageExecution};
 use rookery_raft::record::{Address, Listener, SecurityProtocol};
 use std::collections::BTreeMap;
@@ -99,8 +100,7 @@ struct Leaving {
 
 impl Process {
     pub fn start(start: Start) -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        let runtime = runtime.expect("a runtime");
+        let runtime = paused_runtime();
         let entered = runtime.enter();
         let (began, started) = (Instant::now(), start.now);
         let me = QuorumNodeId { node_id: start.id, directory_id: start.directory };

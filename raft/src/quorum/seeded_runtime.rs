@@ -1,20 +1,18 @@
 //! tokio, without the randomness that a simulation cannot replace. A simulation names it where everybody else has [`TokioRuntime`](super::TokioRuntime).
 //!
 //! The seed belongs to the thread, not to a task: whatever asks for randomness on the thread of a simulation gets the next number
-//! of the one sequence, wherever it was spawned. And whoever waits for one watch channel is woken in the order in which it began to wait:
-//! tokio's own channel draws lots.
+//! of the one sequence, wherever it was spawned. tokio draws lots of its own, for the branches of `select!` and for the order in which a watch
+//! channel wakes: [`paused_runtime`] seeds those.
 
-use openraft::async_runtime::watch::{self, RecvError, SendError, Watch};
 use openraft::async_runtime::{Select2, Select3, Select4};
-use openraft::{AsyncRuntime, OptionalSend, OptionalSync};
+use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime as Shipped;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, watch as tokio_watch};
+use tokio::runtime::{Builder, Runtime};
 
 thread_local! {
     static SEQUENCE: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
@@ -37,6 +35,14 @@ pub fn seed_thread(seed: Option<u64>) {
     SEQUENCE.set(seed.map(SmallRng::seed_from_u64));
 }
 
+/// One thread, on virtual time. Its lots come from this thread's sequence, where tokio was built with `--cfg tokio_unstable`, as `scripts/setup` has it.
+pub fn paused_runtime() -> Runtime {
+    let mut builder = Builder::new_current_thread();
+    #[cfg(tokio_unstable)]
+    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&SeededRuntime::thread_rng().random::<[u8; 8]>()));
+    builder.enable_time().start_paused(true).build().expect("it needs nothing of the system")
+}
+
 /// The runtime of the shipped quorum, but for its randomness.
 #[derive(Debug)]
 pub struct SeededRuntime(Shipped);
@@ -50,7 +56,7 @@ impl AsyncRuntime for SeededRuntime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Shipped as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <Shipped as AsyncRuntime>::Mpsc;
-    type Watch = OrderedWatch;
+    type Watch = <Shipped as AsyncRuntime>::Watch;
     type Oneshot = <Shipped as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <Shipped as AsyncRuntime>::Mutex<T>;
 
@@ -140,111 +146,6 @@ impl AsyncRuntime for SeededRuntime {
         T: Send + 'static,
     {
         Shipped::spawn_blocking(f)
-    }
-}
-
-/// A watch channel that wakes its receivers in order.
-pub struct OrderedWatch;
-
-/// The sending half.
-pub struct OrderedSender<T> {
-    // Dropped before `news` tells of it.
-    channel: tokio_watch::Sender<T>,
-    news: News,
-}
-
-/// The receiving half.
-pub struct OrderedReceiver<T> {
-    channel: tokio_watch::Receiver<T>,
-    news: Arc<Notify>,
-}
-
-/// Also the end of a sender is news.
-#[derive(Clone)]
-struct News(Arc<Notify>);
-
-impl Drop for News {
-    fn drop(&mut self) {
-        self.0.notify_waiters();
-    }
-}
-
-impl<T> Clone for OrderedSender<T> {
-    fn clone(&self) -> Self {
-        Self { channel: self.channel.clone(), news: self.news.clone() }
-    }
-}
-
-impl<T> Clone for OrderedReceiver<T> {
-    fn clone(&self) -> Self {
-        Self { channel: self.channel.clone(), news: self.news.clone() }
-    }
-}
-
-impl Watch for OrderedWatch {
-    type Sender<T: OptionalSend + OptionalSync> = OrderedSender<T>;
-    type Receiver<T: OptionalSend + OptionalSync> = OrderedReceiver<T>;
-    type Ref<'a, T: OptionalSend + 'a> = tokio_watch::Ref<'a, T>;
-
-    fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Self::Sender<T>, Self::Receiver<T>) {
-        let (sender, receiver) = tokio_watch::channel(init);
-        let news = Arc::new(Notify::new());
-        (OrderedSender { channel: sender, news: News(news.clone()) }, OrderedReceiver { channel: receiver, news })
-    }
-}
-
-impl<T: OptionalSend + OptionalSync> watch::WatchSender<OrderedWatch, T> for OrderedSender<T> {
-    fn send(&self, value: T) -> Result<(), SendError<T>> {
-        self.channel.send(value).map_err(|error| SendError(error.0))?;
-        self.news.0.notify_waiters();
-        Ok(())
-    }
-
-    fn send_if_modified<F>(&self, modify: F) -> bool
-    where
-        F: FnOnce(&mut T) -> bool,
-    {
-        let modified = self.channel.send_if_modified(modify);
-        if modified {
-            self.news.0.notify_waiters();
-        }
-        modified
-    }
-
-    fn borrow_watched(&self) -> tokio_watch::Ref<'_, T> {
-        self.channel.borrow()
-    }
-
-    fn subscribe(&self) -> OrderedReceiver<T> {
-        OrderedReceiver { channel: self.channel.subscribe(), news: self.news.0.clone() }
-    }
-}
-
-impl<T: OptionalSend + OptionalSync> watch::WatchReceiver<OrderedWatch, T> for OrderedReceiver<T> {
-    async fn changed(&mut self) -> Result<(), RecvError> {
-        loop {
-            let news = self.news.notified();
-            // What is sent from here on wakes, before it is looked whether something was.
-            tokio::pin!(news);
-            news.as_mut().enable();
-            match self.channel.has_changed() {
-                Ok(true) => {
-                    self.channel.mark_unchanged();
-                    return Ok(());
-                }
-                Ok(false) => news.await,
-                // The sender is gone; what it sent last may still be unseen.
-                Err(_) => return self.channel.changed().await.map_err(|_| RecvError(())),
-            }
-        }
-    }
-
-    fn borrow_watched(&self) -> tokio_watch::Ref<'_, T> {
-        self.channel.borrow()
-    }
-
-    fn borrow_and_update(&mut self) -> tokio_watch::Ref<'_, T> {
-        self.channel.borrow_and_update()
     }
 }
 

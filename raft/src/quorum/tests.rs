@@ -1,7 +1,7 @@
 //! Whole quorums on one thread: virtual time, seeded randomness, a network and disks in memory, the shipped code.
 
 use super::codec::Encode as _;
-use super::seeded_runtime::{SeededRuntime, seed_thread, wake_late};
+use super::seeded_runtime::{SeededRuntime, paused_runtime, seed_thread, wake_late};
 use super::types::Decision;
 use super::wire::{Envelope, Reply, Request};
 use super::*;
@@ -42,9 +42,8 @@ fn simulate<F: Future<Output = ()>>(scenario: impl Fn() -> F) {
 }
 
 fn simulate_seed(seed: u64, scenario: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     seed_thread(Some(seed));
-    runtime.expect("a runtime").block_on(Rt::scope(seed, scenario));
+    paused_runtime().block_on(Rt::scope(seed, scenario));
     wake_late(Duration::ZERO);
 }
 

@@ -96,6 +96,8 @@ impl World {
         match &machine.voting {
             Voting::Votes if !votes => machine.voting = Voting::Without,
             Voting::Asked(task) if task.is_finished() => machine.voting = Voting::Without,
+            // While its earlier disk is listed beside it the change is half done, and the voters of before have to be a majority, too.
+            Voting::Without if votes && voters.iter().filter(|voter| voter.id.node_id == me.node_id).count() > 1 => {}
             Voting::Without if votes => machine.voting = Voting::Votes,
             Voting::Without if self.now.is_multiple_of(200) => {
                 let Some(process) = machine.process.as_mut() else { return };

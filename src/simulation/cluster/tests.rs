@@ -140,11 +140,17 @@ fn records_count_before_they_are_synced_and_only_a_loss_of_all_power_takes_some(
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let (first, second) = (run(3, true).1, run(3, true).1);
-    if let Some(at) = first.iter().zip(&second).position(|(one, other)| one != other) {
-        let from = at.saturating_sub(5);
-        panic!("line {at}: {:#?}\n{:#?}", &first[from..=at], &second[from..=at]);
+    if cfg!(not(tokio_unstable)) {
+        panic!("tokio's lots are not seeded: run scripts/setup, or add `--cfg tokio_unstable` to RUSTFLAGS");
     }
-    assert_eq!(first.len(), second.len());
-    assert!(first.len() > 1000, "{}", first.len());
+    every_seed(seeds(2, 25), |seed| {
+        let (first, second) = (run(seed, true).1, run(seed, true).1);
+        if let Some(at) = first.iter().zip(&second).position(|(one, other)| one != other) {
+            let from = at.saturating_sub(5);
+            panic!("line {at}: {:#?}\n{:#?}", &first[from..=at], &second[from..=at]);
+        }
+        assert_eq!(first.len(), second.len());
+        assert!(first.len() > 1000, "{}", first.len());
+        Ok(())
+    });
 }
