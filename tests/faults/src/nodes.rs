@@ -47,7 +47,7 @@ pub struct QuorumView {
     pub term: u64,
 }
 
-/// The active controller.
+/// A controller.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ControllerView {
     /// Its node.
@@ -125,7 +125,8 @@ impl Role {
 
 /// All nodes.
 pub struct Nodes {
-    binary: PathBuf,
+    /// What they run.
+    pub binary: PathBuf,
     dir: PathBuf,
     settings: Vec<String>,
     /// Of node 1, 2, …
@@ -194,15 +195,9 @@ impl Nodes {
         placed.map_or_else(|| self.dir.join(format!("node-{id}")), |(_, place)| place.clone())
     }
 
-    /// Make a voter of a node that has lost its vote, as an operator would: another node is asked.
-    pub fn add_voter(&self, id: i32, ask: i32) -> Result<()> {
-        let done = Command::new(&self.binary)
-            .args(["quorum", "add", &id.to_string(), "--http", &format!("http://{}", admin(ask))])
-            .output()?;
-        if !done.status.success() {
-            bail!("rookery quorum add {id}: {}", String::from_utf8_lossy(&done.stderr).trim());
-        }
-        Ok(())
+    /// Set a config of a topic, as an operator would.
+    pub fn configure(&self, topic: &str, config: &str) -> Result<()> {
+        operate(&self.binary, &["config", "set", "topic", topic, config, "--bootstrap", &self.bootstrap()])
     }
 
     /// Make another voter the active controller, as an operator would: any node is asked.
@@ -322,6 +317,31 @@ impl Cluster for Nodes {
 
 fn admin(id: i32) -> SocketAddr {
     (Port::Node(id).address(), HTTP_PORT).into()
+}
+
+/// Run a command of an operator's.
+fn operate(binary: &Path, arguments: &[&str]) -> Result<()> {
+    let done = Command::new(binary).args(arguments).output()?;
+    if !done.status.success() {
+        bail!("rookery {}: {}", arguments.join(" "), String::from_utf8_lossy(&done.stderr).trim());
+    }
+    Ok(())
+}
+
+/// `add` or `remove` a voter through the node `ask`.
+pub fn change_voters(binary: &Path, verb: &str, id: i32, ask: i32) -> Result<()> {
+    operate(binary, &["quorum", verb, &id.to_string(), "--http", &format!("http://{}", admin(ask))])
+}
+
+/// Who votes, as the active controller tells the node `ask`.
+pub fn voters(ask: i32) -> Result<Vec<i32>> {
+    #[derive(Deserialize)]
+    struct Quorum {
+        voters: Vec<ControllerView>,
+    }
+    let (_, body) = http::get(admin(ask), "/admin/v1/quorum", VIEW_MAX)?;
+    let quorum: Quorum = serde_json::from_str(&body).context(body)?;
+    Ok(quorum.voters.iter().map(|voter| voter.node_id).collect())
 }
 
 /// Whether the node answers at all.

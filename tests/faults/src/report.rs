@@ -68,6 +68,7 @@ pub fn list() {
         say(&format!("{:<20} {:<10} {}", kind.name, kind.group, kind.about));
     }
     say(&format!("{:<20} {:<10} two of different groups at once", "mix", ""));
+    say(&format!("{:<20} {:<10} one of each at once: names, groups or all", "A+B", ""));
     for (name, why) in LATER {
         say(&format!("{name:<20} {:<10} {why}", "not yet"));
     }

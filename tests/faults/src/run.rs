@@ -48,6 +48,9 @@ pub struct RunArguments {
     /// Records a second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
+    /// Configs of the topic, such as durability=os
+    #[arg(long, env = "CONFIGS", value_delimiter = ',', value_name = "NAME=VALUE")]
+    configs: Vec<String>,
     #[command(flatten)]
     place: Place,
 }
@@ -129,8 +132,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         clients: Vec::new(),
         injected: 0,
     };
-    run.start(arguments, &kinds)?;
-    run.faults(arguments, &mut schedule, &kinds)?;
+    let chosen: Vec<&Kind> = kinds.iter().filter(|kind| schedule.has(kind)).collect();
+    run.start(arguments, &chosen)?;
+    run.faults(arguments, &mut schedule, &chosen)?;
     run.settle()?;
     let (dir, data, images) = (run.dir.clone(), run.world.nodes.data(), run.world.disks.images());
     drop(run);
@@ -154,8 +158,8 @@ struct Run {
 }
 
 impl Run {
-    fn start(&mut self, arguments: &RunArguments, kinds: &[Kind]) -> Result<()> {
-        let needs: Vec<Need> = kinds.iter().filter(|k| k.is_chosen(&arguments.faults)).map(|k| k.need).collect();
+    fn start(&mut self, arguments: &RunArguments, chosen: &[&Kind]) -> Result<()> {
+        let needs: Vec<Need> = chosen.iter().map(|k| k.need).collect();
         self.world.prepare(&needs);
         let World { lab, nodes, stop, .. } = &mut self.world;
         for id in nodes.ids() {
@@ -169,6 +173,7 @@ impl Run {
         let turns = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]];
         let replicas: Vec<Vec<i32>> = turns.iter().cycle().take(usize::try_from(PARTITIONS)?).cloned().collect();
         create_topic(&nodes.ids(), TOPIC, &replicas, PATIENCE, stop)?;
+        arguments.configs.iter().try_for_each(|config| nodes.configure(TOPIC, config))?;
         let share = arguments.rate / arguments.clients.len() as f64;
         for (n, library) in (1..).zip(&arguments.clients) {
             for (role, name) in [
@@ -194,19 +199,19 @@ impl Run {
             }
         }
         self.journal.write(Op::Phase { name: Phase::Warm })?;
-        self.world.stop.sleep(WARM)?;
+        self.rest(WARM, "the start")?;
         self.all_acknowledge("the first acknowledgement of every partition")
     }
 
-    fn faults(&mut self, arguments: &RunArguments, schedule: &mut Schedule<'_>, kinds: &[Kind]) -> Result<()> {
+    fn faults(&mut self, arguments: &RunArguments, schedule: &mut Schedule<'_>, chosen: &[&Kind]) -> Result<()> {
         self.journal.write(Op::Phase { name: Phase::Faults })?;
         for (name, why) in LATER {
             if arguments.faults.iter().any(|f| f == "all" || f == name) {
                 self.note_missing(name, why)?;
             }
         }
-        let chosen = kinds.iter().filter(|k| k.is_chosen(&arguments.faults));
-        let missing: Vec<(&str, String)> = chosen.filter_map(|k| Some((k.name, self.world.missing(k.need)?))).collect();
+        let missing: Vec<(&str, String)> =
+            chosen.iter().filter_map(|k| Some((k.name, self.world.missing(k.need)?))).collect();
         for (name, why) in &missing {
             self.note_missing(name, why)?;
         }
@@ -214,7 +219,7 @@ impl Run {
         while Instant::now() < end {
             let turn = schedule.deal(&mut self.world.random);
             if turn.faults.iter().any(|k| missing.iter().any(|(name, _)| *name == k.name)) {
-                if missing.len() >= kinds.len() {
+                if missing.len() >= chosen.len() {
                     bail!("none of the chosen faults is available here");
                 }
                 // Time must not stand still where only missing ones were chosen.
@@ -305,7 +310,18 @@ impl Run {
             })?;
             bail!("{detail}");
         }
-        self.world.stop.sleep(turn.rest)
+        self.rest(turn.rest, &name)
+    }
+
+    /// For so long, and until records flow: a client may be slow to start, and TCP to try again after a cut. A fault that meets none would show nothing.
+    fn rest(&mut self, time: Duration, after: &str) -> Result<()> {
+        let over = Clock::now();
+        self.world.stop.sleep(time)?;
+        self.wait_for("a producer is acknowledged", PATIENCE, |run| {
+            let mut producers = run.clients.iter().filter(|client| client.plan.role == Role::Producer);
+            Ok(if producers.any(|p| p.has_ack_since(over)) { Vec::new() } else { vec![format!("none after {after}")] })
+        })
+        .map(drop)
     }
 
     /// Wait until every node says that all is well.

@@ -8,7 +8,9 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use std::time::Duration;
 
 /// The name that stands for two faults at once.
-pub const MIX: &str = "mix";
+const MIX: &str = "mix";
+/// The name that stands for every fault.
+const ALL: &str = "all";
 
 /// One turn: faults that come together.
 pub struct Turn<'a> {
@@ -22,75 +24,74 @@ pub struct Turn<'a> {
     pub rest: Duration,
 }
 
-/// A card of the deck: one fault, a mixture that was asked for by name, or any mixture.
-#[derive(Clone)]
-enum Card<'a> {
-    These(Vec<&'a Kind>),
-    AnyMixture,
-}
+/// A card of the deck: what a turn may be.
+type Card<'a> = Vec<Vec<&'a Kind>>;
 
-/// Deals turns: every chosen fault once in random order, then all of them again.
+/// Deals turns: every card once in random order, then all of them again.
 pub struct Schedule<'a> {
-    all: &'a [Kind],
-    chosen: Vec<Card<'a>>,
-    deck: Vec<Card<'a>>,
+    cards: Vec<Card<'a>>,
+    deck: Vec<usize>,
 }
 
 impl<'a> Schedule<'a> {
-    /// `wanted`: names or groups of faults, two names with a `+` between them, `mix`, or `all`.
+    /// `wanted`: names or groups of faults, or `all`, each for itself; two of such words with a `+` between them; or `mix`.
     pub fn new(all: &'a [Kind], wanted: &[String]) -> Result<Schedule<'a>> {
-        let every = wanted.iter().any(|w| w == "all");
-        let single = |k: &&Kind| every || wanted.iter().any(|w| w == k.name || w == k.group);
-        let mut chosen: Vec<Card<'_>> = all.iter().filter(single).map(|k| Card::These(vec![k])).collect();
-        if every || wanted.iter().any(|w| w == MIX) {
-            chosen.extend(std::iter::repeat_n(Card::AnyMixture, (chosen.len() / 3).max(1)));
-        }
-        for w in wanted {
-            let named: Vec<&Kind> = w.split('+').filter_map(|name| all.iter().find(|k| k.name == name)).collect();
-            let known = w == "all" || w == MIX || all.iter().any(|k| k.group == w);
-            if !known && named.len() != w.split('+').count() {
-                let mut groups: Vec<&str> = all.iter().map(|k| k.group).collect();
-                groups.dedup();
-                bail!(
-                    "no fault {w}: there are all, mix, the groups {}, and single ones (`faults list`)",
-                    groups.join(", ")
-                );
+        let mut cards: Vec<Card<'a>> = Vec::new();
+        for word in wanted.iter().filter(|word| *word != MIX) {
+            match word.split_once('+') {
+                Some((first, second)) => cards.push(pairs(&named(all, first)?, &named(all, second)?)),
+                None => cards.extend(named(all, word)?.into_iter().map(|kind| vec![vec![kind]])),
             }
-            if named.len() > 1 {
-                chosen.push(Card::These(named));
+            if cards.last().is_some_and(Vec::is_empty) {
+                bail!("{word} cannot be at once: they are of one group, or may cost two voters of three");
             }
         }
-        if chosen.is_empty() {
+        if wanted.iter().any(|word| word == ALL || word == MIX) {
+            // Not those that wait for the cluster to be well, nor those that leave nobody for the second.
+            let fit: Vec<&Kind> = all.iter().filter(|k| k.group != "rolling" && !k.name.ends_with("-all")).collect();
+            cards.extend(std::iter::repeat_n(pairs(&fit, &fit), (cards.len() / 3).max(1)));
+        }
+        if cards.is_empty() {
             bail!("no fault was chosen");
         }
-        Ok(Schedule { all, chosen, deck: Vec::new() })
+        Ok(Schedule { cards, deck: Vec::new() })
+    }
+
+    /// Whether it can ever deal this fault.
+    pub fn has(&self, kind: &Kind) -> bool {
+        self.cards.iter().flatten().flatten().any(|dealt| dealt.name == kind.name)
     }
 
     /// The next turn.
     pub fn deal(&mut self, random: &mut StdRng) -> Turn<'a> {
         if self.deck.is_empty() {
-            self.deck.clone_from(&self.chosen);
+            self.deck.extend(0..self.cards.len());
             self.deck.shuffle(random);
         }
-        let faults = match self.deck.pop() {
-            Some(Card::These(faults)) => faults,
-            _ => self.mixture(random),
-        };
         Turn {
-            faults,
+            faults: self.deck.pop().and_then(|card| self.cards[card].choose(random)).cloned().unwrap_or_default(),
             stagger: Duration::from_millis(random.random_range(0..2000)),
             hold: Duration::from_millis(random.random_range(2500..8000)),
             rest: Duration::from_millis(random.random_range(1500..3000)),
         }
     }
+}
 
-    /// Two of different families. Not those that wait for the cluster to be well: it would not be.
-    fn mixture(&self, random: &mut StdRng) -> Vec<&'a Kind> {
-        let fit: Vec<&Kind> = self.all.iter().filter(|k| k.group != "rolling" && !k.name.ends_with("-all")).collect();
-        let Some(first) = fit.choose(random).copied() else { return Vec::new() };
-        let others: Vec<&Kind> = fit.into_iter().filter(|k| k.group != first.group).collect();
-        [Some(first), others.choose(random).copied()].into_iter().flatten().collect()
+/// The faults that a word stands for.
+fn named<'a>(all: &'a [Kind], word: &str) -> Result<Vec<&'a Kind>> {
+    let named: Vec<&Kind> = all.iter().filter(|kind| [ALL, kind.name, kind.group].contains(&word)).collect();
+    if named.is_empty() {
+        let mut groups: Vec<&str> = all.iter().map(|k| k.group).collect();
+        groups.dedup();
+        bail!("no fault {word}: there are all, mix, the groups {}, and single ones (`faults list`)", groups.join(", "));
     }
+    Ok(named)
+}
+
+/// Each of the first with each of the second that goes with it.
+fn pairs<'a>(first: &[&'a Kind], second: &[&'a Kind]) -> Card<'a> {
+    let all = first.iter().flat_map(|a| second.iter().map(move |b| (*a, *b)));
+    all.filter(|(a, b)| a.goes_with(b)).map(|(a, b)| if b.comes_first() { vec![b, a] } else { vec![a, b] }).collect()
 }
 
 #[cfg(test)]
@@ -138,6 +139,40 @@ mod tests {
     fn a_mixture_can_be_asked_for_by_name() {
         for (names, _) in dealt(3, &["kill-leader+loss-leader"], 5) {
             assert_eq!(names, ["kill-leader", "loss-leader"]);
+        }
+    }
+
+    #[test]
+    fn voters_change_under_every_fault_that_leaves_their_disks() {
+        let turns = dealt(3, &["all+voters"], 2000);
+        for kind in catalogue().iter().filter(|kind| kind.group != "voters") {
+            let came = turns.iter().any(|(names, _)| names[0].starts_with("voters") && names[1] == kind.name);
+            assert_eq!(came, kind.group != "damage", "{}", kind.name);
+        }
+        assert!(Schedule::new(&catalogue(), &["voters+damage".to_owned()]).is_err());
+    }
+
+    #[test]
+    fn a_fault_is_chosen_by_its_name_its_group_a_mixture_with_it_and_all() {
+        let all = catalogue();
+        let hang = all.iter().find(|k| k.name == "disk-hang-leader").unwrap();
+        let chosen = |word: &str| Schedule::new(&all, &["clock".to_owned(), word.to_owned()]).unwrap().has(hang);
+        for word in ["disk-hang-leader", "disk-hang", "kill-leader+disk-hang-leader", "voters+all", "mix", "all"] {
+            assert!(chosen(word), "{word}");
+        }
+        for word in ["disk-full", "disk-hang-controller", "kill-leader+disk-slow-leader"] {
+            assert!(!chosen(word), "{word}");
+        }
+    }
+
+    #[test]
+    fn the_campaign_named_a_group_that_was_not_there() {
+        let line = include_str!("../campaign").lines().find_map(|l| l.strip_prefix("groups=${GROUPS_OF_FAULTS:-"));
+        let words: Vec<String> = line.unwrap().trim_end_matches('}').split([' ', ',']).map(str::to_owned).collect();
+        let all = catalogue();
+        Schedule::new(&all, &words).unwrap();
+        for kind in &all {
+            assert!(words.iter().any(|word| word == kind.group), "no run has {} by itself", kind.name);
         }
     }
 

@@ -79,7 +79,9 @@ impl Wire {
     /// Write one record with acks=all; its offset.
     pub fn produce(&mut self, topic: &str, p: i32, value: i64, deadline: Instant) -> Result<Answer> {
         let mut batch = RecordBatchBuilder::new();
-        batch.push(0, None, Some(value.to_string().as_bytes()), &[]);
+        // A record of 1970 that is alone in its log is rightly taken by retention.
+        let now = std::time::UNIX_EPOCH.elapsed()?.as_millis();
+        batch.push(i64::try_from(now)?, None, Some(value.to_string().as_bytes()), &[]);
         let timeout = left(deadline)?.as_millis();
         let request = ProduceRequest {
             acks: -1,

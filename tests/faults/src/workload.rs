@@ -4,15 +4,19 @@
 //! partitions by themselves and note every record; members of a group handle, then commit; one client creates topics. All
 //! else is the library's default.
 
-use crate::history;
+use crate::history::{self, Line, Op, Time};
 use crate::lab::{Lab, Port, Stop};
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use std::fs::File;
+use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+/// Bytes at the end of a client's history: its last second or more.
+const LATELY: u64 = 64 << 10;
 
 /// Which client library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -177,6 +181,17 @@ impl Client {
     /// Ask it to end: what it has begun it still finishes.
     pub fn ask_to_end(&mut self) {
         drop(self.process.stdin.take());
+    }
+
+    /// Whether it has lately written down an acknowledgement from after that time.
+    pub fn has_ack_since(&self, since: Time) -> bool {
+        let lately = File::open(history::path(&self.run, &self.plan.name)).and_then(|mut file| {
+            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LATELY)))?;
+            Ok(BufReader::new(file).lines().map_while(Result::ok))
+        });
+        // The first line and the last may be halves.
+        let mut lines = lately.into_iter().flatten().filter_map(|line| serde_json::from_str::<Line>(&line).ok());
+        lines.any(|line| line.t >= since && matches!(line.op, Op::Ack { .. }))
     }
 
     /// How it ended by itself, if it did: no client should.

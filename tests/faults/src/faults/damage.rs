@@ -8,7 +8,7 @@
 //! | bits flipped in a table or blob file | serves them to nobody; an operator replaces the node |
 //! | the newest write-ahead log of the metadata log is cut | refuses to start; an operator replaces the voter |
 
-use super::{Active, Kind, Need, Target, World, membership, power};
+use super::{Active, Kind, Need, Target, World, power, wiped};
 use crate::cluster::Cluster;
 use crate::history::{Journal, Op};
 use crate::reader;
@@ -22,6 +22,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+/// The name of all faults together by which a disk may be lost for ever.
+pub const GROUP: &str = "damage";
 /// In which a node has to say what is wrong with its files.
 const SAYS_WITHIN: Duration = Duration::from_secs(60);
 /// In which a damaged node should lead something again, so that it can be read from there.
@@ -57,7 +59,7 @@ type Edit = fn(&Path, &mut StdRng) -> Result<String>;
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, then, edit: Edit| Kind {
         name,
-        group: "damage",
+        group: GROUP,
         about,
         need: Need::Disks,
         inject: Box::new(move |world: &mut World, tag: &str| {
@@ -279,15 +281,15 @@ impl Active for Damaged {
                 Ok(())
             }
             Then::Hides => {
-                membership::stop(world, self.node)?;
-                membership::replace(world, self.node)
+                wiped::stop(world, self.node)?;
+                wiped::replace(world, self.node)
             }
             Then::Refuses(_) => {
                 let status = world.nodes.wait(self.node)?;
                 if status.success() {
                     bail!("node {} left with code 0 although its metadata log is damaged", self.node);
                 }
-                membership::replace(world, self.node)
+                wiped::replace(world, self.node)
             }
         }
     }

@@ -10,7 +10,7 @@ struct Hung {
     detail: String,
 }
 
-/// The leader's, the controller's.
+/// A leader's, a follower's, the controller's.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,
@@ -28,6 +28,7 @@ pub fn kinds() -> Vec<Kind> {
     };
     vec![
         of("disk-hang-leader", "every write and sync of a leader hangs (frozen file system)", Target::Leader),
+        of("disk-hang-follower", "every write and sync of a follower hangs", Target::Follower),
         of("disk-hang-controller", "every write and sync of the active controller hangs", Target::Controller),
     ]
 }

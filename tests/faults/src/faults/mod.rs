@@ -13,7 +13,7 @@ mod disk_slow;
 mod kill;
 mod later;
 mod loss;
-mod membership;
+mod operator;
 mod partition;
 mod pause;
 mod power;
@@ -21,6 +21,8 @@ mod reassign;
 mod rolling;
 mod shim;
 mod sync_error;
+mod voters;
+mod wiped;
 
 pub use delay::{Delay, Order, Pump};
 pub use disk_slow::sweep as sweep_throttles;
@@ -30,7 +32,6 @@ pub use shim::Shim;
 use crate::disks::Disks;
 use crate::lab::{Lab, Stop};
 use crate::nodes::Nodes;
-use crate::schedule::MIX;
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -170,10 +171,16 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// Whether these words choose it: its name, its group, a mixture with it, any mixture, all.
-    pub fn is_chosen(&self, wanted: &[String]) -> bool {
-        let names_it = |w: &String| w == self.group || w.split('+').any(|name| name == self.name);
-        wanted.iter().any(|w| w == "all" || w == MIX || names_it(w))
+    /// Whether both may be at once, and everything that is promised still holds.
+    pub fn goes_with(&self, other: &Kind) -> bool {
+        // Of two voters, one that loses its disk takes the quorum with it for ever.
+        let costs_a_vote = |kind: &Kind| [damage::GROUP, voters::GROUP].contains(&kind.group);
+        self.group != other.group && !(costs_a_vote(self) && costs_a_vote(other))
+    }
+
+    /// Whether it is an [operator]'s, who begins while all is well.
+    pub fn comes_first(&self) -> bool {
+        [voters::GROUP, reassign::GROUP].contains(&self.group)
     }
 }
 
@@ -207,7 +214,8 @@ pub fn catalogue() -> Vec<Kind> {
         disk_hang::kinds(),
         sync_error::kinds(),
         damage::kinds(),
-        membership::kinds(),
+        wiped::kinds(),
+        voters::kinds(),
         reassign::kinds(),
     ]
     .into_iter()
@@ -218,17 +226,6 @@ pub fn catalogue() -> Vec<Kind> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_fault_is_chosen_by_its_name_its_group_a_mixture_with_it_and_all() {
-        let all = catalogue();
-        let hang = all.iter().find(|k| k.name == "disk-hang-leader").unwrap();
-        let chosen = |words: &[&str]| hang.is_chosen(&words.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>());
-        for words in ["disk-hang-leader", "disk-hang", "kill-leader+disk-hang-leader", "mix", "all"] {
-            assert!(chosen(&["clock", words]), "{words}");
-        }
-        assert!(!chosen(&["disk-full", "disk-hang-controller", "kill-leader+disk-slow-leader"]));
-    }
 
     #[test]
     fn what_loses_a_disk_for_ever_is_of_one_group_so_that_no_mixture_loses_two() {

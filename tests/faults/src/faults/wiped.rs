@@ -1,15 +1,13 @@
 //! A voter loses its disk with all that was on it, starts with an empty one, and is made a voter again (`rookery quorum
-//! replace`), as an operator would. Seen by: the node that was wiped says that it is not ready.
+//! add`), as an operator would. Seen by: the node that was wiped says that it is not ready.
 
+use super::operator::insist;
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;
-use anyhow::{Context, Result, bail};
+use crate::nodes::{change_voters, complaint};
+use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::fs;
-use std::time::{Duration, Instant};
-
-/// An operator gives up at some time.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Wiped {
     node: i32,
@@ -21,7 +19,7 @@ pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target| Kind {
         name,
         // No two faults of one group come at once: two voters that lose everything are more than a minority.
-        group: "damage",
+        group: super::damage::GROUP,
         about,
         need: Need::Nothing,
         inject: Box::new(move |world: &mut World, _: &str| {
@@ -73,30 +71,16 @@ pub fn replace(world: &mut World, node: i32) -> Result<()> {
 
 /// A node with a new directory is made a voter, once it asks for that.
 fn make_voter(world: &mut World, node: i32) -> Result<()> {
-    let end = Instant::now() + PATIENCE;
+    let asks_for_it = |node| {
+        let says = complaint(node).unwrap_or_else(|| "nothing".to_owned());
+        says.contains("quorum add").then_some(()).with_context(|| format!("it asks for no vote, it says {says}"))
+    };
+    insist(&[node], &world.stop, asks_for_it)?;
     let others: Vec<i32> = world.nodes.ids().into_iter().filter(|id| *id != node).collect();
-    let mut why = String::new();
-    while Instant::now() < end {
-        world.stop.sleep(Duration::from_millis(200))?;
-        match crate::nodes::complaint(node) {
-            Some(complaint) if complaint.contains("quorum add") => {}
-            complaint => {
-                why = format!("it says {}", complaint.unwrap_or_else(|| "nothing".to_owned()));
-                continue;
-            }
-        }
-        for ask in &others {
-            match world.nodes.add_voter(node, *ask) {
-                Ok(()) => {
-                    world.nodes.mark(node, "made a voter again");
-                    world.held.remove(&node);
-                    return Ok(());
-                }
-                Err(error) => why = format!("{error:#}"),
-            }
-        }
-    }
-    bail!("node {node} was not made a voter again in {} s: {why}", PATIENCE.as_secs());
+    insist(&others, &world.stop, |ask| change_voters(&world.nodes.binary, "add", node, ask))?;
+    world.nodes.mark(node, "made a voter again");
+    world.held.remove(&node);
+    Ok(())
 }
 
 impl Active for Wiped {
@@ -109,7 +93,7 @@ impl Active for Wiped {
     }
 
     fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
-        Ok(crate::nodes::complaint(self.node).map(|_| "the node with the empty directory is not ready".to_owned()))
+        Ok(complaint(self.node).map(|_| "the node with the empty directory is not ready".to_owned()))
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {

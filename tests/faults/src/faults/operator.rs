@@ -1,0 +1,95 @@
+//! An operator who takes something from a node and gives it back, over and over, whatever else is broken meanwhile. Seen by: the cluster has said of
+//! a change that it is made.
+
+use super::{Active, World};
+use crate::lab::Stop;
+use anyhow::{Result, anyhow};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// An operator asks again, also another node, until then.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Between two tries, and between two changes.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Which way a change goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Way {
+    /// The node loses it.
+    Away,
+    /// It has it again.
+    Back,
+}
+
+/// One try through one node; it may be repeated. `Ok`: the change is made and over, in these words.
+type Change = Arc<dyn Fn(Way, i32) -> Result<String> + Send + Sync>;
+
+struct ToAndFro {
+    detail: String,
+    seen: String,
+    change: Change,
+    /// One message for each change but the first.
+    changes: mpsc::Receiver<()>,
+    /// The thread ends when this is dropped.
+    go_on: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+/// Makes the first change, for which the cluster has to be well, and goes on beside the caller.
+pub fn to_and_fro(
+    world: &World,
+    node: i32,
+    change: impl Fn(Way, i32) -> Result<String> + Send + Sync + 'static,
+) -> Result<Box<dyn Active>> {
+    let (detail, nodes, change): (_, _, Change) = (world.role(node), world.nodes.ids(), Arc::new(change));
+    let seen = insist(&nodes, &world.stop, |ask| change(Way::Away, ask))?;
+    let ((go_on, goes_on), (changed, changes)) = (mpsc::channel(), mpsc::channel());
+    let again = Arc::clone(&change);
+    let thread = std::thread::spawn(move || {
+        let mut way = Way::Back;
+        let paused = |_: &i32| goes_on.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout);
+        for ask in nodes.into_iter().cycle().take_while(paused) {
+            if again(way, ask).is_ok() && changed.send(()).is_ok() {
+                way = if way == Way::Back { Way::Away } else { Way::Back };
+            }
+        }
+    });
+    Ok(Box::new(ToAndFro { detail, seen, change, changes, go_on, thread }))
+}
+
+/// Asks these nodes in turn until one has done it.
+pub fn insist<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Result<T>) -> Result<T> {
+    let end = Instant::now() + PATIENCE;
+    for ask in nodes.iter().cycle() {
+        match once(*ask) {
+            Ok(done) => return Ok(done),
+            Err(error) if Instant::now() > end => {
+                return Err(error.context(format!("in vain for {} s, at last at node {ask}", PATIENCE.as_secs())));
+            }
+            Err(_) => stop.sleep(PAUSE)?,
+        }
+    }
+    Err(anyhow!("there is no node to ask"))
+}
+
+impl Active for ToAndFro {
+    fn detail(&self) -> String {
+        self.detail.clone()
+    }
+
+    fn needs_the_others(&self) -> bool {
+        true
+    }
+
+    fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
+        Ok(Some(format!("{}, then {} changes more", self.seen, self.changes.try_iter().count())))
+    }
+
+    fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
+        drop(self.go_on);
+        self.thread.join().map_err(|_| anyhow!("the operator's thread panicked"))?;
+        insist(&world.nodes.ids(), &world.stop, |ask| (self.change)(Way::Back, ask)).map(drop)
+    }
+}

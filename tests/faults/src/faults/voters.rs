@@ -1,0 +1,43 @@
+//! An [operator](super::operator) takes a node's vote in the metadata quorum and gives it back (`rookery quorum remove`, `add`). Seen by: the
+//! active controller lists the voters so.
+
+use super::operator::{Way, to_and_fro};
+use super::{Kind, Need, Target, World};
+use crate::nodes::{change_voters, voters};
+use anyhow::bail;
+
+/// The name of these faults together.
+pub const GROUP: &str = "voters";
+
+/// A leader's vote, the controller's.
+pub fn kinds() -> Vec<Kind> {
+    let of = |name, about, target| Kind {
+        name,
+        group: GROUP,
+        about,
+        need: Need::Nothing,
+        inject: Box::new(move |world: &mut World, _: &str| {
+            let (node, binary) = (world.target(target)?, world.nodes.binary.clone());
+            world.nodes.mark(node, "its vote goes and comes");
+            to_and_fro(world, node, move |way, ask| {
+                // Removing one who is no voter is an error, and an earlier try may have done it.
+                if way == Way::Back || voters(ask)?.contains(&node) {
+                    change_voters(&binary, if way == Way::Back { "add" } else { "remove" }, node, ask)?;
+                }
+                let voters = voters(ask)?;
+                if voters.contains(&node) != (way == Way::Back) {
+                    bail!("the voters are still {voters:?}");
+                }
+                Ok(format!("the voters were {voters:?}"))
+            })
+        }),
+    };
+    vec![
+        of("voters-leader", "a leader's vote is taken and given back, over and over", Target::Leader),
+        of(
+            "voters-controller",
+            "the active controller's vote is taken and given back, over and over",
+            Target::Controller,
+        ),
+    ]
+}
