@@ -37,6 +37,12 @@ fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_kil
     let (_, before) = get(&cluster, other, path);
     assert_eq!((&before["healthy"], &before["last_event"]["kind"]), (&true.into(), &"topics_created".into()));
 
+    // Whom gossip has never met it does not hold down.
+    cluster.until("the others have met it", || {
+        let is_it = |node: &Value| node["node_id"] == id;
+        let has_met = |i| get(&cluster, i, "/admin/v1/cluster").1["gossip"].as_array().unwrap().iter().any(is_it);
+        (0..3).filter(|i| *i != victim).all(has_met).then_some(())
+    });
     cluster.kill(victim);
     let why = cluster.until("another node says that the partition has no leader", || {
         let (status, why) = get(&cluster, other, path);
