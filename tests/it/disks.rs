@@ -84,13 +84,14 @@ fn a_node_alone_with_a_disk_nearly_full_refuses_records_and_does_everything_else
     assert_eq!(cluster.produce_once(0, "kept", 0), "NONE");
     // The last chunk may find the disk full in its middle: then it is refused, and nobody knows how much of it was taken.
     let (mut written, mut unknown) = (0, 0..0);
-    while !says(&cluster, 0, "full") {
+    cluster.until("the disk is full", || {
         let chunk = written..written + CHUNK;
         match cluster.try_produce("big", &lines(chunk.clone())) {
             true => written = chunk.end,
             false => unknown = chunk,
         }
-    }
+        says(&cluster, 0, "full").then_some(())
+    });
     assert_eq!(cluster.produce_once(0, "kept", 0), "KAFKA_STORAGE_ERROR");
     assert_eq!(cluster.consume("kept").len(), 501, "what was written is read");
     let found = cluster.consume("big");
@@ -198,10 +199,10 @@ fn a_store_that_met_the_end_of_the_disk_waited_for_space_that_only_it_could_give
     let reserve = disk.data().join("reserve");
     assert!(reserve.exists());
     let mut written = 0;
-    while reserve.exists() {
-        assert!(written < 200 * CHUNK, "never full");
+    cluster.until("the reserve is out", || {
         written += CHUNK * usize::from(cluster.try_produce("big", &lines(written..written + CHUNK)));
-    }
+        (!reserve.exists()).then_some(())
+    });
     let serves = |cluster: &Cluster| {
         cluster.wait_for_reason(0, "its reserve is out");
         cluster.until("it is online", || (!says(cluster, 0, "offline")).then_some(()));

@@ -159,7 +159,7 @@ impl Cluster {
     /// Why a node is not ready; nothing while it is. A node that does not answer HTTP says so.
     pub fn not_ready(&self, i: usize) -> Option<String> {
         let url = format!("http://127.0.0.1:{}/health/ready", self.nodes[i].http);
-        match ureq::get(&url).config().http_status_as_error(false).build().call() {
+        match agent().get(&url).config().http_status_as_error(false).build().call() {
             Ok(answer) if answer.status().is_success() => None,
             Ok(mut answer) => Some(answer.body_mut().read_to_string().unwrap()),
             Err(error) => Some(error.to_string()),
@@ -186,7 +186,7 @@ impl Cluster {
     /// `/admin/v1/cluster` of a node.
     pub fn view(&self, i: usize) -> Option<Value> {
         let url = format!("http://127.0.0.1:{}/admin/v1/cluster", self.nodes[i].http);
-        ureq::get(&url).call().ok()?.body_mut().read_json().ok()
+        agent().get(&url).call().ok()?.body_mut().read_json().ok()
     }
 
     /// Waits until a node sees no partition out of sync.
@@ -211,19 +211,19 @@ impl Cluster {
     /// `/metrics` of a node.
     pub fn metrics(&self, i: usize) -> String {
         let url = format!("http://127.0.0.1:{}/metrics", self.nodes[i].http);
-        ureq::get(&url).call().unwrap().body_mut().read_to_string().unwrap()
+        agent().get(&url).call().unwrap().body_mut().read_to_string().unwrap()
     }
 
     /// JSON from a node's admin API.
     pub fn get(&self, i: usize, path: &str) -> Option<Value> {
         let url = format!("http://127.0.0.1:{}{path}", self.nodes[i].http);
-        ureq::get(&url).call().ok()?.body_mut().read_json().ok()
+        agent().get(&url).call().ok()?.body_mut().read_json().ok()
     }
 
     /// Asks a node's admin API for something that needs no more words.
     pub fn post(&self, i: usize, path: &str) {
         let url = format!("http://127.0.0.1:{}{path}", self.nodes[i].http);
-        ureq::post(&url).header("content-type", "application/json").send("{}").unwrap();
+        agent().post(&url).header("content-type", "application/json").send("{}").unwrap();
     }
 
     /// kill -9.
@@ -432,6 +432,11 @@ impl Stream {
     }
 }
 
+/// For HTTP: a node that hangs fails its test.
+fn agent() -> ureq::Agent {
+    ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).build().into()
+}
+
 /// The command line of a server.
 pub fn server_args(id: usize, role: Role, data: &Path, ports: [u16; 3], voters: &str) -> Vec<String> {
     let [kafka, peer, http] = ports.map(|port| format!("127.0.0.1:{port}"));
@@ -458,6 +463,7 @@ pub fn metadata(port: u16) -> MetadataResponse {
 /// One request on a connection of its own.
 pub fn ask<R: Request>(port: u16, version: i16, request: &R) -> R::Response {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     for piece in request_frame(request, version, 1, Some("test")).unwrap().parts() {
         stream.write_all(piece).unwrap();
     }
@@ -491,9 +497,16 @@ pub fn refused(args: &[impl AsRef<str>]) -> (String, Option<i32>) {
     (said[0].to_owned(), status.code())
 }
 
-/// Runs a command to its end.
+/// Runs a command to its end; exit code 124 if it finds none.
 pub fn rookery(args: &[&str], input: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"))
+    let mut command = Command::new("timeout")
+        .args([
+            "--foreground",
+            "--verbose",
+            "--kill-after=5",
+            &(3 * PATIENCE.as_secs()).to_string(),
+            env!("CARGO_BIN_EXE_rookery"),
+        ])
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
