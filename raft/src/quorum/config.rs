@@ -100,6 +100,8 @@ impl QuorumConfig {
             enable_pre_vote: Some(true),
             // A restarted leader lacks its soft state: it has to be elected again.
             enable_leader_restore: Some(false),
+            // Told of in `network`.
+            allow_log_reversion: Some(true),
             backoff: "50ms 100ms 200ms ...400ms".into(),
             ..openraft::Config::default()
         };

@@ -36,6 +36,7 @@
 //! in time, either it has answered or its members, who heard nothing for a lease and an election time-out, had the rest of the silence for an election.
 //! The silence is what makes room for that where a leader can send but not hear: its heartbeats would keep the others from electing for ever.
 //! (A batch in flight is sent on, once in five election time-outs, longer than a silence needs: `a_leader_that_can_send_but_not_hear…`.)
+//! Voters that have backed off take up to three silences (`election_backoff`).
 //! It begins one lease late because a stalled machine loses its lease, too, and an election would be no help to it.
 //!
 //! # Why heartbeats of our own

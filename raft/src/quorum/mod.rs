@@ -10,6 +10,7 @@
 //! | `controller_task` | the log's single writer, while this node is the active controller | openraft, `Controller` |
 //! | `state_machine` | committed entries → image → publishers; snapshots | `MetadataLoader`, [`SnapshotStore`] |
 //! | `lease` | the leader's heartbeats, and how long its answers count | openraft |
+//! | `election_backoff` | how long a silent leader is borne with, where elections follow each other | `network`, `service` |
 //! | `log_store`, `storage_thread`, `disk_failure` | openraft's log over one thread that blocks, and what becomes of it when its disk fails | [`QuorumStorage`] |
 //! | `formation`, `formation_task` | how the cluster comes into being exactly once | peers |
 //! | `standby`, `publication` | how a node follows from outside while it has no vote or hears no leader, and one line of images from both its sources | an observer |
@@ -29,6 +30,10 @@
 //! 5. **At most one active controller** at any moment, but for a hand-over, in which the old one answers nothing any more (`lease`).
 //! 6. **What cannot be replayed stops the node**, visibly ([`MetadataQuorum::failure`]).
 //!
+//! A voter whose log has gone back under the same identity (a disk that lied about a sync, a restored copy) breaks 2, and no leader can undo that. The
+//! one that notices says so and sends the entries again (`allow_log_reversion`): every later leader would do that unknowingly, and until then
+//! what is committed would be on one disk less, and that node without metadata.
+//!
 //! A restarted leader must be elected again (`enable_leader_restore` off: it lacks its soft state). A leader that no majority answers stands by, and falls
 //! silent long enough for the others to elect (`lease`).
 //!
@@ -42,6 +47,7 @@ mod config;
 mod controller_task;
 mod description;
 mod disk_failure;
+mod election_backoff;
 mod error;
 mod formation;
 mod formation_task;

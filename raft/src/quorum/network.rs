@@ -4,11 +4,12 @@
 //! therefore have limits of our own ([`RpcTimeouts`]): an append may take a while. For heartbeats openraft has the last word (see `lease`).
 
 use super::codec::DecodeError;
+use super::election_backoff::ElectionBackoff;
 use super::snapshot_store::SnapshotBlob;
 use super::transport::{QuorumTransport, TransportError};
 use super::types::{QuorumNode, TypeConfig, VoteValue};
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
-use crate::ids::{ClusterId, NodeId, QuorumNodeId};
+use crate::ids::{ClusterId, QuorumNodeId};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -48,8 +49,8 @@ pub(crate) struct Peers {
     pub(crate) sessions: AtomicU64,
     /// Whether this node takes part in elections yet (see `lease`).
     pub(crate) may_vote: AtomicBool,
-    /// Which leader spoke last, and when.
-    pub(crate) heard: Mutex<Option<(NodeId, Instant)>>,
+    /// Which leader spoke last, and when. Held for a glance.
+    pub(crate) backoff: Mutex<ElectionBackoff>,
 }
 
 /// Why a call to a peer brought no answer.
@@ -91,6 +92,11 @@ impl Peers {
 #[error("this voter has just started: it votes when every leader it may have heard before has lost its lease")]
 pub(crate) struct JustStarted;
 
+/// See `election_backoff`.
+#[derive(Debug, thiserror::Error)]
+#[error("elections have followed each other: this voter waits longer for its leader")]
+struct BackedOff;
+
 /// Makes clients.
 pub(crate) struct Network<Rt> {
     peers: Arc<Peers>,
@@ -101,28 +107,39 @@ impl<Rt> Network<Rt> {
     pub(crate) fn new(peers: Arc<Peers>) -> Self {
         Self { peers, runtime: PhantomData }
     }
+
+    fn client(&self, target: QuorumNodeId, node: &QuorumNode, append: Duration) -> PeerClient<Rt> {
+        PeerClient {
+            peers: self.peers.clone(),
+            target,
+            node: node.clone(),
+            append,
+            matched: None,
+            runtime: PhantomData,
+        }
+    }
 }
 
 impl<Rt: AsyncRuntime> RaftNetworkFactory<TypeConfig<Rt>> for Network<Rt> {
     type Network = PeerClient<Rt>;
 
     async fn new_client(&mut self, target: QuorumNodeId, node: &QuorumNode) -> PeerClient<Rt> {
-        let append = self.peers.timeouts.append;
-        PeerClient { peers: self.peers.clone(), target, node: node.clone(), append, runtime: PhantomData }
+        self.client(target, node, self.peers.timeouts.append)
     }
 
     async fn new_heartbeat_client(&mut self, target: QuorumNodeId, node: &QuorumNode) -> PeerClient<Rt> {
-        let append = self.peers.timeouts.short;
-        PeerClient { peers: self.peers.clone(), target, node: node.clone(), append, runtime: PhantomData }
+        self.client(target, node, self.peers.timeouts.short)
     }
 }
 
-/// Speaks to one peer.
+/// Speaks to one peer, in one term.
 pub(crate) struct PeerClient<Rt> {
     peers: Arc<Peers>,
     target: QuorumNodeId,
     node: QuorumNode,
     append: Duration,
+    /// The last index that the peer has said it holds.
+    matched: Option<u64>,
     runtime: PhantomData<fn() -> Rt>,
 }
 
@@ -139,6 +156,18 @@ fn rpc_error<Rt: AsyncRuntime>(error: CallError) -> RPCError<TypeConfig<Rt>> {
 impl<Rt: AsyncRuntime> PeerClient<Rt> {
     async fn call(&self, request: &Request, timeout: Duration) -> Result<Reply, RPCError<TypeConfig<Rt>>> {
         self.peers.call::<Rt>(self.target, &self.node, request, timeout).await.map_err(rpc_error)
+    }
+
+    /// The peer does not hold the entry at this index. Told if it has held it.
+    fn misses(&mut self, index: Option<u64>) {
+        if let Some(acknowledged) = self.matched.take_if(|matched| index <= Some(*matched)) {
+            tracing::error!(
+                voter = %self.target,
+                acknowledged,
+                "this voter has lost metadata that it had synced, and gets them again: unless its directory was restored from a copy, \
+                 its disk does not keep what it promises and should be replaced"
+            );
+        }
     }
 
     async fn ask_for_vote(
@@ -187,11 +216,18 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
         let AppendEntriesRequest { vote, prev_log_id: previous, entries, leader_commit: commit } = rpc;
+        let last = entries.last().map(|entry| entry.log_id).or(previous);
         let request = Request::Append { vote, previous, entries, commit };
         match self.call(&request, self.append).await? {
-            Reply::Append(AppendReply::Success) => Ok(AppendEntriesResponse::Success),
+            Reply::Append(AppendReply::Success) => {
+                self.matched = self.matched.max(last.map(|id| id.index));
+                Ok(AppendEntriesResponse::Success)
+            }
             Reply::Append(AppendReply::Partial(last)) => Ok(AppendEntriesResponse::PartialSuccess(last)),
-            Reply::Append(AppendReply::Conflict) if previous.is_some() => Ok(AppendEntriesResponse::Conflict),
+            Reply::Append(AppendReply::Conflict) if previous.is_some() => {
+                self.misses(previous.map(|id| id.index));
+                Ok(AppendEntriesResponse::Conflict)
+            }
             Reply::Append(AppendReply::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote)),
             // A conflict with the beginning of the log is impossible, and openraft would panic on it.
             _ => Err(rpc_error(CallError::Unexpected)),
@@ -211,6 +247,9 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         rpc: VoteRequest<TypeConfig<Rt>>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
+        if self.peers.backoff.lock().holds_back(Instant::now()) {
+            return Err(RPCError::Unreachable(Unreachable::new(&BackedOff)));
+        }
         self.ask_for_vote(rpc, true).await
     }
 

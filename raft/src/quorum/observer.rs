@@ -134,7 +134,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
             timeouts: RpcTimeouts { short: config.timeout, append: timeout, snapshot: timeout },
             sessions: AtomicU64::new(0),
             may_vote: AtomicBool::new(false),
-            heard: Mutex::default(),
+            backoff: Mutex::default(),
         });
         let mut loader = MetadataLoader::new(from.clone());
         publishers.into_iter().for_each(|publisher| loader.add_publisher(publisher));

@@ -21,6 +21,7 @@ use super::config::QuorumConfig;
 use super::controller_task::{ControllerTask, Office, QUEUE, Submission};
 use super::description;
 use super::disk_failure::DiskFailure;
+use super::election_backoff::ElectionBackoff;
 use super::error::{LeaderHint, QuorumError};
 use super::formation::{Formation, Standing};
 use super::formation_task::{FormationStatus, FormationTask, Raft};
@@ -321,6 +322,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// This voter then stands for election once the lease that it has given is over, and does not wait for an election time-out on top, which is there for a leader
     /// that is late. Voters do so one after the other, that they do not split the votes.
     pub fn leader_is_dead(&self, leader: NodeId) {
+        self.run().service.peers.backoff.lock().note_death(leader);
         let config = &self.inner.surroundings.config;
         // Others may have heard it a heartbeat later.
         let after_lease = config.heartbeat + STAGGER * self.voters_before_me(leader);
@@ -534,6 +536,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             io::ErrorKind::InvalidData => QuorumStorageError::Corrupt(e.to_string()).into(),
             _ => QuorumError::Snapshot(e.to_string()),
         })?;
+        let lease = Lease::new(&config);
         let peers = Arc::new(Peers {
             me: config.me,
             transport: transport.clone(),
@@ -542,7 +545,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             sessions: AtomicU64::new(0),
             // Who never voted has promised nothing.
             may_vote: AtomicBool::new(!saved.meta.contains_key(&MetaKey::Vote)),
-            heard: Mutex::default(),
+            backoff: Mutex::new(ElectionBackoff::new(lease.length)),
         });
         let (image_tx, image) = watch::channel(MetadataImage::empty());
         let mut loader = MetadataLoader::new(MetadataImage::empty());
@@ -589,7 +592,6 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             began: openraft::async_runtime::Instant::now(),
             office: Office::Lost,
         };
-        let lease = Lease::new(&config);
         let handed_over = watch::Sender::new(None);
         let watching = watch_leadership(raft.clone(), lease, handed_over.subscribe(), leadership.clone());
         let voting = vote_after::<Rt>(lease.length, peers.clone());
@@ -630,7 +632,7 @@ fn is_told<Rt: AsyncRuntime>(
 ) -> Box<dyn Fn() -> bool + Send + Sync> {
     let began = Instant::now();
     Box::new(move || {
-        let heard = peers.heard.lock().map_or(began, |(_, at)| at);
+        let heard = peers.backoff.lock().heard().map_or(began, |(_, at)| at);
         storage.stalled_for() <= HANGS && (heard.elapsed() < SILENT || raft.is_leader())
     })
 }

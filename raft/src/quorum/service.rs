@@ -82,7 +82,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
 
     /// Which leader spoke last, and when.
     pub(crate) fn heard(&self) -> Option<(NodeId, Instant)> {
-        *self.peers.heard.lock()
+        self.peers.backoff.lock().heard()
     }
 
     /// Answers one request.
@@ -164,7 +164,8 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                     AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(vote),
                 };
                 if !matches!(reply, AppendReply::HigherVote(_)) {
-                    *self.peers.heard.lock() = Some((vote.leader_id.voted_for.node_id, Instant::now()));
+                    let leader = vote.leader_id;
+                    self.peers.backoff.lock().hear(leader.term, leader.voted_for.node_id, Instant::now());
                 }
                 Ok(Reply::Append(reply))
             }

@@ -1432,6 +1432,52 @@ fn jitter_and_a_busy_machine_changed_the_controller() {
     }
 }
 
+/// Whoever leads says nothing for a second, after little more in office: without a back-off, a term each time.
+#[test]
+fn leaders_that_stall_were_replaced_without_end() {
+    simulate(|| async {
+        let cluster = Cluster::formed(3).await;
+        let mut terms = BTreeSet::new();
+        for _ in 0..12 {
+            cluster.cut_off(cluster.active().await);
+            Rt::sleep(Duration::from_secs(1)).await;
+            cluster.mend();
+            cluster.active().await;
+            terms.extend(cluster.watch(1).await.terms);
+            Rt::sleep(Duration::from_millis(200)).await;
+        }
+        assert!(terms.len() <= 8, "{terms:?}");
+        // Patience has an end, also with a leader that probes.
+        let deaf = cluster.active().await;
+        cluster.hub.cut.lock().extend((1..=3).map(|other| (NodeId(other), NodeId(deaf))));
+        let cut = tokio::time::Instant::now();
+        cluster.next_active(deaf, 0).await;
+        assert!(cut.elapsed() < Duration::from_secs(7), "{:?}", cut.elapsed());
+    });
+}
+
+#[test]
+fn a_voter_that_had_lost_synced_entries_got_nothing_more_of_that_leader() {
+    simulate(|| async {
+        let cluster = Cluster::formed(3).await;
+        cluster.write(1).await;
+        cluster.agree(1).await;
+        let leader = cluster.active().await;
+        let (liar, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let term = cluster.voter(leader).status().leadership.term;
+        cluster.machines[&NodeId(liar)].disk.lie_about_sync();
+        cluster.write(2).await;
+        cluster.agree(2).await;
+        cluster.watch(1).await;
+        cluster.kill(liar).await;
+        cluster.start(liar).await;
+        cluster.agree(2).await;
+        cluster.kill(other).await;
+        cluster.write(3).await;
+        assert_eq!(cluster.watch(1).await.terms, [term].into());
+    });
+}
+
 #[test]
 fn a_leader_that_can_send_but_not_hear_does_not_block_the_others() {
     simulate(|| async {
