@@ -78,14 +78,15 @@ fn leave_what_can_be_replayed(database: &Path, wal: &Wal) -> Result<(), StorageE
     if wal.is_empty() {
         return Ok(());
     }
-    let flushed = flushed(database)?;
-    for (path, length) in wal.damaged() {
-        tracing::warn!(path = %path.display(), length, "this write-ahead log is torn or damaged: it is cut there");
-        File::options().write(true).open(path).and_then(|file| file.set_len(length)).map_err(io_error)?;
-    }
-    for path in wal.behind_a_hole(flushed) {
+    // These first: once a file is cut, nothing may show the hole behind it.
+    let removed: Vec<&Path> = wal.behind_a_hole(flushed(database)?).collect();
+    for path in &removed {
         tracing::warn!(path = %path.display(), "what comes before this write-ahead log is missing: it is removed");
         fs::remove_file(path).and_then(|()| sync_parent(path)).map_err(io_error)?;
+    }
+    for (path, length) in wal.damaged().filter(|(path, _)| !removed.contains(path)) {
+        tracing::warn!(path = %path.display(), length, "this write-ahead log is torn or damaged: it is cut there");
+        File::options().write(true).open(path).and_then(|file| file.set_len(length)).map_err(io_error)?;
     }
     Ok(())
 }
