@@ -29,6 +29,9 @@ use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPart
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// Of a throttled partition in one answer. Records that producers wait for share that answer, and the commit that follows it.
+const THROTTLED_BYTES: u32 = 256 << 10;
+
 /// Bounds and pauses of a fetcher.
 #[derive(Debug, Clone)]
 pub struct FetcherConfig {
@@ -340,6 +343,7 @@ impl Fetcher {
             .filter_map(|id| {
                 self.unsaid.remove(&id);
                 let state = self.partitions.get_mut(&id)?;
+                let portion = if state.held { THROTTLED_BYTES } else { u32::MAX };
                 (state.in_session, state.held) = (true, false);
                 state.told = Some(state.position.end());
                 Some(FetchPartition {
@@ -349,7 +353,7 @@ impl Fetcher {
                     synced: state.position.synced,
                     last_fetched_epoch: state.position.last_epoch,
                     log_start: state.position.log_start,
-                    max_bytes: self.config.partition_max_bytes,
+                    max_bytes: self.config.partition_max_bytes.min(portion),
                 })
             })
             .collect();

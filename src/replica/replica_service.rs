@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Of one answer, for all partitions together in which the follower is catching up.
+/// Of one answer, for all partitions together in which the follower is catching up; the last batch may exceed it.
 const COPY_BYTES: usize = 2 << 20;
 
 /// Where the replicas of this broker are found.
@@ -166,12 +166,15 @@ impl ReplicaService {
                 slot.session.lock().put_back(ready[i..].iter().map(|left| left.id));
                 break;
             }
-            let limit = ReadLimit { max_bytes: (asked.max_bytes as usize).min(room), at_least_one: size == 0 };
+            // Copies come last: one that is asked for in portions below its batches would never be the first of an answer.
+            let at_least_one = size == 0 || is_copy;
+            let limit = ReadLimit { max_bytes: (asked.max_bytes as usize).min(room), at_least_one };
             let Some(answer) = self.read(slot, *asked, limit, may_block) else {
                 slot.session.lock().put_back(ready.iter().map(|all| all.id));
                 return Collected::OnDisk;
             };
-            if answer.batches.is_empty() && !limit.at_least_one && self.has_more(slot, *asked) {
+            let is_too_large = size > 0 && answer.batches.first().is_some_and(|batch| size + batch.len() > max_bytes);
+            if is_too_large || (answer.batches.is_empty() && !at_least_one && self.has_more(slot, *asked)) {
                 // Its next batch did not fit any more.
                 slot.session.lock().put_back([asked.id]);
                 continue;

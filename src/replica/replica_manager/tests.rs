@@ -370,6 +370,16 @@ async fn a_store_that_was_not_reopened_whole_counted_as_online() {
 /// Partitions come in the order of their ids: as long as one was copied, what producers waited for behind it was not even sent.
 #[tokio::test]
 async fn copies_came_before_what_producers_wait_for() {
+    assert_eq!(two_answers(1, 1 << 20), [vec![Q], vec![P]]);
+}
+
+#[tokio::test]
+async fn a_copy_with_batches_above_its_portion_waited_until_nobody_produced() {
+    assert_eq!(two_answers(1 << 20, 1), [vec![Q, P], vec![]]);
+}
+
+/// Of which partitions they bring records to a follower that copies `P` and is in sync for `Q`.
+fn two_answers(max_bytes: u32, of_partition: u32) -> [Vec<TopicIdPartition>; 2] {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
@@ -386,7 +396,7 @@ async fn copies_came_before_what_producers_wait_for() {
         synced: 0,
         last_fetched_epoch: LeaderEpoch::NONE,
         log_start: 0,
-        max_bytes: 1 << 20,
+        max_bytes: of_partition,
     };
     let request = ReplicaFetchRequest {
         cluster: log.0.cluster.cluster_id().expect("formed"),
@@ -394,16 +404,15 @@ async fn copies_came_before_what_producers_wait_for() {
         broker_epoch: BrokerEpoch(2),
         session: SessionTurn::default(),
         max_wait_ms: 0,
-        max_bytes: 1,
+        max_bytes,
         changed: [P, Q].map(from_the_start).into(),
         forgotten: vec![],
     };
     let service = manager.service().expect("the cluster is known");
     let slot = service.begin(&request).expect("a session");
-    let next = || match service.collect(&slot, 1, true, true) {
+    let next = || match service.collect(&slot, max_bytes as usize, true, true) {
         Collected::Answer(read) => read.iter().filter(|read| !read.batches.is_empty()).map(|read| read.id).collect(),
         other => panic!("{other:?}"),
     };
-    let [first, second]: [Vec<TopicIdPartition>; 2] = [next(), next()];
-    assert_eq!((first, second), (vec![Q], vec![P]));
+    [next(), next()]
 }
