@@ -97,7 +97,13 @@ fn text() -> String {
         let here = row.map_or("–".to_owned(), |row| range(&row.offered));
         let remark = match row {
             None => missing(*key).to_owned(),
-            Some(row) if row.offered != row.accepted => format!("answered from {} on", row.accepted.start()),
+            Some(row) if row.offered != row.accepted => {
+                let from = format!("answered from {} on", row.accepted.start());
+                match difference(*key) {
+                    "" => from,
+                    more => format!("{from}; {more}"),
+                }
+            }
             Some(_) => difference(*key).to_owned(),
         };
         let (theirs, shown) = (range(&key.versions()), quoted(checks::of_request(*key)));
@@ -172,6 +178,9 @@ fn difference(key: ApiKey) -> &'static str {
         ApiKey::UpdateFeatures => "the one feature is `metadata.version`, whose levels are Rookery's own",
         ApiKey::OffsetFetch => {
             "with `require_stable`, a broker that is not the coordinator also calls each partition unstable: only so does librdkafka ask again"
+        }
+        ApiKey::Produce => {
+            "for ten minutes after an election, a producer that the partition does not know, and that does not begin at sequence 0, hears NOT_LEADER_OR_FOLLOWER once: its first batch may be under way"
         }
         ApiKey::FindCoordinator => "6 is for share groups",
         ApiKey::ApiVersions => "5 lets a client name the node it means (KIP-1242)",

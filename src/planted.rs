@@ -75,6 +75,8 @@ mod switch {
         KeepWaitersOfEndedTerm,
         /// What comes behind a refused batch is judged by its sequence.
         ForgetRefused,
+        /// An unknown producer begins at any sequence, at its first try.
+        BeginAtAnySequence,
         /// A leader tells a gap that may be its own: it may have been deposed.
         TrustOwnGap,
         /// A leader that nobody confirms serves on.

@@ -835,8 +835,10 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             assert_eq!(names(&all), [("__consumer_offsets".into(), 1), ("t".into(), 1)]);
         }
         ApiKey::DescribeProducers => {
-            let mut records = RecordBatchBuilder::new().producer(9, 3, 7);
-            records.push(1234, None, Some(b"v"), &[]);
+            let mut records = RecordBatchBuilder::new().producer(9, 3, 0);
+            for _ in 0..8 {
+                records.push(1234, None, Some(b"v"), &[]);
+            }
             let how = acks_of_leader(LeaderEpoch::NONE);
             let partition = f.handlers.replicas.partition(P).expect("a replica");
             partition.append_as_leader(records.build().expect("a batch").into_bytes(), how).expect("appended");

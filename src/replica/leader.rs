@@ -164,6 +164,7 @@ pub struct LeaderState {
     leader_epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
     epoch_start_offset: i64,
+    began: Duration,
     followers: BTreeMap<NodeId, FollowerReplica>,
     replication_factor: usize,
     isr: IsrState,
@@ -196,6 +197,7 @@ impl LeaderState {
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
             epoch_start_offset: log_end,
+            began: now,
             followers,
             replication_factor: state.replication_factor,
             isr: IsrState::Committed { isr: state.isr.clone() },
@@ -204,6 +206,11 @@ impl LeaderState {
             lag_max,
             propose_not_before: Duration::ZERO,
         }
+    }
+
+    /// When this term began.
+    pub fn began(&self) -> Duration {
+        self.began
     }
 
     #[cfg(test)]

@@ -12,6 +12,7 @@
 //! | [`replica_service`], [`replica_session`], `replica_lane` | a leader's side of those streams |
 //! | [`isr_task`] | proposals on their way to the controller |
 //! | `refused` | producers that were refused: what they had in flight behind it |
+//! | `unknown_producers` | producers that the log does not know: where they may begin |
 //! | [`replica_manager::repair`], [`replica_manager::scrub`] | damaged data: mended from other replicas; looked for |
 //! | [`replica_manager::delete_records`] | DeleteRecords: log starts that move on every live replica |
 //! | [`replica_manager::consumer_fetch`] | consumers' fetches, which wait for records |
@@ -51,6 +52,10 @@ mod strays;
 #[cfg(test)]
 pub(crate) mod testing;
 mod throttle;
+mod unknown_producers;
+
+#[cfg(test)]
+pub(crate) use simulation::newcomers::run as simulate_newcomers;
 
 #[cfg(test)]
 pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::Violation> {

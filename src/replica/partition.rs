@@ -45,6 +45,7 @@ use super::partition_leader::check_epoch;
 use super::purgatory::{ProduceWaiter, Purgatory, PurgatoryLimit};
 use super::readers::Readers;
 use super::refused::RefusedProducers;
+use super::unknown_producers::UnknownProducers;
 use crate::planted::planted;
 use crate::storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
 use bytes::Bytes;
@@ -306,6 +307,7 @@ pub struct Partition {
     pub(super) produces: Arc<Mutex<Purgatory<ProduceWaiter>>>,
     pub(super) readers: Arc<Readers>,
     pub(super) refused: RefusedProducers,
+    pub(super) unknown_producers: UnknownProducers,
 }
 
 impl Partition {
@@ -340,6 +342,7 @@ impl Partition {
             produces: Arc::default(),
             readers: Arc::default(),
             refused: RefusedProducers::default(),
+            unknown_producers: UnknownProducers::default(),
         });
         partition.listen(&log);
         partition

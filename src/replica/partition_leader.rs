@@ -172,6 +172,10 @@ impl Partition {
             }
             permit = Some(self.context.config.produce_purgatory.try_acquire().ok_or(ReplicaError::Overloaded)?);
         }
+        let began = || self.with_leader(super::leader::LeaderState::began).unwrap_or(now);
+        if first.continues_unknown(&role.log) && !self.unknown_producers.admit(first, began(), now) {
+            return Err(ReplicaError::NotLeaderOrFollower);
+        }
         let append = LeaderAppend {
             leader_epoch: role.leader_epoch,
             timestamp_type: how.timestamp_type,

@@ -5,8 +5,8 @@
 //! leaves a gap. The same if it appended one, its leadership ended, the batch was cut from its log or lost with an unsynced tail, and
 //! it leads again when the next arrives. `OUT_OF_ORDER_SEQUENCE_NUMBER` would be the truth and do harm: librdkafka takes it as proof that nothing
 //! behind the gap was ever written, begins a new producer epoch and sends everything unacknowledged anew, also what an
-//! earlier leader appended and this one has: duplicates. Worse where the log knows nothing of the producer yet: it would
-//! accept the later batch, and the refused one could never follow.
+//! earlier leader appended and this one has: duplicates. (Where the log knows nothing of the producer yet, and so
+//! sees no gap: module `unknown_producers`.)
 //!
 //! So a batch behind a refused one gets the refusal of the first. The client then sends all of them again, in order and
 //! unchanged, and the log tells duplicates from news.
@@ -73,6 +73,11 @@ impl From<&RecordBatchHeader> for ProducerBatch {
 impl ProducerBatch {
     fn is_idempotent(self) -> bool {
         self.producer_id >= 0
+    }
+
+    /// Whether it goes on from batches of a producer of which this log knows nothing.
+    pub fn continues_unknown(self, log: &PartitionLog) -> bool {
+        self.is_idempotent() && self.first_sequence > 0 && !log.knows_producer(self.producer_id)
     }
 }
 

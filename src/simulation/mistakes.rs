@@ -87,8 +87,10 @@ impl Row {
     fn run(&self, seed: u64) -> Option<&'static str> {
         let run = || match self.simulation.as_str() {
             "replicas" => crate::replica::simulate(seed),
+            "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
             "cluster" => cluster::run(seed, false).0.map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),
+            "deposed" => cluster::schedules::deposed(seed).map(drop),
             "moves" => cluster::schedules::moving(seed).map(drop),
             "votes" => cluster::schedules::voting(seed).map(drop),
             "caching" => cluster::schedules::caching(seed).map(drop),

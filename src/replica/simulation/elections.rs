@@ -71,3 +71,16 @@ fn a_fetch_that_had_waited_for_a_stopped_leader_confirmed_it() {
     fetch(&mut leader);
     assert!(matches!(third(&leader), Err(ReplicaError::Append(AppendError::OutOfOrderSequence { expected: 1, .. }))));
 }
+
+#[test]
+fn a_producer_that_has_expired_goes_on_with_its_second_try() {
+    let leader = Leader::new();
+    leader.append(0);
+    assert_eq!(leader.node.partition.log().expire_producers(i64::MAX, 1), 1);
+    let send = |sequence| leader.node.try_append(batch(7, sequence, 0)).map(|taken| taken.info.last_offset);
+    assert_eq!([1, 2].map(send), [const { Err(ReplicaError::NotLeaderOrFollower) }; 2]);
+    assert_eq!([1, 2].map(send), [Ok(1), Ok(2)]);
+    assert_eq!(leader.node.partition.log().expire_producers(i64::MAX, 1), 1);
+    leader.node.confirm(leader.node.pass(11 * 60_000));
+    assert_eq!(send(3), Ok(3), "at its first, long after the election");
+}

@@ -11,6 +11,7 @@
 mod controller;
 mod elections;
 mod late_answers;
+pub(super) mod newcomers;
 mod races;
 mod world;
 

@@ -519,6 +519,15 @@ impl World {
         }
     }
 
+    /// A batch of somebody else's reaches a broker; what its acknowledgement waits for, if it is taken.
+    pub fn send(&mut self, to: usize, records: Bytes) -> Option<AckWait> {
+        let node = Some(&self.nodes[to]).filter(|node| node.up)?;
+        node.context.heartbeat_answered(node.context.clock.now());
+        let taken = node.partition.append_as_leader(records, by_client());
+        self.settle();
+        taken.ok().map(|outcome| outcome.wait)
+    }
+
     fn give_up_waiting(&mut self) {
         let at = self.rng.random_range(0..PRODUCERS);
         self.producers[at].disconnect();
@@ -1122,7 +1131,7 @@ impl World {
         Ok(())
     }
 
-    fn logs(&self) -> Vec<(NodeId, Vec<Record>)> {
+    pub fn logs(&self) -> Vec<(NodeId, Vec<Record>)> {
         let usable = self.nodes.iter().filter(|node| !node.failed);
         let all = usable.map(|node| {
             let log = node.partition.log();

@@ -74,9 +74,7 @@ impl World {
                 if matches!(refusal, ReplicaError::Append(AppendError::OutOfOrderSequence { .. }))
                     && self.partitions[&id].had_unclean_elections()
                 {
-                    producer.id += PRODUCERS as i64;
-                    (producer.sequence, producer.value) = (0, self.next_value);
-                    self.next_value += 1;
+                    self.begin_anew(at);
                     return Ok(());
                 }
                 return no_gap(producer.id, producer.sequence, &refusal);
@@ -95,6 +93,17 @@ impl World {
         let lease = SESSION + Duration::from_secs(1);
         let times = (Duration::from_millis(running), Duration::from_millis(self.now));
         self.fenced.took_a_record(to, epoch, times, lease)
+    }
+
+    /// Under another id; what it had under way stays unknown.
+    pub(super) fn begin_anew(&mut self, at: usize) {
+        let producer = &mut self.producers[at];
+        if matches!(producer.state, ProducerState::Waiting { .. }) {
+            producer.state = ProducerState::Idle { not_before: self.now };
+        }
+        producer.id += PRODUCERS as i64;
+        (producer.sequence, producer.value) = (0, self.next_value);
+        self.next_value += 1;
     }
 
     fn acknowledged(

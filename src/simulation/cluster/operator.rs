@@ -143,8 +143,12 @@ impl World {
         }
         // Where one replica is enough the others are soon behind.
         if self.chance(50) && !self.machines.iter().any(|machine| machine.lost) {
-            (self.wishes.min_insync, self.wishes.least_insync) = (1, 1);
+            self.let_one_replica_do();
         }
+    }
+
+    pub(super) fn let_one_replica_do(&mut self) {
+        (self.wishes.min_insync, self.wishes.least_insync) = (1, 1);
     }
 
     /// Mostly so that they count before they are synced. When all who had them lose power, an election may take some.

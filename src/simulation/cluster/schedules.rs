@@ -14,6 +14,11 @@ pub(crate) fn without_quorum(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_without_quorum).0
 }
 
+/// A leader is cut off from the other nodes for longer than its lease, and clients still reach it.
+pub(crate) fn deposed(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_deposed).0
+}
+
 /// Replicas are moved while everything else happens.
 pub(crate) fn moving(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_moving).0
@@ -35,6 +40,10 @@ const NO_QUORUM: u64 = 15_000;
 const ACK_WITHIN: u64 = 1_000;
 
 impl World {
+    fn pass(&mut self, millis: u64) -> Result<(), Violation> {
+        (0..millis).try_for_each(|_| self.tick(false))
+    }
+
     fn until_whole(&mut self) -> Result<(), Violation> {
         self.until(20_000, "a whole cluster", |world| {
             world.topic.is_some() && world.all_partitions(|p| p.isr.len() == NODES as usize) && world.is_whole()
@@ -55,8 +64,25 @@ impl World {
         self.lose_disk(wiped, 50, true);
         self.crash(dead, 6_000);
         self.network.mend();
-        let end = self.now + 5_000;
-        self.until(6_000, "five seconds", |world| world.now >= end)?;
+        self.pass(5_000)?;
+        self.end_whole()
+    }
+
+    /// At first its log has gaps for what producers send; then they begin anew, and it has none. Only its lease stops it, not the want of replicas.
+    fn run_deposed(&mut self) -> Result<Seen, Violation> {
+        self.let_one_replica_do();
+        self.until_whole()?;
+        self.pass(1_000)?;
+        let at = self.rng.random_range(0..self.machines.len());
+        self.isolate(at, u64::MAX, (true, true));
+        for time in [5_000, 1_000, 1_000] {
+            self.pass(time)?;
+            (0..self.producers.len()).for_each(|producer| self.begin_anew(producer));
+        }
+        self.end_whole()
+    }
+
+    fn end_whole(&mut self) -> Result<Seen, Violation> {
         self.heal();
         self.until(HEALED_WITHIN, "everything whole again", World::is_whole)?;
         self.final_checks()?;
@@ -87,8 +113,8 @@ impl World {
 
     fn run_without_quorum(&mut self) -> Result<Seen, Violation> {
         self.until_whole()?;
-        let settled = self.now + self.rng.random_range(300..3_000);
-        self.until(3_000, "some time", |world| world.now >= settled)?;
+        let settling = self.rng.random_range(300..3_000);
+        self.pass(settling)?;
         self.stop_votes(u64::MAX);
         let end = self.now + NO_QUORUM;
         let mut last: Vec<(u64, u64)> = self.producers.iter().map(|producer| (producer.value, self.now)).collect();
@@ -104,9 +130,6 @@ impl World {
                 }
             }
         }
-        self.heal();
-        self.until(HEALED_WITHIN, "everything whole again", World::is_whole)?;
-        self.final_checks()?;
-        Ok(self.seen.clone())
+        self.end_whole()
     }
 }

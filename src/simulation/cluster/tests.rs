@@ -111,6 +111,11 @@ fn data_goes_on_without_a_quorum() {
     every_seed(seeds(4, 10), schedules::without_quorum);
 }
 
+#[test]
+fn a_leader_that_is_cut_off_stops_serving() {
+    every_seed(seeds(4, 20), schedules::deposed);
+}
+
 /// Runs some seeds; together they have to see all of this.
 fn some_see(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
     let mut total = Seen::default();

@@ -11,6 +11,7 @@
 //! | `unfenced` | a broker is unfenced only once it has applied its own registration |
 //! | `candidates` | every member of ISR and ELR, and whoever is elected, holds everything committed |
 //! | `no_duplicate` | an idempotent producer's value lies at one offset |
+//! | `in_order` | no batch of an idempotent producer overtakes an earlier one, whichever brokers they go to |
 //! | `no_gap` | a producer that sends in order, several batches ahead, never hears of a gap |
 //! | `one_history` | the metadata log has one content at one offset, on whatever node; what was answered stays |
 //! | `one_cluster` | there is one cluster id, ever |
@@ -24,6 +25,7 @@ mod candidates;
 mod fenced_isr;
 mod fenced_leader;
 mod high_watermark;
+mod in_order;
 mod liveness;
 mod no_duplicate;
 mod no_gap;
@@ -39,6 +41,7 @@ pub(crate) use candidates::candidate;
 pub(crate) use fenced_isr::fenced_isr;
 pub(crate) use fenced_leader::FencedLeader;
 pub(crate) use high_watermark::HighWatermarks;
+pub(crate) use in_order::in_order;
 pub(crate) use liveness::stuck;
 pub(crate) use no_duplicate::no_duplicate;
 pub(crate) use no_gap::no_gap;

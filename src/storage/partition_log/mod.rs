@@ -365,6 +365,11 @@ impl PartitionLog {
         self.state.lock().producers.has_reached(producer_id, epoch, sequence)
     }
 
+    /// Whether a producer has written here, and has not expired.
+    pub fn knows_producer(&self, producer_id: i64) -> bool {
+        self.state.lock().producers.producers().contains_key(&producer_id)
+    }
+
     /// Forgets producers idle for `producer.id.expiration.ms` or longer; how many.
     pub fn expire_producers(&self, now_ms: i64, expiration_ms: i64) -> usize {
         self.state.lock().producers.expire(now_ms, expiration_ms)

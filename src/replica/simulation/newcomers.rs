@@ -1,0 +1,77 @@
+//! Producers that are new to the partition, and whose first batches go to different brokers while everything else happens.
+//!
+//! They send as the Java client does: a batch goes to whoever seems to lead, also while earlier ones wait elsewhere; it is sent again
+//! only when it is the oldest one without an acknowledgement.
+
+use super::world::World;
+use crate::replica::partition_leader::AckWait;
+use crate::replica::purgatory::DelayedProduce;
+use crate::simulation::batches::batch;
+use crate::simulation::invariants::{Violation, in_order};
+use crate::simulation::{every_seed, seeds};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+/// Of each.
+const BATCHES: i32 = 3;
+/// Above the ids and the values of the world's own producers.
+const FIRST: u64 = 1 << 32;
+
+struct Newcomer {
+    /// Also the value of its first batch.
+    id: u64,
+    sent: i32,
+    acknowledged: i32,
+    /// For the oldest batch without an acknowledgement.
+    waiting: Option<DelayedProduce>,
+}
+
+impl Newcomer {
+    fn new(id: u64) -> Self {
+        Self { id, sent: 0, acknowledged: 0, waiting: None }
+    }
+
+    fn step(&mut self, world: &mut World, rng: &mut StdRng) {
+        if let Some(result) = self.waiting.as_mut().and_then(DelayedProduce::try_result) {
+            self.acknowledged += i32::from(result.is_ok());
+            self.waiting = None;
+        } else if self.sent < BATCHES && rng.random_bool(0.2) {
+            self.send(self.sent, world, rng);
+            self.sent += 1;
+        } else if self.acknowledged < self.sent && rng.random_bool(if self.waiting.is_some() { 0.01 } else { 0.2 }) {
+            self.send(self.acknowledged, world, rng);
+        }
+    }
+
+    fn send(&mut self, sequence: i32, world: &mut World, rng: &mut StdRng) {
+        let taken = world.send(rng.random_range(0..3), batch(self.id as i64, sequence, self.id + sequence as u64));
+        if let (true, Some(AckWait::Committed(wait))) = (sequence == self.acknowledged, taken) {
+            self.waiting = Some(wait);
+        }
+    }
+}
+
+/// One run: how many of them had everything acknowledged.
+pub(crate) fn run(seed: u64) -> Result<u64, Violation> {
+    let (mut world, mut rng) = (World::new(seed), StdRng::seed_from_u64(seed ^ FIRST));
+    let mut newcomer = Newcomer::new(FIRST);
+    for _ in 0..1000 {
+        world.step();
+        newcomer.step(&mut world, &mut rng);
+        world.check()?;
+        if newcomer.acknowledged == BATCHES {
+            newcomer = Newcomer::new(newcomer.id + BATCHES as u64);
+        }
+    }
+    world.heal()?;
+    for (_, log) in world.logs() {
+        (FIRST..=newcomer.id).step_by(BATCHES as usize).try_for_each(|id| in_order(id..id + BATCHES as u64, &log))?;
+    }
+    Ok((newcomer.id - FIRST) / BATCHES as u64)
+}
+
+#[test]
+fn the_first_batch_of_a_producer_was_overtaken_at_another_leader() {
+    let served: u64 = every_seed(seeds(100, 1), run).iter().sum();
+    assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || served > 0, "nobody got through");
+}
