@@ -1,6 +1,7 @@
 //! A cluster for tests: a controller that decides alone, and what it leaves in the image. Its clock stands at the time of each request.
 
 use super::why::Scene;
+use crate::broker::VoterState;
 use crate::gossip::Liveness;
 use rookery_raft::controller::{
     AlterPartitionRequest, BrokerHeartbeatRequest, Controller, ControllerConfig, ControllerRequest, ControllerResponse,
@@ -159,7 +160,7 @@ impl Scenario {
             node: NodeId(1),
             image: self.image.clone(),
             controller: Some(NodeId(1)),
-            has_majority: Some(true),
+            voters: self.epochs.keys().map(|id| (*id, VoterState::Votes)).collect(),
             liveness: liveness.iter().map(|(id, liveness)| (NodeId(*id), *liveness)).collect(),
         }
     }

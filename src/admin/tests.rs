@@ -35,8 +35,7 @@ impl NodeView for Fake {
     }
     fn scene(&self) -> BoxFuture<'_, Scene> {
         let (node, image) = (NodeId(7), self.image());
-        let scene =
-            Scene { node, image, controller: None, has_majority: None, liveness: std::collections::BTreeMap::new() };
+        let scene = Scene { node, image, controller: None, voters: [].into(), liveness: [].into() };
         Box::pin(async { scene })
     }
 }

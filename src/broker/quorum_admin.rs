@@ -35,6 +35,14 @@ pub enum VoterState {
     Unreachable,
 }
 
+impl VoterState {
+    /// Whether most voters vote; `None` where they are not known.
+    pub fn has_majority(voters: &BTreeMap<NodeId, VoterState>) -> Option<bool> {
+        let votes = voters.values().filter(|state| **state == VoterState::Votes).count();
+        (!voters.is_empty()).then_some(votes * 2 > voters.len())
+    }
+}
+
 /// A change of the voters, as an operator asks for it. A directory that is not named ([`DirectoryId::NONE`]) is whichever the node has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VoterChange {

@@ -63,9 +63,11 @@ pub async fn run(arguments: ProduceArguments) -> Result<()> {
     let producer_id = client.patiently(producer_id).await?;
     let mut leaders: Vec<_> = found.partitions.iter().map(|p| (p.partition_index, p.leader_id)).collect();
     leaders.sort_unstable();
+    // Many short runs spread over all partitions.
+    let next = rand::random_range(0..leaders.len().max(1));
     let partitions = leaders.into_iter().map(|(_, leader)| (leader, 0)).collect();
     let waiting = BTreeMap::new();
-    let mut producer = Producer { client, topic, producer_id, partitions, next: 0, waiting, acknowledged: 0 };
+    let mut producer = Producer { client, topic, producer_id, partitions, next, waiting, acknowledged: 0 };
     if std::io::stdin().is_terminal() {
         say(format_args!("each line becomes a record of topic {}; end with Ctrl-D", producer.topic));
     }

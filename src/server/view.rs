@@ -22,7 +22,6 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -64,7 +63,7 @@ impl View {
 
     async fn quorum(&self) -> QuorumSummary {
         let voters = self.admin.voters().await;
-        let has_majority = has_majority(&voters);
+        let has_majority = VoterState::has_majority(&voters);
         let name = |state| match state {
             VoterState::Votes => "votes",
             VoterState::NoVote => "no vote",
@@ -223,18 +222,12 @@ impl NodeView for View {
                 node: self.node,
                 image: self.metadata.image(),
                 controller: self.metadata.controller(),
-                has_majority: has_majority(&voters),
+                voters,
                 liveness: gossip.iter().flat_map(|view| &view.members).map(|(id, m)| (*id, m.liveness)).collect(),
             }
         }
         .boxed()
     }
-}
-
-/// Whether most voters vote; `None` where they are not known.
-fn has_majority(voters: &BTreeMap<NodeId, VoterState>) -> Option<bool> {
-    let votes = voters.values().filter(|state| **state == VoterState::Votes).count();
-    (!voters.is_empty()).then_some(votes * 2 > voters.len())
 }
 
 impl NodeActions for View {

@@ -5,6 +5,7 @@ use super::{Scene, Why};
 use crate::admin::Problem;
 use crate::admin::events::{because, concerns_broker, what};
 use crate::admin::time::rfc3339;
+use crate::broker::VoterState;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::BrokerRegistration;
 use rookery_raft::image::events::{Event, Happening};
@@ -67,10 +68,16 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
         ),
         () if broker.fenced => (Some(format!("broker {id} to apply the metadata log up to its registration")), None),
         () if broker.shutting_down => (Some("its leaderships to move".to_owned()), None),
-        () if scene.accused(id).is_some() => (Some("the active controller to verify it".to_owned()), None),
+        () if scene.accused(id).is_some() => {
+            (Some("the active controller to verify it".to_owned()), scene.quorum_to_mend())
+        }
         () => (None, Some(format!("look at the disk and at the log of broker {id}"))),
     };
-    let answer = chain.answer(scene, format!("broker {id}"), summary, last);
+    let mut answer = chain.answer(scene, format!("broker {id}"), summary, last);
+    if healthy && scene.voters.get(&id) == Some(&VoterState::NoVote) {
+        answer.summary += "; but its vote in the metadata quorum went with its old disk";
+        return Ok(Why { what_to_do: Some(format!("`rookery quorum add {id}` makes it a voter again")), ..answer });
+    }
     Ok(Why { healthy, waiting_for, what_to_do, ..answer })
 }
 

@@ -15,6 +15,7 @@ pub use group::{GroupState, group};
 pub use partition::partition;
 
 use super::events::{EventView, set};
+use crate::broker::VoterState;
 use crate::gossip::Liveness;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
@@ -32,8 +33,8 @@ pub struct Scene {
     pub image: Arc<MetadataImage>,
     /// The active controller, if it knows one.
     pub controller: Option<NodeId>,
-    /// Whether most voters answer; `None` where that is not known.
-    pub has_majority: Option<bool>,
+    /// How each voter answers; empty where they are not known.
+    pub voters: BTreeMap<NodeId, VoterState>,
     /// What gossip says of the others; empty where it is off.
     pub liveness: BTreeMap<NodeId, Liveness>,
 }
@@ -78,10 +79,14 @@ pub struct Reason {
 }
 
 impl Scene {
+    fn has_lost_majority(&self) -> bool {
+        VoterState::has_majority(&self.voters) == Some(false)
+    }
+
     /// What stands in the way of any decision at all.
     fn undecidable(&self) -> Option<&'static str> {
-        match (self.controller, self.has_majority) {
-            (_, Some(false)) => {
+        match (self.controller, self.has_lost_majority()) {
+            (_, true) => {
                 Some("the metadata quorum has no majority: nobody can be fenced or elected until more voters are back")
             }
             (None, _) => Some("no active controller is known here: nothing is decided until there is one"),
@@ -92,7 +97,7 @@ impl Scene {
     /// Why the leader of a partition may not speak for it: a controller confirms leaders, and without one all other in-sync replicas have to.
     fn unconfirmed(&self, partition: &PartitionRegistration) -> Option<String> {
         let leader = partition.leader;
-        if self.has_majority != Some(false) || !partition.has_leader() || partition.replicas.len() == 1 {
+        if !self.has_lost_majority() || !partition.has_leader() || partition.replicas.len() == 1 {
             return None;
         }
         let others: Vec<NodeId> = partition.isr.iter().copied().filter(|id| *id != leader).collect();
@@ -110,17 +115,20 @@ impl Scene {
 
     /// What to do where nothing can be decided.
     fn quorum_to_mend(&self) -> Option<String> {
-        let lost = self.has_majority == Some(false);
-        lost.then(|| {
+        self.has_lost_majority().then(|| {
             "start more voters of the metadata quorum: `rookery quorum status` tells which do not answer".to_owned()
         })
     }
 
-    /// What gossip says against a node, in words.
+    /// What speaks against a node, in words. Gossip on a node that is alone accuses nobody: the voters are asked, too.
     fn accused(&self, id: NodeId) -> Option<String> {
-        let liveness = *self.liveness.get(&id)?;
-        let accused = matches!(liveness, Liveness::Suspect | Liveness::Down);
-        accused.then(|| format!("gossip on node {} holds broker {id} {}", self.node, liveness.as_str()))
+        match (self.liveness.get(&id), self.voters.get(&id)) {
+            (Some(liveness @ (Liveness::Suspect | Liveness::Down)), _) => {
+                Some(format!("gossip on node {} holds broker {id} {}", self.node, liveness.as_str()))
+            }
+            (_, Some(VoterState::Unreachable)) => Some(format!("broker {id} does not answer node {}", self.node)),
+            _ => None,
+        }
     }
 }
 

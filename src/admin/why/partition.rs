@@ -6,7 +6,7 @@ use super::{Scene, Why};
 use crate::admin::Problem;
 use crate::admin::events::{because, set, transition};
 use rookery_raft::ids::{DirectoryId, NodeId};
-use rookery_raft::image::events::{Event, PartitionChangeKind};
+use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
 use rookery_raft::record::{LeaderRecoveryState, PartitionRegistration};
 
 /// Why a partition is as it is.
@@ -44,7 +44,11 @@ impl Asked<'_> {
     /// The newest event that lists this partition in one of these ways.
     fn newest(&self, test: impl Fn(PartitionChangeKind, &Event) -> bool) -> Option<Found<'_>> {
         let (topic, number) = (self.topic, self.number);
-        self.scene.newest(|event| event.what.partition(topic, number).is_some_and(|(kind, _)| test(kind, event)))
+        let lists = |event: &Event| event.what.partition(topic, number).is_some_and(|(kind, _)| test(kind, event));
+        // What came before was about another topic of this name.
+        let creates =
+            |event: &Event| matches!(event.what, Happening::TopicsCreated(_)) && event.what.concerns_topic(topic);
+        self.scene.newest(|event| lists(event) || creates(event)).filter(|(_, event)| lists(event))
     }
 
     /// An event as far as it is about this partition.
@@ -62,9 +66,7 @@ impl Asked<'_> {
     fn last(&self) -> Option<Found<'_>> {
         let (topic, number) = (self.topic, self.number);
         self.scene.newest(|event| match &event.what {
-            rookery_raft::image::events::Happening::PartitionsChanged { .. } => {
-                event.what.partition(topic, number).is_some()
-            }
+            Happening::PartitionsChanged { .. } => event.what.partition(topic, number).is_some(),
             what => what.concerns_topic(topic),
         })
     }
@@ -143,17 +145,19 @@ impl Asked<'_> {
         Why { waiting_for: Some(waiting_for), what_to_do: Some(what_to_do), ..answer }
     }
 
-    /// Where its replicas move, and what for that is waited for.
-    fn moving(&self, chain: &mut Chain, waiting: &mut Vec<String>) -> String {
+    /// Where its replicas move, what holds that up, and what it waits for.
+    fn moving(&self, chain: &mut Chain, said: &mut Vec<String>, waiting: &mut Vec<String>) -> String {
         let p = self.p;
-        let target = p.target();
-        for replica in target.iter().copied().filter(|id| !p.isr.contains(id)) {
+        for replica in p.adding.iter().copied().filter(|id| !p.isr.contains(id)) {
             waiting.push(match self.trouble(chain, replica) {
-                Some(trouble) => trouble,
+                Some(trouble) => {
+                    said.push(format!("the move is held up: {trouble}"));
+                    format!("broker {replica} to come back and copy what is there")
+                }
                 None => format!("broker {replica} to copy what is there"),
             });
         }
-        format!("; its replicas move to {}", set(&target))
+        format!("; its replicas move to {}", set(&p.target()))
     }
 
     fn with_leader(&self) -> Why {
@@ -163,9 +167,10 @@ impl Asked<'_> {
         let unrecovered = p.recovery_state == LeaderRecoveryState::Recovering;
         if unrecovered {
             said.push("its leader was elected UNCLEANLY: committed records may be lost".to_owned());
-            if let Some(found) = self.newest(|kind, _| kind == PartitionChangeKind::UncleanLeader) {
-                self.link(&mut chain, found);
-            }
+        }
+        // Also once all is well again: it is why records are missing.
+        if let Some(found) = self.newest(|kind, _| kind == PartitionChangeKind::UncleanLeader) {
+            self.link(&mut chain, found);
         }
         let mut waiting = Vec::new();
         let is_expected = |r: &NodeId| !p.isr.contains(r) && !p.adding.contains(r) && !p.removing.contains(r);
@@ -203,6 +208,7 @@ impl Asked<'_> {
             waiting.push("the active controller to verify it".to_owned());
         }
         said.extend(scene.unconfirmed(p));
+        let moving = if p.is_reassigning() { self.moving(&mut chain, &mut said, &mut waiting) } else { String::new() };
         let healthy = said.is_empty() && scene.undecidable().is_none();
         if !healthy {
             chain.undecided(scene, p.isr.iter().copied());
@@ -210,11 +216,13 @@ impl Asked<'_> {
         if said.is_empty() {
             said.extend(scene.undecidable().map(str::to_owned));
         }
-        let mut state =
-            format!("leader {} (epoch {}), in sync {} of {}", p.leader, p.leader_epoch, set(&p.isr), set(&p.replicas));
-        if p.is_reassigning() {
-            state.push_str(&self.moving(&mut chain, &mut waiting));
-        }
+        let state = format!(
+            "leader {} (epoch {}), in sync {} of {}{moving}",
+            p.leader,
+            p.leader_epoch,
+            set(&p.isr),
+            set(&p.replicas)
+        );
         let preferred = p.replicas.first().copied().unwrap_or(NodeId::NONE);
         let summary = match () {
             () if !healthy => format!("{state}; {}", said.join("; ")),

@@ -5,7 +5,9 @@ use crate::client::ClientError;
 use crate::coordinator::group::partition_of;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_groups::DescribedGroup;
-use rookery_raft::controller::{ControllerRequest, EnsureInternalTopicRequest};
+use rookery_raft::controller::{
+    AlterPartitionReassignmentsRequest, ControllerRequest, EnsureInternalTopicRequest, PartitionReassignment,
+};
 use rookery_raft::ids::{BrokerEpoch, TopicPartition};
 use rookery_raft::record::{Cause, DirectoryState, Finding, MetadataRecord, Observation, Provenance};
 use std::collections::BTreeMap;
@@ -120,7 +122,7 @@ fn a_leader_that_nobody_can_depose_yet() {
     let mut scene = scenario.scene(&[(2, Liveness::Down)]);
     let why = partition(&scene, "t", 0).unwrap();
     assert!(!why.healthy && why.summary.contains("holds broker 2 down, and it still leads"), "{}", why.summary);
-    scene.has_majority = Some(false);
+    scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::NoVote)));
     let why = partition(&scene, "t", 0).unwrap();
     assert!(texts(&why).contains("the metadata quorum has no majority"), "{}", texts(&why));
     scene.liveness.clear();
@@ -134,7 +136,7 @@ fn leaders_that_nobody_confirms_do_not_serve() {
     scenario.create("t", &[1, 2, 3]);
     scenario.create("lonely", &[1]);
     let mut scene = scenario.scene(&[(2, Liveness::Alive), (3, Liveness::Alive)]);
-    scene.has_majority = Some(false);
+    scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::NoVote)));
     let why = broker(&scene, NodeId(1)).unwrap();
     assert!(!why.healthy && why.summary.starts_with("broker 1 still serves the 2 partitions"), "{}", why.summary);
     scene.liveness.extend([(NodeId(2), Liveness::Down), (NodeId(3), Liveness::Down)]);
@@ -287,4 +289,52 @@ fn what_is_well_says_so_and_what_is_unknown_is_not_found() {
     assert_eq!(partition(&scene, "t", 1).unwrap_err().status, 404);
     assert_eq!(partition(&scene, "x", 0).unwrap_err().status, 404);
     assert_eq!(broker(&scene, NodeId(9)).unwrap_err().status, 404);
+}
+
+#[test]
+fn the_last_node_said_that_dead_brokers_serve() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[2, 1, 3]);
+    let mut scene = scenario.scene(&[]);
+    scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::Unreachable)));
+    let why = broker(&scene, NodeId(2)).unwrap();
+    assert_eq!(why.summary, "broker 2 does not answer node 1; it is not fenced");
+    assert!(why.what_to_do.unwrap().starts_with("start more voters"));
+    assert!(partition(&scene, "t", 0).unwrap().summary.contains("does not serve"));
+}
+
+#[test]
+fn a_move_to_a_dead_broker_looked_well() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1]);
+    let partitions = vec![PartitionReassignment {
+        partition: TopicPartition { topic: "t".into(), partition: 0 },
+        replicas: Some(vec![NodeId(3)]),
+    }];
+    let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false };
+    scenario.ask(ControllerRequest::AlterPartitionReassignments(request));
+    assert!(partition(&scenario.scene(&[]), "t", 0).unwrap().healthy);
+    scenario.kill(3);
+    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    assert!(!why.healthy && why.summary.contains("the move is held up: broker 3 fenced"), "{why:?}");
+}
+
+#[test]
+fn a_voter_that_was_wiped_looked_well() {
+    let mut scene = Scenario::with_brokers(3).scene(&[]);
+    scene.voters.insert(NodeId(3), VoterState::NoVote);
+    let why = broker(&scene, NodeId(3)).unwrap();
+    assert!(!why.healthy && why.what_to_do.unwrap().starts_with("`rookery quorum add 3`"));
+}
+
+#[test]
+fn an_unclean_election_was_forgotten_as_soon_as_its_leader_served() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1, 2, 3]);
+    (1..=3).for_each(|id| scenario.kill(id));
+    scenario.start(1);
+    scenario.elect_uncleanly();
+    scenario.alter_isr("t", &[1]);
+    let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
+    assert!(!why.summary.contains("UNCLEANLY") && texts(&why).contains("committed records may be LOST"), "{why:?}");
 }
