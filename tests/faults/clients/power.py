@@ -1,7 +1,7 @@
 """Power off: PID:MOUNT ... loses what it has not synced, at once.
 
-On each mounted ext4 file system something is written and not synced; then the file system is shut down without writing out
-its journal (EXT4_IOC_SHUTDOWN, NOLOGFLUSH) and the process is killed. One line per disk is printed once it is off."""
+On each mounted ext4 file system something is written and not synced; then the process is killed, and the file system is shut down without writing out
+its journal (EXT4_IOC_SHUTDOWN, NOLOGFLUSH). One line per disk is printed once it is off."""
 import fcntl
 import os
 import signal
@@ -19,7 +19,8 @@ for argument in sys.argv[1:]:
 for _, _, _, unsynced in machines:
     os.write(unsynced, b"x" * 4096)
 for pid, _, mount, _ in machines:
-    fcntl.ioctl(mount, SHUTDOWN, NOLOGFLUSH)
+    # In this order: a sync that a shutdown interrupts may report success for what is lost, and no machine without power passes that on.
     os.kill(pid, signal.SIGKILL)
+    fcntl.ioctl(mount, SHUTDOWN, NOLOGFLUSH)
 for _, mount, _, _ in machines:
     print("off", mount, flush=True)

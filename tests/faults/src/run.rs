@@ -274,8 +274,16 @@ impl Run {
         for fault in &mut active {
             effects.push(fault.effect(&mut self.world)?);
         }
-        if effects.iter().all(Option::is_some) {
-            let effect = effects.into_iter().flatten().collect::<Vec<_>>().join("; ");
+        // One of a mixture may hide the other: nobody can ask a node that is cut off about its disk, and a cut between dead nodes drops nothing.
+        if effects.iter().any(Option::is_some) {
+            let told = |(effect, kind): (Option<String>, &&Kind)| {
+                effect.unwrap_or_else(|| {
+                    let unseen = format!("{} was not seen to work", kind.name);
+                    report::say(&format!("      {unseen}"));
+                    unseen
+                })
+            };
+            let effect = effects.into_iter().zip(&turn.faults).map(told).collect::<Vec<_>>().join("; ");
             tell(&self.journal, FaultPhase::Effect, effect)?;
         }
         // The last one first; but one that has to be mended with the others' help comes after them.
