@@ -1,5 +1,6 @@
 """Acknowledgements that took long, and whether a disk did, by what the nodes say in their logs."""
 
+import bisect
 import datetime
 import re
 
@@ -26,21 +27,28 @@ def read(path):
     return found
 
 
-def covered(syncs, begin, end):
-    """Seconds between the two in which some disk was syncing."""
-    total, reached = 0, begin
+def merged(syncs):
+    """The times in which some disk was syncing, in order and apart."""
+    times = []
     for since, until in sorted(syncs):
-        since, until = max(since, reached), min(until, end)
-        if until > since:
-            total, reached = total + until - since, until
-    return total
+        if times and since <= times[-1][1]:
+            times[-1][1] = max(times[-1][1], until)
+        else:
+            times.append([since, until])
+    return times
+
+
+def covered(times, begin, end):
+    """Seconds of those times between the two."""
+    first, last = bisect.bisect(times, begin, key=lambda time: time[1]), bisect.bisect(times, end, key=lambda time: time[0])
+    return sum(min(until, end) - max(since, begin) for since, until in times[first:last])
 
 
 def explained(paths, since):
     """How many acknowledgements took long after that time, and those that no disk explains: when, how long, and how much of it disks had."""
     nodes = [read(path) for path in paths]
     # A commit ends with its sync.
-    syncs = [(at - took["synced"], at) for node in nodes for at, took in node["commit"]]
+    syncs = merged((at - took["synced"], at) for node in nodes for at, took in node["commit"])
     slow, rest = 0, []
     for at, took in sorted((at, took["took"]) for node in nodes for at, took in node["produce"]):
         if at - took < since:
