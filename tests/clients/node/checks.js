@@ -95,7 +95,7 @@ async function readAll(pattern) {
     ends[topic] = (await admin.fetchTopicOffsets(topic)).sort((a, b) => a.partition - b.partition).map(p => Number(p.high))
     got[topic] = ends[topic].map(() => [])
   }
-  // When a leader moves, KafkaJS joins its group anew and reads again what it has not committed. What is stored twice has two offsets.
+  // When its coordinator moves, KafkaJS joins its group anew and reads again what it has not committed. What is stored twice has two offsets.
   const consumer = await consume(`${me}-reader-${pattern.source}`, [pattern], (m, partition, topic) => {
     const before = got[topic][partition].find(had => had.offset === m.offset)
     if (before && show(before) === show(m)) console.log(`${topic}-${partition}: offset ${m.offset} was read again`)
