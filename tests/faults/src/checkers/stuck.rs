@@ -1,20 +1,35 @@
 //! stuck: after healing, something that must come true did not in its generous time: all nodes ready with full ISRs, every
-//! partition acknowledging, every group at the end, every client ended when asked.
+//! partition acknowledging every producer, every group at the end, every client ended when asked.
 
 use crate::facts::Facts;
-use crate::history::Time;
+use crate::history::{Phase, Time};
+use std::collections::{BTreeMap, HashSet};
 
 /// What was awaited in vain.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let vain = facts.awaited.iter().filter(|a| !a.reached);
-    vain.map(|a| (a.t, format!("{}: {}", a.what, a.detail))).collect()
+    vain.map(|a| (a.t, format!("{}: {}", a.what, a.detail))).chain(never_acknowledged(facts)).collect()
+}
+
+/// Producers that sent to a partition when all was healed, and had nothing of that acknowledged.
+fn never_acknowledged(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    let Some((healed, _)) = facts.phases.iter().find(|(_, phase)| *phase == Phase::Settle) else { return Vec::new() };
+    let acknowledged: HashSet<_> = facts.acks.iter().map(|ack| ack.v).collect();
+    let mut served: BTreeMap<(&str, i32), bool> = BTreeMap::new();
+    for (value, (_, p, by)) in facts.sent.iter().filter(|(_, (t, ..))| t >= healed) {
+        *served.entry((by, *p)).or_default() |= acknowledged.contains(value);
+    }
+    let unserved = served.into_iter().filter(|(_, served)| !served);
+    unserved
+        .map(|((by, p), _)| (*healed, format!("{by} has no acknowledgement of partition {p} after healing")))
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::hand_made::Story;
     use super::check;
-    use crate::history::Op;
+    use crate::history::{Op, Phase};
 
     fn awaited(reached: bool) -> Vec<String> {
         let op =
@@ -25,6 +40,15 @@ mod tests {
     #[test]
     fn what_was_awaited_in_vain_is_found() {
         assert_eq!(awaited(false).len(), 1);
+    }
+
+    #[test]
+    fn a_producer_that_never_got_through_to_one_partition_again_passed() {
+        let healed =
+            || Story::default().written(1, 0).by("faults", Op::Phase { name: Phase::Settle }).send(2).unknown(2);
+        let elsewhere = healed().by("producer", Op::Send { p: 1, v: 3 }).by("producer", Op::Ack { v: 3, p: 1, o: 0 });
+        assert_eq!(elsewhere.found(check), ["producer has no acknowledgement of partition 0 after healing"]);
+        assert!(healed().written(3, 1).found(check).is_empty());
     }
 
     #[test]
