@@ -113,10 +113,24 @@ impl Lab {
             ip(&["-n", &namespace, "address", "add", &format!("{}/24", port.address()), "dev", "eth0"])?;
             ip(&["-n", &namespace, "link", "set", "eth0", "up"])?;
         }
-        let own = format!("/run/netns/{}", lab.namespace(Port::Observer));
-        let own = File::open(&own).with_context(|| format!("cannot open {own}"))?;
-        move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::Network)).context("cannot enter a namespace")?;
+        lab.enter(Port::Observer)?;
         Ok(lab)
+    }
+
+    /// Move this thread to the end of that cable.
+    fn enter(&self, port: Port) -> Result<()> {
+        let path = format!("/run/netns/{}", self.namespace(port));
+        let namespace = File::open(&path).with_context(|| format!("cannot open {path}"))?;
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+            .with_context(|| format!("cannot enter {path}"))
+    }
+
+    /// Do something at the end of that cable, where no cut is between the observer and whoever lives there.
+    pub fn visit<T>(&self, port: Port, work: impl FnOnce() -> T) -> Result<T> {
+        self.enter(port)?;
+        let done = work();
+        self.enter(Port::Observer)?;
+        Ok(done)
     }
 
     /// The namespace of the bridge, where every packet passes.

@@ -349,10 +349,10 @@ pub fn live(id: i32) -> bool {
     http::get(admin(id), "/health/live", HEALTH_MAX).is_ok()
 }
 
-/// Why the node says that it is not ready; nothing if it is, or says nothing also when asked again.
-pub fn complaint(id: i32) -> Option<String> {
-    let (status, body) = (0..ASKED).find_map(|_| http::get(admin(id), "/health/ready", HEALTH_MAX).ok())?;
-    (status != 200).then_some(body)
+/// Why the node says that it is not ready; nothing if it is, or says nothing also when asked again. It may be cut off.
+pub fn complaint(lab: &Lab, id: i32) -> Result<Option<String>> {
+    let ask = || (0..ASKED).find_map(|_| http::get(admin(id), "/health/ready", HEALTH_MAX).ok());
+    Ok(lab.visit(Port::Node(id), ask)?.and_then(|(status, body)| (status != 200).then_some(body)))
 }
 
 /// The state letter in what `/proc` says of a process or thread.

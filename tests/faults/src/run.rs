@@ -274,7 +274,7 @@ impl Run {
         for fault in &mut active {
             effects.push(fault.effect(&mut self.world)?);
         }
-        // One of a mixture may hide the other: nobody can ask a node that is cut off about its disk, and a cut between dead nodes drops nothing.
+        // One of a mixture may hide the other: a cut between dead nodes drops nothing.
         if effects.iter().any(Option::is_some) {
             let told = |(effect, kind): (Option<String>, &&Kind)| {
                 effect.unwrap_or_else(|| {

@@ -71,12 +71,12 @@ impl Active for Full {
         self.detail.clone()
     }
 
-    fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
+    fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
         let says_so = |id: &i32| {
-            let complaint = crate::nodes::complaint(*id).unwrap_or_default();
-            ["nearly full", "is full", "no space left"].into_iter().find(|what| complaint.contains(what))
+            let complaint = crate::nodes::complaint(&world.lab, *id)?.unwrap_or_default();
+            Ok(["nearly full", "is full", "no space left"].into_iter().find(|what| complaint.contains(what)))
         };
-        let said: Option<Vec<&str>> = self.nodes.iter().map(says_so).collect();
+        let said: Option<Vec<&str>> = self.nodes.iter().map(says_so).collect::<Result<_>>()?;
         Ok(said.map(|said| format!("not ready, said: {}", said.join(", "))))
     }
 

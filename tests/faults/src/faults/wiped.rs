@@ -72,7 +72,7 @@ pub fn replace(world: &mut World, node: i32) -> Result<()> {
 /// A node with a new directory is made a voter, once it asks for that.
 fn make_voter(world: &mut World, node: i32) -> Result<()> {
     let asks_for_it = |node| {
-        let says = complaint(node).unwrap_or_else(|| "nothing".to_owned());
+        let says = complaint(&world.lab, node)?.unwrap_or_else(|| "nothing".to_owned());
         says.contains("quorum add").then_some(()).with_context(|| format!("it asks for no vote, it says {says}"))
     };
     insist(&[node], &world.stop, asks_for_it)?;
@@ -92,8 +92,8 @@ impl Active for Wiped {
         true
     }
 
-    fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
-        Ok(complaint(self.node).map(|_| "the node with the empty directory is not ready".to_owned()))
+    fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
+        Ok(complaint(&world.lab, self.node)?.map(|_| "the node with the empty directory is not ready".to_owned()))
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
