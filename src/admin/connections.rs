@@ -83,6 +83,8 @@ mod tests {
     use super::super::tests::{Fake, get_of, post_of};
     use super::super::{AdminConfig, HostNames, router, scenario::Scenario};
     use super::*;
+    use axum::routing::post;
+    use futures_util::FutureExt;
     use rookery_raft::ids::NodeId;
     use std::net::SocketAddr;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -117,6 +119,30 @@ mod tests {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         answer_on(stream).await
+    }
+
+    #[tokio::test]
+    async fn a_request_under_way_is_answered_after_the_stop() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let echo = Router::new().route("/", post(|body: String| async move { body }));
+        let stop = CancellationToken::new();
+        let mut serving = Box::pin(serve(listener, echo, Bounds::default(), stop.clone()));
+        let request = post_of("/", "expect: 100-continue\r\n", "late").replace("close", "keep-alive");
+        stream.write_all(request.strip_suffix("late").unwrap().as_bytes()).await.unwrap();
+        // It is under way once its body is asked for.
+        let mut asked = [0; 25];
+        tokio::select! {
+            () = &mut serving => panic!("nobody has stopped it"),
+            read = timeout(NEVER, stream.read_exact(&mut asked)) => read.unwrap().unwrap(),
+        };
+        assert_eq!(&asked, b"HTTP/1.1 100 Continue\r\n\r\n");
+        stop.cancel();
+        assert!(serving.as_mut().now_or_never().is_none(), "it waits for the request");
+        stream.write_all(b"late").await.unwrap();
+        let answer = answer_on(stream).await;
+        assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("late"), "{answer}");
+        timeout(NEVER, serving).await.expect("it ends");
     }
 
     #[tokio::test]

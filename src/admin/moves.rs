@@ -371,7 +371,8 @@ async fn change_throttle(
     let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
     throttled(&image, &[], Some(bytes_per_second))?;
     if moves.is_empty() {
-        return Err(Problem::conflict("no replica moves: the rate is given together with what is to move"));
+        let why = "no replica moves: the rate is given together with what is to move";
+        return Err(Problem::conflict(why).kafka(ErrorCode::NoReassignmentInProgress));
     }
     // As a whole, also if whoever asks goes away.
     let changed =
@@ -473,7 +474,8 @@ async fn remove_broker(State(api): State<Api>, id: Result<Path<String>, PathReje
 
 fn broker<'i>(image: &'i MetadataImage, id: &str) -> Result<&'i BrokerRegistration, Problem> {
     let found = image.cluster.broker(NodeId(number("broker", id)?));
-    found.map(AsRef::as_ref).ok_or_else(|| Problem::not_found(format!("broker {id} is not registered")))
+    let unknown = || Problem::not_found(format!("broker {id} is not registered"));
+    found.map(AsRef::as_ref).ok_or_else(|| unknown().kafka(ErrorCode::BrokerIdNotRegistered))
 }
 
 fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {

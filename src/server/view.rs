@@ -258,7 +258,7 @@ fn problem(error: &QuorumChangeError) -> Problem {
         QuorumChangeError::NoVoter(_) => Problem::not_found(detail).kafka(ErrorCode::VoterNotFound),
         QuorumChangeError::NoController(_) => Problem::unavailable(detail).kafka(ErrorCode::NotController),
         QuorumChangeError::Interrupted(_) => Problem::unavailable(detail).kafka(ErrorCode::RequestTimedOut),
-        QuorumChangeError::Failed(_) => Problem::conflict(detail),
+        QuorumChangeError::Failed(_) => Problem::conflict(detail).kafka(ErrorCode::InvalidRequest),
     }
 }
 
@@ -308,6 +308,6 @@ mod tests {
         let name = |error: QuorumChangeError| problem(&error).kafka_error;
         assert_eq!(name(QuorumChangeError::NoVoter(NodeId(9))), Some("VOTER_NOT_FOUND"));
         assert_eq!(name(QuorumChangeError::NoController("none is known".into())), Some("NOT_CONTROLLER"));
-        assert_eq!(name(QuorumChangeError::Failed("it does not catch up".into())), None);
+        assert_eq!(name(QuorumChangeError::Failed("it does not catch up".into())), Some("INVALID_REQUEST"));
     }
 }

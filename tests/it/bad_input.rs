@@ -17,6 +17,8 @@ const NAME_BYTES: usize = 40_000;
 /// Neither the name of anything in the cluster nor the number of a broker or a partition.
 const NAMES: [&str; 7] = ["%FF", "", "..", "..%2F..%2Fetc", "%00%0D%0A%1B", "-1", "99999999999999999999"];
 const PARAMETERS: [&str; 6] = ["", "x", "-1", "99999999999999999999", "%00%0D%0A", "%"];
+/// No field takes a fraction, and no parameter but as text.
+const FRACTION: f64 = 0.5;
 const BODIES: [&str; 7] = ["", "{", "hello", "null", "7", "[[]]", r#"{"nonsense":1}"#];
 
 /// Asks a node for everything.
@@ -69,8 +71,14 @@ impl Operation<'_> {
             return;
         }
         let described = self.described["parameters"].as_array().into_iter().flatten();
-        let known = described.filter(|parameter| parameter["in"] == "query").map(|p| p["name"].as_str().unwrap());
-        for parameter in known.chain(["nonsense"]) {
+        let known = described.filter(|parameter| parameter["in"] == "query");
+        for parameter in known.clone().filter(|parameter| !is_text(&parameter["schema"])) {
+            let name = parameter["name"].as_str().unwrap();
+            for value in ["x", "99999999999999999999", &FRACTION.to_string()] {
+                self.is_refused_for(name, &format!("?{name}={value}"), "");
+            }
+        }
+        for parameter in known.map(|parameter| parameter["name"].as_str().unwrap()).chain(["nonsense"]) {
             for value in PARAMETERS {
                 let path = format!("{}?{parameter}={value}", self.path_with("", ""));
                 answered(self.port, &self.method, &path, JSON, "");
@@ -81,10 +89,16 @@ impl Operation<'_> {
     fn with_unreadable_bodies(&self, document: &Value) {
         let path = self.path_with("", "");
         if self.takes_body() {
-            let typed = self.fields(document).map(|field| json!({ field.as_str(): { "a": [1] } }).to_string());
-            for body in BODIES.into_iter().map(str::to_owned).chain(typed) {
+            for body in BODIES {
                 // In a stream of records each is answered by itself.
-                answered(self.port, &self.method, &path, JSON, &body);
+                answered(self.port, &self.method, &path, JSON, body);
+            }
+            let fields = mistyped(document, &self.described["requestBody"]["content"][JSON]["schema"]);
+            assert!(fields.len() > 1, "{} {path} takes no field", self.method);
+            for (place, body) in fields {
+                if let Some(field) = place.strip_prefix('.') {
+                    self.is_refused_for(field, "", &body.to_string());
+                }
             }
         }
         if self.takes_body() || self.method == "POST" {
@@ -100,11 +114,17 @@ impl Operation<'_> {
         self.described.get("requestBody").is_some()
     }
 
-    /// Of the object that it takes.
-    fn fields<'a>(&self, document: &'a Value) -> impl Iterator<Item = &'a String> {
-        let schema = self.described["requestBody"]["content"][JSON]["schema"]["$ref"].as_str().unwrap();
-        let schema = document.pointer(schema.strip_prefix('#').unwrap()).unwrap();
-        schema["properties"].as_object().unwrap().keys()
+    /// The request is refused, or in a stream the record, and this field or parameter is named as the reason.
+    fn is_refused_for(&self, field: &str, query: &str, body: &str) {
+        let path = self.path_with("", "") + query;
+        let (status, told) = answered(self.port, &self.method, &path, JSON, body);
+        let is_stream = self.method == "POST" && path.ends_with("/records");
+        let is_refused = if is_stream { told.contains(r#""error_code":400,"#) } else { status >= 400 };
+        assert!(
+            is_refused && told.contains(&format!(" {field}: ")),
+            "{} {path} {body}: {status} {told:.1000}",
+            self.method
+        );
     }
 
     /// With this value of one parameter, and of the others what is there.
@@ -126,6 +146,33 @@ impl Operation<'_> {
         }
         path
     }
+}
+
+fn is_text(schema: &Value) -> bool {
+    schema["type"] == "string" || schema["type"][0] == "string"
+}
+
+/// Every place in a schema that has a type, such as `.configs[0].name`, and a value with another type there.
+fn mistyped(document: &Value, schema: &Value) -> Vec<(String, Value)> {
+    if let Some(reference) = schema["$ref"].as_str() {
+        return mistyped(document, document.pointer(reference.strip_prefix('#').unwrap()).unwrap());
+    }
+    if let Some(choices) = schema["oneOf"].as_array() {
+        return choices.iter().flat_map(|choice| mistyped(document, choice)).collect();
+    }
+    if schema["type"].is_null() {
+        return Vec::new();
+    }
+    let mut all = vec![(String::new(), json!(FRACTION))];
+    for (place, value) in mistyped(document, &schema["items"]) {
+        all.push((format!("[0]{place}"), json!([value])));
+    }
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        for (place, value) in mistyped(document, field) {
+            all.push((format!(".{name}{place}"), json!({ name.as_str(): value })));
+        }
+    }
+    all
 }
 
 /// What can be read, and cannot be done. Paths are those in the cluster, or whole.
@@ -172,13 +219,13 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
 
 /// The status, which is one of the client's errors.
 fn refused(port: u16, method: &str, path: &str, kind: &str, body: &str) -> u16 {
-    let status = answered(port, method, path, kind, body);
+    let (status, _) = answered(port, method, path, kind, body);
     assert!(status >= 400, "{method} {path:.300} {body:.300}: {status}");
     status
 }
 
-/// The status: it is done, or there is a problem document that says what is wrong with the request.
-fn answered(port: u16, method: &str, path: &str, kind: &str, body: &str) -> u16 {
+/// The status, and the answer if it is done, or the detail of a problem document that says what is wrong with the request.
+fn answered(port: u16, method: &str, path: &str, kind: &str, body: &str) -> (u16, String) {
     let asked = format!("{method} {path:.300} {kind} {body:.300}");
     let length = body.len();
     let head = format!(
@@ -193,12 +240,12 @@ fn answered(port: u16, method: &str, path: &str, kind: &str, body: &str) -> u16 
     let (head, text) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{asked}: {answer:.1000}"));
     let status: u16 = head.split(' ').nth(1).unwrap().parse().unwrap();
     if (200..300).contains(&status) {
-        return status;
+        return (status, text.to_owned());
     }
     assert!((400..500).contains(&status), "{asked}: {answer:.1000}");
     assert!(head.contains("content-type: application/problem+json"), "{asked}: {answer:.1000}");
     let problem: Value = serde_json::from_str(text).unwrap_or_else(|error| panic!("{asked}: {error}: {answer:.1000}"));
     let is_told = |field: &str| problem[field].as_str().is_some_and(|text| !text.is_empty());
     assert!(problem["status"] == status && is_told("title") && is_told("detail"), "{asked}: {answer:.1000}");
-    status
+    (status, problem["detail"].as_str().unwrap().to_owned())
 }

@@ -1,6 +1,8 @@
 //! Brokers that join a running cluster, get their share, are emptied and leave, while records are written.
 
-use crate::harness::{Cluster, Role, expected, rookery};
+use crate::harness::{Cluster, Role, expected, metadata, rookery};
+use crate::http::Api;
+use serde_json::json;
 
 impl Cluster {
     /// A command that asks the HTTP API of the first node.
@@ -95,6 +97,13 @@ fn moved_by_hand(cluster: &Cluster) {
         Some(cluster.admin_well(&["reassign", "status"])).filter(|said| said.contains("iB of "))
     });
     assert!(said.contains("large-0") && said.contains("throttled: 1 B a second"), "{said}");
+    let api = Api::of(cluster, 0);
+    let moving = api.get("/topics/large/partitions/0/reassignment");
+    let told = ["topic_name", "partition_id", "adding_replicas", "removing_replicas"].map(|field| &moving[field]);
+    assert_eq!(json!(told), json!(["large", 0, [4], [3]]));
+    for (topic, listed) in [("-", json!([moving])), ("large", json!([moving])), ("t", json!([]))] {
+        assert_eq!(api.get(&format!("/topics/{topic}/partitions/-/reassignment"))["data"], listed, "{topic}");
+    }
     cluster.admin_well(&["reassign", "throttle", "2KB"]);
     cluster.until("it has another throttle", || {
         cluster.admin_well(&["reassign", "status"]).contains("throttled: 2.00 kB a second").then_some(())
@@ -104,8 +113,53 @@ fn moved_by_hand(cluster: &Cluster) {
     cluster.admin_well(&["reassign", "cancel"]);
     cluster.wait_until_settled("large");
     assert_eq!(cluster.replicas()[3], (4, 0), "it is where it was");
+    for (method, path, body, error) in [
+        ("GET", "/topics/large/partitions/0/reassignment", "", "NO_REASSIGNMENT_IN_PROGRESS"),
+        ("POST", "/admin/v1/reassignments/throttle", r#"{"bytes_per_second":1}"#, "NO_REASSIGNMENT_IN_PROGRESS"),
+        ("POST", "/admin/v1/brokers/9/drain", "{}", "BROKER_ID_NOT_REGISTERED"),
+    ] {
+        assert_eq!(api.ask(method, path, body).1[0]["kafka_error"], error, "{path}");
+    }
     cluster.rookery(&["topic", "delete", "large"], "");
 
     cluster.admin_well(&["reassign", "move", "t", "--to", "4,1,2"]);
     assert_eq!(cluster.replicas(), [(1, 12), (2, 12), (3, 4), (4, 8)]);
+}
+
+#[test]
+fn racks_and_preferred_leaders_are_kept_while_brokers_come_and_go() {
+    const RACKS: [&str; 5] = ["a", "b", "c", "a", "b"];
+    let is_kept = |cluster: &Cluster| {
+        cluster.wait_until_settled("t");
+        let partitions = || metadata(cluster.nodes[0].kafka).topics.into_iter().flat_map(|topic| topic.partitions);
+        for partition in partitions() {
+            let rack = |id: &i32| RACKS[usize::try_from(id - 1).unwrap()];
+            let mut racks: Vec<_> = partition.replica_nodes.iter().map(rack).collect();
+            racks.sort_unstable();
+            assert_eq!(racks, ["a", "b", "c"], "{partition:?}");
+        }
+        cluster.until("first replicas lead", || partitions().all(|p| p.leader_id == p.replica_nodes[0]).then_some(()));
+    };
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Both, Role::Both, Role::Broker, Role::Broker]);
+    (0..3).for_each(|i| cluster.launch_with(i, &["--rack", RACKS[i]]));
+    (0..3).for_each(|i| cluster.wait_ready(i));
+    cluster.rookery(&["topic", "create", "t", "--partitions", "10"], "");
+    cluster.produce("t", 0..2000);
+
+    (3..5).for_each(|i| cluster.launch_with(i, &["--rack", RACKS[i]]));
+    (3..5).for_each(|i| cluster.wait_ready(i));
+    cluster.until("the first node knows all", || (metadata(cluster.nodes[0].kafka).brokers.len() == 5).then_some(()));
+    cluster.admin_well(&["reassign", "balance"]);
+    is_kept(&cluster);
+    assert_eq!(cluster.replicas(), [(1, 5), (2, 5), (3, 10), (4, 5), (5, 5)], "racks come before even shares");
+
+    cluster.admin_well(&["broker", "drain", "4"]);
+    assert!(cluster.terminate(3).success());
+    cluster.until("it is forgotten", || {
+        cluster.admin(&["broker", "remove", "4"]);
+        (cluster.replicas().len() == 4).then_some(())
+    });
+    is_kept(&cluster);
+    assert_eq!(cluster.replicas(), [(1, 10), (2, 5), (3, 10), (5, 5)]);
+    assert_eq!(cluster.consume("t"), expected(2000));
 }

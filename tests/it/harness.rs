@@ -433,7 +433,7 @@ impl Stream {
 }
 
 /// For HTTP: a node that hangs fails its test.
-fn agent() -> ureq::Agent {
+pub fn agent() -> ureq::Agent {
     ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).build().into()
 }
 

@@ -1,7 +1,11 @@
 //! The cluster in the resource model of Confluent's REST API, on a node that is not the controller: what it answers there is asked of others.
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, agent, ask, metadata};
 use crate::{bad_input, conflicts};
+use rookery_protocol::messages::data::assignment::{ConsumerProtocolAssignment, TopicPartition};
+use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
+use rookery_protocol::messages::sync_group::SyncGroupRequestAssignment;
+use rookery_protocol::messages::{JoinGroupRequest, SyncGroupRequest};
 use serde_json::{Value, json};
 use ureq::http::Request;
 
@@ -28,13 +32,10 @@ impl Api {
     pub fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Vec<Value>) {
         let cluster = if path.starts_with("/admin") { "" } else { &self.cluster };
         let request = Request::builder().method(method).uri(format!("{}{cluster}{path}", self.node));
-        let agent: ureq::Agent = ureq::Agent::config_builder().http_status_as_error(false).build().into();
-        let mut answer = match body {
-            "" => agent.run(request.body(()).unwrap()).unwrap(),
-            json => {
-                agent.run(request.header("content-type", "application/json").body(json.to_owned()).unwrap()).unwrap()
-            }
-        };
+        let request = if body.is_empty() { request } else { request.header("content-type", "application/json") };
+        let agent = agent();
+        let request = agent.configure_request(request.body(body).unwrap()).http_status_as_error(false);
+        let mut answer = agent.run(request.build()).unwrap();
         let text = answer.body_mut().read_to_string().unwrap();
         let objects = serde_json::Deserializer::from_str(&text).into_iter().collect::<Result<_, _>>();
         (answer.status().as_u16(), objects.unwrap_or_else(|_| panic!("{method} {path}: {text}")))
@@ -94,6 +95,8 @@ fn any_node_answers_for_the_whole_cluster() {
     configs(&api, (i + 1) % 3 + 1);
     records(&api);
     groups(&cluster, i, &api);
+    consumers(&cluster, &api);
+    log_level(&cluster, i, &api);
 
     for name in ["a", "b", "c"] {
         assert_eq!(api.ask("POST", "/topics", &json!({ "topic_name": name }).to_string()).0, 201);
@@ -221,4 +224,63 @@ fn groups(cluster: &Cluster, i: usize, api: &Api) {
     assert_eq!(api.get("/consumer-groups/g/lag-summary")["total_lag"], 41);
     assert_eq!(api.all("/consumer-groups/g/consumers", "consumer_id"), Vec::<Value>::new());
     assert_eq!(api.ask("GET", "/consumer-groups/other", "").0, 404);
+}
+
+/// Becomes the only member of `g`, which reads partitions 0 and 2 of `orders`: its id, if this is the coordinator's port.
+fn join(port: u16) -> Option<String> {
+    let request = JoinGroupRequest {
+        group_id: "g".into(),
+        // It sends no heartbeats.
+        session_timeout_ms: 1_800_000,
+        rebalance_timeout_ms: 60_000,
+        group_instance_id: Some("first".into()),
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
+        ..Default::default()
+    };
+    let joined = Some(ask(port, 5, &request)).filter(|joined| joined.error_code == 0)?;
+    let assigned_partitions = vec![TopicPartition { topic: "orders".into(), partitions: vec![2, 0] }];
+    let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None }.to_bytes(0).unwrap();
+    let request = SyncGroupRequest {
+        group_id: request.group_id,
+        generation_id: joined.generation_id,
+        member_id: joined.member_id.clone(),
+        group_instance_id: request.group_instance_id,
+        assignments: vec![SyncGroupRequestAssignment { member_id: joined.member_id.clone(), assignment }],
+        ..Default::default()
+    };
+    (ask(port, 3, &request).error_code == 0).then(|| joined.member_id.to_string())
+}
+
+fn consumers(cluster: &Cluster, api: &Api) {
+    let id = cluster.until("a member has joined", || cluster.nodes.iter().find_map(|node| join(node.kafka)));
+    let group = api.get("/consumer-groups/g");
+    assert_eq!(json!([group["state"], group["partition_assignor"]]), json!(["STABLE", "range"]));
+    assert_eq!(group["is_simple"], false);
+    let path = format!("/consumer-groups/g/consumers/{id}");
+    let consumer = api.get(&path);
+    assert_eq!(api.get("/consumer-groups/g/consumers")["data"], json!([consumer]));
+    for told in [consumer, api.get("/consumer-groups/g/lags/orders/partitions/0")] {
+        assert_eq!([&told["consumer_id"], &told["instance_id"], &told["client_id"]], [id.as_str(), "first", "test"]);
+    }
+    assert_eq!(api.all(&format!("{path}/assignments?page_size=1"), "partition_id"), [0, 2]);
+    let assignment = api.get(&format!("{path}/assignments/orders/partitions/2"));
+    assert_eq!([&assignment["consumer_id"], &assignment["topic_name"]], [id.as_str(), "orders"]);
+    assert_eq!(api.get(&format!("{path}/assignments"))["data"][1], assignment);
+    assert_eq!(api.ask("GET", &format!("{path}/assignments/orders/partitions/1"), "").0, 404);
+}
+
+fn log_level(cluster: &Cluster, i: usize, api: &Api) {
+    let path = "/admin/v1/log/level";
+    let tells_of_connections = || {
+        metadata(cluster.nodes[i].kafka);
+        let log = std::fs::read_to_string(cluster.log(i)).unwrap();
+        log.lines().any(|line| line.contains("DEBUG") && line.contains("connection closed"))
+    };
+    assert!(!tells_of_connections());
+    let (before, level) = (api.get(path), json!({ "level": "info,rookery::net=debug" }));
+    assert_eq!(api.ask("PUT", path, &level.to_string()).0, 200);
+    assert_eq!(api.get(path), level);
+    cluster.until("a debug line", || tells_of_connections().then_some(()));
+    assert_eq!(api.ask("PUT", path, &before.to_string()), (200, vec![before]));
 }

@@ -1,12 +1,12 @@
 //! What any node says of a death, by HTTP and at the command line; and what its metrics say before there is one.
 
-use crate::harness::{Cluster, rookery};
+use crate::harness::{Cluster, agent, rookery};
 use serde_json::Value;
 
 /// `GET` of a path of a node's admin API: the status and the body.
 fn get(cluster: &Cluster, i: usize, path: &str) -> (u16, Value) {
     let url = format!("http://127.0.0.1:{}{path}", cluster.nodes[i].http);
-    let mut answer = ureq::get(&url).config().http_status_as_error(false).build().call().unwrap();
+    let mut answer = agent().get(&url).config().http_status_as_error(false).build().call().unwrap();
     (answer.status().as_u16(), answer.body_mut().read_json().unwrap())
 }
 
@@ -151,7 +151,7 @@ fn the_lag_of_a_group_was_known_only_where_its_coordinator_had_a_replica() {
     }
     let metrics = |i: usize| {
         let url = format!("http://127.0.0.1:{}/metrics?partitions=true", cluster.nodes[i].http);
-        ureq::get(&url).call().unwrap().body_mut().read_to_string().unwrap()
+        agent().get(&url).call().unwrap().body_mut().read_to_string().unwrap()
     };
     for topic in topics {
         for (series, least) in [

@@ -1,6 +1,6 @@
 //! The metadata quorum on real processes: how it comes into being, what it needs, and how a wiped voter comes back.
 
-use crate::harness::{Cluster, Role, expected};
+use crate::harness::{Cluster, Role, agent, expected};
 use std::time::Duration;
 
 /// How each voter answers, in the order of their ids.
@@ -131,7 +131,7 @@ fn disks_are_told_of(cluster: &Cluster, asked: usize) {
 fn first_replicas_lead_again(cluster: &Cluster, asked: usize) {
     let url = format!("http://127.0.0.1:{}/admin/v1/leaders/elect", cluster.nodes[asked].http);
     let outcome = cluster.until("no first replica refuses to lead", || {
-        let answer = ureq::post(&url).header("content-type", "application/json").send(r#"{"topic":"t"}"#);
+        let answer = agent().post(&url).header("content-type", "application/json").send(r#"{"topic":"t"}"#);
         let outcome: serde_json::Value = answer.ok()?.body_mut().read_json().ok()?;
         outcome["refused"].as_array()?.is_empty().then_some(outcome)
     });

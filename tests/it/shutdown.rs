@@ -1,6 +1,6 @@
 //! SIGTERM on three nodes: what the node leads is handed over before it goes, and clients notice nothing.
 
-use crate::harness::{Cluster, expected};
+use crate::harness::{Cluster, agent, expected};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,7 +12,7 @@ fn never_leaderless<T>(cluster: &mut Cluster, watcher: usize, work: impl FnOnce(
     let looking = std::thread::spawn(move || {
         let mut looks = 0;
         while !stopped.load(Ordering::Relaxed) {
-            let view: serde_json::Value = ureq::get(&url).call().unwrap().body_mut().read_json().unwrap();
+            let view: serde_json::Value = agent().get(&url).call().unwrap().body_mut().read_json().unwrap();
             assert_eq!(view["partitions"]["offline"], 0, "{view}");
             looks += 1;
         }

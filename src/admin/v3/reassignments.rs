@@ -5,6 +5,7 @@ use super::super::{Api, Problem};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
 use axum::Json;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{PartitionRegistration, TopicImage};
 use serde::Serialize;
@@ -100,7 +101,8 @@ async fn list_reassignments_of_topic(scope: Scope, page: Page) -> Result<Json<Li
 async fn get_reassignment(scope: Scope) -> Result<Json<ReassignmentData>, Problem> {
     let (topic, number, partition) = scope.partition()?;
     if !partition.is_reassigning() {
-        return Err(Problem::not_found(format!("the replicas of {}-{number} do not move", topic.name)));
+        let why = format!("the replicas of {}-{number} do not move", topic.name);
+        return Err(Problem::not_found(why).kafka(ErrorCode::NoReassignmentInProgress));
     }
     Ok(Json(reassignment(&scope, &topic.name, number, partition)))
 }
