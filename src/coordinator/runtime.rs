@@ -160,6 +160,9 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         let requests = self.partitions.lock().get(&partition).map(|led| led.requests.clone());
         let requests = requests.ok_or(CoordinatorError::NotCoordinator)?;
         let (reply, answer) = oneshot::channel();
+        if requests.capacity() == 0 {
+            metrics::counter!("rookery_coordinator_queue_full_total", "topic" => self.config.topic).increment(1);
+        }
         // Either side closes when the task ends, which it does when the leadership ends.
         requests.send(Command { request, reply }).await.map_err(|_| CoordinatorError::NotCoordinator)?;
         answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))

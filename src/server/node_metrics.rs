@@ -20,6 +20,9 @@ pub fn measure(view: &View) {
     if let Some(LocalMetadata::Voter { quorum, .. }) = view.metadata.get() {
         let status = quorum.status();
         metrics::gauge!("rookery_quorum_term").set(status.leadership.term as f64);
+        for (queue, queued) in [("controller", status.queued_for_controller), ("disk", status.queued_for_disk)] {
+            metrics::gauge!("rookery_quorum_queued_requests", "queue" => queue).set(queued as f64);
+        }
         // One without a majority leads still, as far as it knows, and decides nothing.
         is_controller = status.leadership.in_office;
         measure_voters(&status);

@@ -73,6 +73,8 @@ mod tests {
             replicated: BTreeMap::from([(voters[1], MetadataOffset(9)), (voters[2], MetadataOffset(5))]),
             answered: BTreeMap::from([(voters[1], second), (voters[2], second)]),
             observers: BTreeMap::new(),
+            queued_for_controller: 0,
+            queued_for_disk: 0,
         };
         let broker = |id| LogProgress {
             id: NodeId(id),

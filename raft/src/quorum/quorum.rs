@@ -120,6 +120,10 @@ pub struct QuorumStatus {
     pub answered: BTreeMap<QuorumNodeId, Duration>,
     /// The offset each observer asked this node for last.
     pub observers: BTreeMap<NodeId, MetadataOffset>,
+    /// Requests that wait for the controller on this node.
+    pub queued_for_controller: usize,
+    /// Reads and writes that wait for the disk of the log.
+    pub queued_for_disk: usize,
 }
 
 /// A voter. Cheap to clone.
@@ -428,6 +432,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             replicated: replicated.map(|(id, matched)| (id, offset(matched.map(|id| id.index)))).collect(),
             answered: answered.filter_map(|(id, sent)| Some((id, now - sent?.into_inner()))).collect(),
             observers: service.observers(),
+            queued_for_controller: QUEUE - run.submissions.capacity(),
+            queued_for_disk: service.log.storage().queued(),
         }
     }
 

@@ -189,6 +189,14 @@ impl StorageThread {
         self.working.0.lock().map(|since| since.elapsed()).unwrap_or_default()
     }
 
+    /// How many wait for the disk.
+    pub(crate) fn queued(&self) -> usize {
+        match &self.route {
+            Route::Inline(_) => 0,
+            Route::Thread(tx) => QUEUE - tx.capacity(),
+        }
+    }
+
     /// Gives up on a disk that hangs.
     pub(crate) fn abandon(&self, why: &QuorumStorageError) {
         self.failure.note(why);
