@@ -77,6 +77,8 @@ mod switch {
         ForgetRefused,
         /// An unknown producer begins at any sequence, at its first try.
         BeginAtAnySequence,
+        /// A log remembers only as many batches of a producer as one connection has in flight.
+        RememberOneConnection,
         /// A leader tells a gap that may be its own: it may have been deposed.
         TrustOwnGap,
         /// A leader that nobody confirms serves on.

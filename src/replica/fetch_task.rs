@@ -82,13 +82,22 @@ impl FetchTask {
     }
 
     #[cfg(test)]
-    pub(crate) fn follows(&self, id: TopicIdPartition) -> bool {
-        self.fetcher.lock().follows(id)
+    pub(crate) fn has_room(&self, id: TopicIdPartition) -> Option<bool> {
+        self.fetcher.lock().has_room(id)
     }
 
     /// Follow a partition in a term.
-    pub fn follow(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition) {
-        self.fetcher.lock().start(id, leader_epoch, position);
+    pub fn follow(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, position: FetchPosition, has_room: bool) {
+        let mut fetcher = self.fetcher.lock();
+        fetcher.start(id, leader_epoch, position);
+        fetcher.set_room(id, has_room);
+        drop(fetcher);
+        self.wake.notify_one();
+    }
+
+    /// See [`Fetcher::set_room`].
+    pub fn set_room(&self, id: TopicIdPartition, has_room: bool) {
+        self.fetcher.lock().set_room(id, has_room);
         self.wake.notify_one();
     }
 
@@ -250,7 +259,10 @@ impl Stream {
                 blocking(&partition, move |p| p.truncate(leader_epoch, asked, diverging)).await
             }
             FetchEvent::OutOfRange { asked, log_start, .. } => {
-                blocking(&partition, move |p| p.restart(leader_epoch, asked, log_start)).await
+                let restarted = blocking(&partition, move |p| p.restart(leader_epoch, asked, log_start)).await;
+                // It starts later, too.
+                written = restarted.is_ok().then(|| partition.log().when_written());
+                restarted
             }
         };
         match applied {

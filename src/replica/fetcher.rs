@@ -139,6 +139,8 @@ struct FetchState {
     stuck: Option<Stuck>,
     /// It rests because it is throttled: not even what is synced is said before that is over.
     held: bool,
+    /// See [`FetchPartition::has_room`].
+    has_room: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -203,6 +205,7 @@ impl Fetcher {
                 synced_meanwhile: None,
                 stuck: None,
                 held: false,
+                has_room: true,
             },
         );
         self.resting.remove(&id);
@@ -219,10 +222,20 @@ impl Fetcher {
         self.unsaid.remove(&id);
     }
 
-    /// Whether a partition is followed here.
+    /// Whether records of a partition are asked for from now on, if it is followed here.
+    pub fn set_room(&mut self, id: TopicIdPartition, has_room: bool) {
+        let Some(state) = self.partitions.get_mut(&id).filter(|state| state.has_room != has_room) else { return };
+        state.has_room = has_room;
+        // Those are mentioned when that is over.
+        if !state.busy && !self.resting.contains_key(&id) {
+            self.changed.insert(id);
+        }
+    }
+
+    /// Whether records of a partition are asked for, if it is followed here.
     #[cfg(test)]
-    pub(crate) fn follows(&self, id: TopicIdPartition) -> bool {
-        self.partitions.contains_key(&id)
+    pub(crate) fn has_room(&self, id: TopicIdPartition) -> Option<bool> {
+        self.partitions.get(&id).map(|state| state.has_room)
     }
 
     /// Whether nothing is followed here.
@@ -353,7 +366,7 @@ impl Fetcher {
                     synced: state.position.synced,
                     last_fetched_epoch: state.position.last_epoch,
                     log_start: state.position.log_start,
-                    max_bytes: self.config.partition_max_bytes.min(portion),
+                    max_bytes: if state.has_room { self.config.partition_max_bytes.clamp(1, portion) } else { 0 },
                 })
             })
             .collect();

@@ -79,8 +79,6 @@ pub struct Fetched {
     pub synced: i64,
     /// When it last fetched in this leader epoch.
     pub at: Duration,
-    /// Where its log started then; −1: not said.
-    pub log_start: i64,
 }
 
 /// One follower as its leader sees it.
@@ -92,6 +90,8 @@ pub struct FollowerReplica {
     pub view: Option<BrokerView>,
     /// `None` until it fetches in this leader epoch.
     pub fetched: Option<Fetched>,
+    /// Where its log starts, as this life of it has said in this leader epoch; −1: not said.
+    log_start: i64,
     /// When it last had everything; members of the ISR start with the benefit of the doubt.
     pub last_caught_up: Option<Duration>,
     /// Where the leader's log ended at some moment: once that is synced, it had everything then.
@@ -101,7 +101,7 @@ pub struct FollowerReplica {
 impl FollowerReplica {
     fn new(view: Option<BrokerView>, last_caught_up: Option<Duration>) -> Self {
         let broker_epoch = view.map_or(BrokerEpoch::UNKNOWN, |view| view.epoch);
-        Self { broker_epoch, view, fetched: None, last_caught_up, goal: None }
+        Self { broker_epoch, view, fetched: None, log_start: -1, last_caught_up, goal: None }
     }
 
     fn set_view(&mut self, view: Option<BrokerView>) {
@@ -116,7 +116,7 @@ impl FollowerReplica {
         if epoch > self.broker_epoch {
             self.broker_epoch = epoch;
             self.fetched = self.fetched.filter(|_| planted!(CountEarlierLifeOfFollower));
-            self.goal = None;
+            (self.log_start, self.goal) = (-1, None);
         }
         epoch == self.broker_epoch || planted!(CountEarlierLifeOfFollower)
     }
@@ -319,13 +319,13 @@ impl LeaderState {
         let Some(follower) = self.followers.get_mut(&from) else { return };
         let synced = if planted!(CountUnsynced) { wanted } else { synced.min(wanted) };
         follower.has(synced, log_end, now);
-        follower.fetched = Some(Fetched { matched: wanted, synced, at: now, log_start: -1 });
+        follower.fetched = Some(Fetched { matched: wanted, synced, at: now });
     }
 
-    /// The same fetch says where the follower's log starts.
+    /// Such a fetch, or one without room for records, says where the follower's log starts.
     pub fn follower_starts_at(&mut self, from: NodeId, log_start: i64) {
-        if let Some(fetched) = self.followers.get_mut(&from).and_then(|follower| follower.fetched.as_mut()) {
-            fetched.log_start = log_start;
+        if let Some(follower) = self.followers.get_mut(&from) {
+            follower.log_start = log_start;
         }
     }
 
@@ -336,7 +336,7 @@ impl LeaderState {
         let may_lead = |id: &NodeId| self.isr.in_maximal(*id) || self.is_committed_under_min_isr();
         let is_live = |follower: &FollowerReplica| follower.view.is_some_and(|view| view.eligible);
         let live = self.followers.iter().filter(|(id, follower)| may_lead(id) && is_live(follower));
-        live.map(|(_, follower)| follower.fetched.map_or(-1, |said| said.log_start)).fold(own_log_start, i64::min)
+        live.map(|(_, follower)| follower.log_start).fold(own_log_start, i64::min)
     }
 
     /// A progress message of an accepted broker epoch: counts up to what the last fetch has proved to match.
@@ -438,7 +438,7 @@ impl LeaderState {
         }
     }
 
-    /// A follower does not fetch here any more.
+    /// A follower fetches no records here any more.
     pub fn follower_left(&mut self, from: NodeId) {
         if let Some(follower) = self.followers.get_mut(&from) {
             follower.fetched = None;

@@ -65,8 +65,16 @@ pub struct FetchPartition {
     pub last_fetched_epoch: LeaderEpoch,
     /// Where its log starts.
     pub log_start: i64,
-    /// At most this much for it; the first batch comes whole.
+    /// At most this much for it; the first batch comes whole. 0: see [`has_room`](Self::has_room).
     pub max_bytes: u32,
+}
+
+impl FetchPartition {
+    /// A follower whose disk is full takes no records, and its position counts for nothing. It still hears where the leader's log starts, and
+    /// says where its own does: deletions are what gives it room again.
+    pub fn has_room(&self) -> bool {
+        self.max_bytes > 0
+    }
 }
 
 /// A follower's fetch from one broker, for all partitions that this broker leads.

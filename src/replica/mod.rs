@@ -55,7 +55,7 @@ mod throttle;
 mod unknown_producers;
 
 #[cfg(test)]
-pub(crate) use simulation::newcomers::run as simulate_newcomers;
+pub(crate) use simulation::{newcomers::run as simulate_newcomers, run_lives as simulate_lives};
 
 #[cfg(test)]
 pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::Violation> {

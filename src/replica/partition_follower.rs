@@ -104,7 +104,9 @@ impl Partition {
         let offsets = role.log.offsets();
         let empty = offsets.log_start == offsets.log_end;
         if leader_log_start > offsets.log_end || (empty && leader_log_start != offsets.log_end) {
+            let size = role.log.size_bytes();
             role.log.truncate_fully_and_start_at(leader_log_start, asked)?;
+            self.context.note_deleted(size);
             let offsets = role.log.offsets();
             let high_watermark = self.high_watermark();
             self.replication.lock().high_watermark.follow(high_watermark, offsets.log_start, offsets.log_end);

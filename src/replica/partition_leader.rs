@@ -282,7 +282,10 @@ impl Partition {
             return Ok(());
         }
         if let Some(term) = self.replication.lock().leading.as_mut() {
-            term.follower_fetched(from, asked.wanted, asked.synced, offsets.log_end, now);
+            match asked.has_room() {
+                true => term.follower_fetched(from, asked.wanted, asked.synced, offsets.log_end, now),
+                false => term.follower_left(from),
+            }
             term.follower_starts_at(from, asked.log_start);
         }
         self.advance_after(role, now);
@@ -419,7 +422,7 @@ impl FollowerRead {
 
     /// Whether there is something to read at all.
     pub fn has_records(&self) -> bool {
-        self.answer.diverging.is_none() && self.asked.wanted < self.upper_bound
+        self.answer.diverging.is_none() && self.asked.has_room() && self.asked.wanted < self.upper_bound
     }
 
     /// The answer, if the partition still leads in the epoch of the check. What was read after that may come from

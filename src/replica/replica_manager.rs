@@ -20,8 +20,8 @@
 //! # A disk that fills up
 //!
 //! Whoever measures it says so ([`ReplicaManager::set_disk_space`]). Leaders refuse clients' records below the soft watermark; what the
-//! coordinators write, deletions, truncations and retention go on. Below the hard one, partitions of clients are not
-//! followed either: their streams end and begin anew, behind `publishing` like every other change of them. No safety rests on it: the
+//! coordinators write, deletions, truncations and retention go on. Below the hard one, no records of clients are
+//! copied either, but followers go on deleting what their leaders delete. That changes behind `publishing`, like all else of the streams. No safety rests on it: the
 //! levels are advice, and a record that slips past one is a record like any other. Deleted logs give their space back
 //! with the next round of periodic work, not only with the next retention.
 //!
@@ -315,16 +315,11 @@ impl ReplicaManager {
         if (before == DiskSpace::Reserve) == (space == DiskSpace::Reserve) {
             return;
         }
-        for partition in self.table.load_full().values() {
-            let id = partition.id();
-            if self.is_internal(id) {
-                continue;
-            }
-            if let (Role::Follower(state), term) = partition.role()
-                && let Ok(position) = partition.follower_position(term)
+        for (id, partition) in self.table.load_full().iter() {
+            if let (Role::Follower(state), _) = partition.role()
+                && let Some(stream) = self.streams.lock().get(&state.leader)
             {
-                self.unfollow(id, None);
-                self.follow(id, state.leader, term, position);
+                stream.set_room(*id, self.has_room_for(*id));
             }
         }
     }
@@ -743,14 +738,11 @@ impl ReplicaManager {
         if leader == NodeId::NONE || epoch == BrokerEpoch::UNKNOWN {
             return; // a registration, or a leader, comes by the metadata
         }
-        if !self.has_room_for(id) {
-            return; // begins again once there is space
-        }
         let mut streams = self.streams.lock();
         let stream = streams
             .entry(leader)
             .or_insert_with(|| FetchTask::start(leader, (cluster, self.config.node, epoch), self.surroundings()));
-        stream.follow(id, term, position);
+        stream.follow(id, term, position, self.has_room_for(id));
         drop(streams);
         // A commit after the position was read found nobody to tell.
         let now = self.partition(id).and_then(|partition| partition.follower_position(term).ok());

@@ -88,11 +88,12 @@ impl Row {
         let run = || match self.simulation.as_str() {
             "replicas" => crate::replica::simulate(seed),
             "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
+            "lives" => crate::replica::simulate_lives(seed),
             "cluster" => cluster::run(seed, false).0.map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),
             "deposed" => cluster::schedules::deposed(seed).map(drop),
             "moves" => cluster::schedules::moving(seed).map(drop),
-            "votes" => cluster::schedules::voting(seed).map(drop),
+            "voting" => cluster::schedules::voting(seed).map(drop),
             "caching" => cluster::schedules::caching(seed).map(drop),
             "quorum" => cluster::schedules::without_quorum(seed).map(drop),
             other => panic!("there is no simulation {other}"),

@@ -14,6 +14,7 @@
 
 use super::error::AppendError;
 use super::partition_log::AppendOrigin;
+use crate::planted::planted;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_protocol::batch::RecordBatchHeader;
 use std::collections::{BTreeMap, VecDeque};
@@ -261,7 +262,8 @@ impl ProducerUpdate<'_> {
                 entry.transaction_first_offset.get_or_insert(header.base_offset);
             }
             if header.base_sequence >= 0 {
-                if entry.batches.len() == BATCHES_PER_PRODUCER {
+                let remembered = if planted!(RememberOneConnection) { BATCHES_IN_FLIGHT } else { BATCHES_PER_PRODUCER };
+                if entry.batches.len() == remembered {
                     entry.batches.pop_front();
                 }
                 entry.batches.push_back(ProducerBatch {

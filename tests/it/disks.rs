@@ -36,10 +36,21 @@ fn says(cluster: &Cluster, i: usize, part: &str) -> bool {
 
 #[test]
 fn a_disk_that_fills_up_gives_its_leaderships_away_and_takes_them_back_when_there_is_space() {
+    fills_up_until(&["topic", "delete", "big"]);
+}
+
+#[test]
+fn retention_gave_no_space_back_on_a_follower_that_was_full() {
+    fills_up_until(&["config", "set", "topic", "big", "retention.ms=1"]);
+}
+
+/// One disk of three fills up with the topic `big`, and an operator makes room by this command.
+fn fills_up_until(makes_room: &[&str]) {
     let Some(disk) = SmallDisk::new(192) else { return };
     let mut cluster = Cluster::planned(&[Role::Both; 3]);
     disk.place(&cluster.data_dir(0));
-    cluster.launch_all();
+    (0..3).for_each(|i| cluster.launch_with(i, &["--set", "log.retention.check.interval.ms=1000"]));
+    (0..3).for_each(|i| cluster.wait_ready(i));
     for topic in ["kept", "big"] {
         cluster.rookery(&["topic", "create", topic, "--partitions", "3"], "");
     }
@@ -63,7 +74,7 @@ fn a_disk_that_fills_up_gives_its_leaderships_away_and_takes_them_back_when_ther
     assert_eq!(cluster.consume("big"), lines(0..written));
     assert_eq!(cluster.consume("kept"), expected(1000));
 
-    cluster.rookery(&["topic", "delete", "big"], "");
+    cluster.rookery(makes_room, "");
     cluster.wait_ready(0); // in the same process
     cluster.wait_in_sync(1);
     cluster.until("it leads again", || leads(&cluster, "kept").then_some(()));
@@ -200,6 +211,7 @@ fn a_store_that_met_the_end_of_the_disk_waited_for_space_that_only_it_could_give
     assert!(reserve.exists());
     let mut written = 0;
     cluster.until("the reserve is out", || {
+        assert!(written < 200 * CHUNK, "never full");
         written += CHUNK * usize::from(cluster.try_produce("big", &lines(written..written + CHUNK)));
         (!reserve.exists()).then_some(())
     });

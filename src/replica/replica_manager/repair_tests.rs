@@ -277,7 +277,10 @@ async fn a_log_that_cannot_be_opened_counted_as_in_sync_and_was_never_copied_ane
     pair.register();
     let manager = pair.follower.manager.clone();
     assert_eq!(pair.follower.partition().role().0, Role::Offline);
-    assert!(!manager.streams.lock().values().any(|stream| stream.follows(P)), "it says nothing to its leader");
+    assert!(
+        !manager.streams.lock().values().any(|stream| stream.has_room(P).is_some()),
+        "it says nothing to its leader"
+    );
     assert_eq!(manager.log_news().lost, [P]);
 
     let held = stored(&pair.follower.store);
@@ -296,7 +299,7 @@ async fn a_log_that_cannot_be_opened_counted_as_in_sync_and_was_never_copied_ane
     let log = pair.follower.partition().log();
     assert_eq!((log.offsets().log_end, pair.follower.partition().high_watermark(), log.failure()), (0, 0, None));
     assert_eq!(manager.damage(), DamageCounts::default());
-    assert!(manager.streams.lock().values().any(|stream| stream.follows(P)), "from the beginning");
+    assert!(manager.streams.lock().values().any(|stream| stream.has_room(P).is_some()), "from the beginning");
 }
 
 #[tokio::test]

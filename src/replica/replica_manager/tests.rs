@@ -329,7 +329,13 @@ async fn the_last_room_is_for_the_clusters_own_topics() {
     log.register(&manager, 1);
     log.tell(&manager, &topic("t", TOPIC, OTHER));
     log.tell(&manager, &topic("__consumer_offsets", OTHER_TOPIC, OTHER));
-    let followed = || manager.streams.lock().get(&OTHER).map(|stream| [P, Q].map(|id| stream.follows(id)));
+    let followed = || {
+        manager
+            .streams
+            .lock()
+            .get(&OTHER)
+            .map(|stream| [P, Q].map(|id| stream.has_room(id).expect("it hears of deletions")))
+    };
     assert_eq!(followed(), Some([true, true]));
     manager.set_disk_space(DiskSpace::Low);
     assert_eq!(followed(), Some([true, true]), "what others have acknowledged is still copied");

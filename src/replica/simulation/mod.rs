@@ -12,6 +12,7 @@ mod controller;
 mod elections;
 mod late_answers;
 pub(super) mod newcomers;
+mod no_room;
 mod races;
 mod world;
 
@@ -21,9 +22,19 @@ use world::World;
 
 /// One run; fails with the first violation.
 pub(crate) fn run(seed: u64) -> Result<world::Seen, Violation> {
+    run_with(seed, |_| {})
+}
+
+/// The same, and replicas that are proposed for the ISR begin another life before the controller hears of it (KIP-903).
+pub(crate) fn run_lives(seed: u64) -> Result<(), Violation> {
+    run_with(seed, World::overtake_proposal).map(drop)
+}
+
+fn run_with(seed: u64, also: fn(&mut World)) -> Result<world::Seen, Violation> {
     let mut world = World::new(seed);
     for _ in 0..2500 {
         world.step();
+        also(&mut world);
         world.check()?;
     }
     world.heal()?;
@@ -36,4 +47,9 @@ fn nothing_acknowledged_is_lost_and_all_replicas_agree() {
     every_seed(seeds(200, 1), run).iter().for_each(|seen| total.add(seen));
     // A run that saw no faults, or no progress under them, would show nothing.
     assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || total.saw_everything(), "{total:?}");
+}
+
+#[test]
+fn a_proposal_holds_for_one_life_of_its_members() {
+    every_seed(seeds(40, 2), run_lives);
 }

@@ -4,22 +4,26 @@
 //! only when it is the oldest one without an acknowledgement.
 
 use super::world::World;
+use crate::replica::ReplicaError;
 use crate::replica::partition_leader::AckWait;
 use crate::replica::purgatory::DelayedProduce;
 use crate::simulation::batches::batch;
-use crate::simulation::invariants::{Violation, in_order};
+use crate::simulation::invariants::{Violation, in_order, no_gap};
 use crate::simulation::{every_seed, seeds};
+use crate::storage::AppendError;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Of each.
-const BATCHES: i32 = 3;
+/// Of each: as many as it may have in flight at two brokers.
+const BATCHES: i32 = 10;
 /// Above the ids and the values of the world's own producers.
 const FIRST: u64 = 1 << 32;
 
 struct Newcomer {
     /// Also the value of its first batch.
     id: u64,
+    /// Who seems to lead.
+    to: usize,
     sent: i32,
     acknowledged: i32,
     /// For the oldest batch without an acknowledgement.
@@ -28,26 +32,37 @@ struct Newcomer {
 
 impl Newcomer {
     fn new(id: u64) -> Self {
-        Self { id, sent: 0, acknowledged: 0, waiting: None }
+        Self { id, to: 0, sent: 0, acknowledged: 0, waiting: None }
     }
 
-    fn step(&mut self, world: &mut World, rng: &mut StdRng) {
+    fn step(&mut self, world: &mut World, rng: &mut StdRng) -> Result<(), Violation> {
         if let Some(result) = self.waiting.as_mut().and_then(DelayedProduce::try_result) {
             self.acknowledged += i32::from(result.is_ok());
             self.waiting = None;
         } else if self.sent < BATCHES && rng.random_bool(0.2) {
-            self.send(self.sent, world, rng);
+            self.send(self.sent, world, rng)?;
             self.sent += 1;
         } else if self.acknowledged < self.sent && rng.random_bool(if self.waiting.is_some() { 0.01 } else { 0.2 }) {
-            self.send(self.acknowledged, world, rng);
+            self.send(self.acknowledged, world, rng)?;
         }
+        Ok(())
     }
 
-    fn send(&mut self, sequence: i32, world: &mut World, rng: &mut StdRng) {
-        let taken = world.send(rng.random_range(0..3), batch(self.id as i64, sequence, self.id + sequence as u64));
-        if let (true, Some(AckWait::Committed(wait))) = (sequence == self.acknowledged, taken) {
-            self.waiting = Some(wait);
+    fn send(&mut self, sequence: i32, world: &mut World, rng: &mut StdRng) -> Result<(), Violation> {
+        if rng.random_bool(0.3) {
+            self.to = rng.random_range(0..3);
         }
+        match world.send(self.to, batch(self.id as i64, sequence, self.id + sequence as u64)) {
+            Ok(AckWait::Committed(wait)) if sequence == self.acknowledged => self.waiting = Some(wait),
+            // The log has it, and does not know it again.
+            Err(error @ ReplicaError::Append(AppendError::OutOfOrderSequence { expected, .. }))
+                if expected > sequence =>
+            {
+                no_gap(self.id as i64, sequence, &error)?;
+            }
+            _ => {}
+        }
+        Ok(())
     }
 }
 
@@ -57,7 +72,7 @@ pub(crate) fn run(seed: u64) -> Result<u64, Violation> {
     let mut newcomer = Newcomer::new(FIRST);
     for _ in 0..1000 {
         world.step();
-        newcomer.step(&mut world, &mut rng);
+        newcomer.step(&mut world, &mut rng)?;
         world.check()?;
         if newcomer.acknowledged == BATCHES {
             newcomer = Newcomer::new(newcomer.id + BATCHES as u64);

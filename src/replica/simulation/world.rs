@@ -12,7 +12,8 @@ use crate::replica::purgatory::DelayedProduce;
 use crate::replica::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
 use crate::simulation::batches::{batch, read};
 use crate::simulation::invariants::{
-    PartitionInvariants, Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, no_gap, stuck, unfenced,
+    PartitionInvariants, Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, no_gap, present_life,
+    stuck, unfenced,
 };
 use crate::storage::memory_store::Fault;
 use crate::storage::{
@@ -520,12 +521,12 @@ impl World {
     }
 
     /// A batch of somebody else's reaches a broker; what its acknowledgement waits for, if it is taken.
-    pub fn send(&mut self, to: usize, records: Bytes) -> Option<AckWait> {
-        let node = Some(&self.nodes[to]).filter(|node| node.up)?;
+    pub fn send(&mut self, to: usize, records: Bytes) -> Result<AckWait, ReplicaError> {
+        let node = Some(&self.nodes[to]).filter(|node| node.up).ok_or(ReplicaError::NotLeaderOrFollower)?;
         node.context.heartbeat_answered(node.context.clock.now());
         let taken = node.partition.append_as_leader(records, by_client());
         self.settle();
-        taken.ok().map(|outcome| outcome.wait)
+        taken.map(|outcome| outcome.wait)
     }
 
     fn give_up_waiting(&mut self) {
@@ -657,13 +658,20 @@ impl World {
             }
             Packet::Alter { from, epoch, submission, proposal } => {
                 match self.controller.alter_partition(from, epoch, &proposal) {
-                    Ok(()) => self.seen.isr_changes += 1,
+                    Ok(()) => {
+                        self.seen.isr_changes += 1;
+                        proposal.isr.iter().for_each(|(member, epoch)| self.took_effect(*member, *epoch));
+                    }
                     Err(true) => self.network.push(Packet::Refused { to: from, epoch, submission, proposal }),
                     Err(false) => {}
                 }
             }
             Packet::Directory { from, epoch, directory, online } => {
+                let before = self.controller.log.len();
                 self.controller.update_directory(from, epoch, directory, online);
+                if self.controller.log.len() > before {
+                    self.took_effect(from, epoch);
+                }
             }
             Packet::Refused { to, epoch, submission, proposal } => {
                 let node = &self.nodes[Self::index(to)];
@@ -673,6 +681,28 @@ impl World {
                 }
             }
         }
+    }
+
+    /// The controller has acted on something that names this life of a broker.
+    fn took_effect(&mut self, id: NodeId, epoch: BrokerEpoch) {
+        if let Err(violation) = present_life(id, epoch, self.controller.now().brokers[&id].epoch) {
+            self.violation.get_or_insert(violation);
+        }
+    }
+
+    /// A broker that is to join the ISR dies, and is in service again while that proposal is under way; perhaps with an empty disk.
+    pub fn overtake_proposal(&mut self) {
+        let isr = &self.controller.now().state.isr;
+        let joining = self.network.iter().find_map(|packet| match packet {
+            Packet::Alter { proposal, .. } => proposal.isr.iter().map(|(id, _)| *id).find(|id| !isr.contains(id)),
+            _ => None,
+        });
+        let Some(at) = joining.map(Self::index).filter(|_| self.chance(5)) else { return };
+        self.crash(at);
+        self.restart(at);
+        self.apply(at, self.controller.log.len());
+        self.heartbeat(at);
+        self.settle();
     }
 
     fn deliver_fetch(&mut self, from: NodeId, to: NodeId, request: u64, bytes: Bytes) {

@@ -19,6 +19,11 @@ pub(crate) fn deposed(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_deposed).0
 }
 
+/// Processes and the network fail from the first millisecond on, while the cluster is formed.
+pub(crate) fn forming(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_forming).0
+}
+
 /// Replicas are moved while everything else happens.
 pub(crate) fn moving(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_moving).0
@@ -40,11 +45,11 @@ const NO_QUORUM: u64 = 15_000;
 const ACK_WITHIN: u64 = 1_000;
 
 impl World {
-    fn pass(&mut self, millis: u64) -> Result<(), Violation> {
+    pub(super) fn pass(&mut self, millis: u64) -> Result<(), Violation> {
         (0..millis).try_for_each(|_| self.tick(false))
     }
 
-    fn until_whole(&mut self) -> Result<(), Violation> {
+    pub(super) fn until_whole(&mut self) -> Result<(), Violation> {
         self.until(20_000, "a whole cluster", |world| {
             world.topic.is_some() && world.all_partitions(|p| p.isr.len() == NODES as usize) && world.is_whole()
         })
@@ -79,6 +84,23 @@ impl World {
             self.pass(time)?;
             (0..self.producers.len()).for_each(|producer| self.begin_anew(producer));
         }
+        self.end_whole()
+    }
+
+    fn run_forming(&mut self) -> Result<Seen, Violation> {
+        use Fault::{Crash, Isolate, OneWay, Part, Pause, PowerCut, SpoilLinks};
+        self.climate = vec![Crash, Pause, Isolate, OneWay, Part, SpoilLinks, PowerCut];
+        for _ in 0..4 {
+            let calm = self.rng.random_range(0..300);
+            self.pass(calm)?;
+            if self.machines.iter().any(|machine| machine.cluster.get().is_none()) {
+                self.seen.add("faults_before_formed");
+            }
+            self.fault();
+            self.pass(1_000)?;
+            self.heal();
+        }
+        self.until_whole()?;
         self.end_whole()
     }
 

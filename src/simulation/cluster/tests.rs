@@ -54,25 +54,27 @@ enum Silence {
     CutOff,
     /// Its kernel tells.
     Killed,
+    /// All else of it goes on.
+    DiskHangs,
 }
 
-/// Virtual milliseconds from a controller's falling silent until every partition has another leader that serves.
-fn controller_gap(seed: u64, silence: Silence) -> u64 {
+/// Virtual milliseconds from the falling silent of the controller, or of another node, until every partition has another leader that serves.
+fn gap(seed: u64, silence: Silence, of_controller: bool) -> u64 {
     inline::turn_on();
     seed_thread(Some(seed));
     let mut world = World::new(seed);
     world.climate.clear();
-    let whole = |w: &World| w.topic.is_some() && w.all_partitions(|p| p.isr.len() == 3) && w.is_whole();
-    world.until(20_000, "a whole cluster", whole).expect("no faults yet");
-    let settle = world.now + world.rng.random_range(300..800);
-    world.until(1000, "some time", |w| w.now >= settle).expect("time passes");
+    world.until_whole().expect("no faults yet");
+    let settle = world.rng.random_range(300..800);
+    world.pass(settle).expect("no faults yet");
     let is_controller = |m: &Machine| m.process.as_ref().and_then(Process::quorum).is_some_and(|q| q.is_active());
-    let at = world.machines.iter().position(is_controller).expect("a whole cluster has a controller");
+    let at = world.machines.iter().position(|m| is_controller(m) == of_controller).expect("one of three");
     let (victim, since) = (world.machines[at].id, world.now);
     match silence {
         Silence::Stopped => world.pause(at, since + 20_000),
         Silence::CutOff => world.isolate(at, since + 20_000, (true, true)),
         Silence::Killed => world.crash(at, 20_000),
+        Silence::DiskHangs => world.machines[at].disk_hangs_until = since + 20_000,
     }
     let served = |w: &World| {
         let serves = |id: &TopicIdPartition| {
@@ -92,13 +94,19 @@ fn controller_gap(seed: u64, silence: Silence) -> u64 {
 #[test]
 fn a_controller_that_falls_silent_is_replaced_and_fenced_within_a_second() {
     for silence in [Silence::Stopped, Silence::CutOff, Silence::Killed] {
-        let mut gaps = every_seed(seeds(12, 20), |seed| Ok(controller_gap(seed, silence)));
+        let mut gaps = every_seed(seeds(12, 20), |seed| Ok(gap(seed, silence, true)));
         gaps.sort_unstable();
         let (median, worst) = (gaps[gaps.len() / 2], gaps[gaps.len() - 1]);
         println!("{silence:?}: {gaps:?}");
         let (typical, longest) = if matches!(silence, Silence::Killed) { (500, 600) } else { (700, 1000) };
         assert!(median <= typical && worst <= longest, "{silence:?}: {gaps:?}");
     }
+}
+
+#[test]
+fn a_disk_that_hangs_loses_its_leaderships_within_two_seconds() {
+    let gaps = every_seed(seeds(8, 20), |seed| Ok(gap(seed, Silence::DiskHangs, seed.is_multiple_of(2))));
+    assert!(gaps.iter().all(|gap| *gap <= 2_000), "{gaps:?}");
 }
 
 #[test]
@@ -126,6 +134,11 @@ fn some_see(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
     for what in expected {
         assert!(number("ROOKERY_SIM_SEED").is_some() || total.0.contains_key(what), "never: {what}; {total:?}");
     }
+}
+
+#[test]
+fn one_cluster_is_formed_under_faults() {
+    some_see(schedules::forming, &["faults_before_formed"]);
 }
 
 #[test]

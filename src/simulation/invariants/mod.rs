@@ -9,6 +9,7 @@
 //! | `fenced_leader` | a fenced broker takes no record once its lease is over, unless it has the only copy |
 //! | `fenced_isr` | nobody is in an ISR whose broker is fenced or leaving |
 //! | `unfenced` | a broker is unfenced only once it has applied its own registration |
+//! | `present_life` | the controller acts on nothing that names an earlier life of a broker |
 //! | `candidates` | every member of ISR and ELR, and whoever is elected, holds everything committed |
 //! | `no_duplicate` | an idempotent producer's value lies at one offset |
 //! | `in_order` | no batch of an idempotent producer overtakes an earlier one, whichever brokers they go to |
@@ -32,6 +33,7 @@ mod no_gap;
 mod one_cluster;
 mod one_history;
 mod one_value;
+mod present_life;
 mod single_leader;
 mod unclean;
 mod unfenced;
@@ -48,6 +50,7 @@ pub(crate) use no_gap::no_gap;
 pub(crate) use one_cluster::OneCluster;
 pub(crate) use one_history::OneHistory;
 pub(crate) use one_value::{OneValue, logs_match};
+pub(crate) use present_life::present_life;
 pub(crate) use single_leader::SingleLeader;
 use unclean::Histories;
 pub(crate) use unfenced::unfenced;
