@@ -7,7 +7,7 @@ use super::create_topics::bounded_timeout;
 use super::errors::{channel_code, controller_code};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::topics::is_internal;
+use rookery_protocol::topics::{is_internal, is_legal_topic_name};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
@@ -71,6 +71,10 @@ fn resource(handlers: &Handlers, resource_type: i8, name: &str) -> Result<Config
     };
     let me = handlers.broker.config.node_id;
     match kind {
+        ConfigResourceType::Topic if name.is_empty() => invalid("topics have no default resource: name one"),
+        ConfigResourceType::Topic if !is_legal_topic_name(name) => {
+            Err((ErrorCode::InvalidTopicException, "no topic can have this name".to_owned()))
+        }
         ConfigResourceType::Topic if is_internal(name) => {
             invalid("this topic is the cluster's own: its configs are part of how it works")
         }

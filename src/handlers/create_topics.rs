@@ -7,7 +7,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult};
 use rookery_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use rookery_protocol::topics::is_internal;
+use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, is_internal};
 use rookery_raft::controller::{
     ControllerRequest, ControllerResponse, CreateTopicsRequest as Create, NewTopic, TopicCreated,
 };
@@ -35,7 +35,7 @@ pub async fn handle(handlers: &Handlers, request: CreateTopicsRequest) -> Create
     let mut asked = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         match wanted(topic) {
-            _ if is_internal(&topic.name) => {
+            _ if is_internal(&topic.name) || topic.name == CLUSTER_METADATA_TOPIC => {
                 let message = "this topic is the cluster's own: it makes it when it is needed";
                 results.push(refused(topic, ErrorCode::InvalidRequest, message));
             }
@@ -82,6 +82,9 @@ fn wanted(topic: &CreatableTopic) -> Result<NewTopic, (ErrorCode, &'static str)>
     if !assignments.is_empty() && (topic.num_partitions != -1 || topic.replication_factor != -1) {
         let message = "with an assignment, the numbers of partitions and replicas follow from it and must be -1";
         return Err((ErrorCode::InvalidRequest, message));
+    }
+    if topic.configs.iter().any(|config| config.value.is_none()) {
+        return Err((ErrorCode::InvalidConfig, "one of configs has no value: leave it out for its default"));
     }
     Ok(NewTopic {
         name: topic.name.to_string(),

@@ -9,6 +9,7 @@ use rookery_protocol::messages::delete_topics::{DeletableTopicResult, DeleteTopi
 use rookery_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, TopicRef};
 use rookery_raft::ids::TopicId;
+use std::collections::BTreeSet;
 
 pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let asked: Vec<DeleteTopicState> = if version >= 6 {
@@ -22,6 +23,11 @@ pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequ
         let responses = asked.iter().map(|t| refused(version, t, code, "Topic deletion is disabled.")).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
+    let mut seen = BTreeSet::new();
+    let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
+    let twice: BTreeSet<_> = asked.iter().map(named).filter(|topic| !seen.insert(topic.clone())).collect();
+    let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !twice.contains(&named(t));
+    let (asked, unclear): (Vec<_>, Vec<_>) = asked.into_iter().partition(is_clear);
     let topics = asked
         .iter()
         .map(|topic| match &topic.name {
@@ -33,7 +39,7 @@ pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequ
         .broker
         .ask_controller(ControllerRequest::DeleteTopics { topics }, bounded_timeout(request.timeout_ms))
         .await;
-    let responses = match answer {
+    let mut responses: Vec<_> = match answer {
         Ok(ControllerResponse::DeleteTopics(outcomes)) if outcomes.len() == asked.len() => asked
             .iter()
             .zip(outcomes)
@@ -54,6 +60,8 @@ pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequ
             asked.iter().map(|t| refused(version, t, code, &message)).collect()
         }
     };
+    let message = "name a topic once, either by its name or by its id";
+    responses.extend(unclear.iter().map(|topic| refused(version, topic, ErrorCode::InvalidRequest, message)));
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 

@@ -12,6 +12,7 @@ use rookery_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse
 
 /// `endpoint_type` of brokers; controllers have no Kafka listener here.
 const BROKERS: i8 = 1;
+const CONTROLLERS: i8 = 2;
 
 pub fn handle(
     handlers: &Handlers,
@@ -26,7 +27,10 @@ pub fn handle(
         ..Default::default()
     };
     if request.endpoint_type != BROKERS {
-        response.error_code = ErrorCode::MismatchedEndpointType.code();
+        response.error_code = match request.endpoint_type {
+            CONTROLLERS => ErrorCode::MismatchedEndpointType.code(),
+            _ => ErrorCode::UnsupportedEndpointType.code(),
+        };
         response.error_message = Some("this listener is a broker's: ask for brokers".into());
         return response;
     }

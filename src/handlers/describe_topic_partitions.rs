@@ -18,7 +18,7 @@ pub fn handle(handlers: &Handlers, request: &DescribeTopicPartitionsRequest) -> 
     let room_max = handlers.broker.config.limits.described_partitions;
     let mut room = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, room_max);
     let (from_topic, from_partition) = match &request.cursor {
-        Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index.max(0)),
+        Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),
     };
     // In the order of names, so that a cursor means the same on every broker.
@@ -28,6 +28,11 @@ pub fn handle(handlers: &Handlers, request: &DescribeTopicPartitionsRequest) -> 
         request.topics.iter().map(|t| t.name.as_str()).collect()
     };
     let mut response = DescribeTopicPartitionsResponse { next_cursor: None, ..Default::default() };
+    let is_elsewhere = request.cursor.is_some() && !request.topics.is_empty() && !names.contains(from_topic);
+    if is_elsewhere || from_partition < 0 {
+        response.topics = request.topics.iter().map(|topic| refused(&topic.name, ErrorCode::InvalidRequest)).collect();
+        return response;
+    }
     for name in names.range(from_topic..) {
         let Some(topic) = image.topics.by_name(name) else {
             response.topics.push(unknown(name));
@@ -66,6 +71,10 @@ pub fn handle(handlers: &Handlers, request: &DescribeTopicPartitionsRequest) -> 
 fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
     let error =
         if is_legal_topic_name(name) { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
+    refused(name, error)
+}
+
+fn refused(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         name: Some(SmolStr::new(name)),

@@ -20,7 +20,7 @@ from confluent_kafka import (
     TopicCollection,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewTopic, OffsetSpec
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewPartitions, NewTopic, OffsetSpec
 
 from checks import BOOTSTRAP, CODECS, LARGEST_VALUE, check, check_others, command, compare, expect, kill_leader, records, wait_for
 
@@ -185,6 +185,40 @@ def check_configs():
     wait_for(10, "one config instead of all", lambda: own() == {"retention.bytes": "987654321"})
 
 
+def check_admin():
+    """A second partition, and 40 of 50 records less."""
+    p = TopicPartition("confluent-times", 0, 40)
+    admin.create_partitions([NewPartitions(p.topic, 2)])[p.topic].result(30)
+    wait_for(30, "2 partitions in sync", lambda: in_sync(p.topic, 2))
+    (deleted,) = admin.delete_records([p]).values()
+    found = deleted.result(30).low_watermark, admin.list_offsets({p: OffsetSpec.earliest()})[p].result(15).offset
+    expect(found == (40, 40), f"low watermark and earliest offset {found}")
+
+
+def groups():
+    return {g.group_id for g in admin.list_consumer_groups().result(15).valid}
+
+
+def stored_offsets(group):
+    return {p.partition: p.offset for p in admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(15).topic_partitions}
+
+
+def check_group_admin():
+    """A group goes on at the offset that it is given; if the log does not have that, where its reset policy says: at the start."""
+    group, topic = "confluent-admin", "confluent-times"
+    for offset, first in (45, 45), (10, 40), (1000, 40):
+        admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset)])])[group].result(15)
+        expect(stored_offsets(group) == {0: offset}, f"committed {stored_offsets(group)}, expected {offset}")
+        consumer = Consumer({**BASE, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False})
+        consumer.subscribe([topic])
+        read = offsets_read(consumer, 1)
+        consumer.close()
+        expect(read == [first], f"from offset {offset} on, it reads {read}")
+    expect(group in groups(), "it is not listed")
+    admin.delete_consumer_groups([group])[group].result(15)
+    expect(group not in groups(), "it is listed after it was deleted")
+
+
 class Feed:
     """Records 0, 1, 2 ... at about 200 a second, spread over six partitions, until it is stopped."""
 
@@ -292,8 +326,7 @@ def group_of_three(feed, strategy, rest):
 
 
 def check_described(group):
-    listed = {g.group_id for g in admin.list_consumer_groups().result(15).valid}
-    expect(group in listed, f"listed: {listed}")
+    expect(group in groups(), f"listed: {groups()}")
     found = admin.describe_consumer_groups([group])[group].result(15)
     expect(found.state.name == "STABLE", f"state {found.state}")
     owned = sorted(p.partition for m in found.members for p in m.assignment.topic_partitions)
@@ -366,8 +399,8 @@ def check_resume():
     first.close()
     positions = {p: offsets[-1] + 1 for p, offsets in seen.items()}
     expect({p: o for p, o in committed.items() if o >= 0} == positions, f"committed {committed}, read up to {positions}")
-    stored = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("confluent-resume")])["confluent-resume"].result(15).topic_partitions
-    expect({p.partition: p.offset for p in stored} == positions, f"stored {stored}, read up to {positions}")
+    stored = stored_offsets("confluent-resume")
+    expect(stored == positions, f"stored {stored}, read up to {positions}")
     second = Consumer(config)
     second.subscribe(["confluent-group"])
     read(second, total)
@@ -519,7 +552,9 @@ def main():
     check("seek-and-pause", check_seek_and_pause)
     check("pattern", check_pattern)
     check("configs", check_configs)
+    check("admin", check_admin)
     check("group-feed", check_groups)
+    check("group-admin", check_group_admin)
     check("static-member", check_static)
     check("commit-resume", check_resume)
     check_errors()

@@ -83,7 +83,7 @@ all_in_sync() { # TOPIC PARTITIONS
 }
 check_create() {
   local why
-  why=$({ create records-kcat 15 & create kcat-group 6 & create kcat-kill 3 & wait; } 2>&1 >/dev/null)
+  why=$({ create records-kcat 15 & create kcat-group 6 & create kcat-cooperative 6 & create kcat-kill 3 & wait; } 2>&1 >/dev/null)
   until_true 30 all_in_sync records-kcat 15 || why+="described: $(described records-kcat)"
   report create "$why"
   why=
@@ -122,13 +122,20 @@ numbers() { # LIMIT_FILE: 1, 2, 3 ... about a hundred a second until the file ex
   local n=0
   until [ -e "$1" ]; do echo $((++n)); sleep 0.01; done
 }
-join() { # NAME: one member of the group; what it reads goes to NAME.read, what it is assigned to NAME.log
-  kcat -b "$BOOTSTRAP" -G kcat-group -u -X auto.offset.reset=earliest -X heartbeat.interval.ms=500 -X session.timeout.ms=20000 \
-    -X partition.assignment.strategy="$strategy" -f '%s\n' kcat-group >>"$work/$1.read" 2>>"$work/$1.log" &
+declare -A member
+join() { # NAME GROUP ARGS: one member; what it reads goes to NAME.read, what it is assigned to NAME.log
+  : >"$work/$1.read" >"$work/$1.log"
+  kcat -b "$BOOTSTRAP" -G "$2" -u -X auto.offset.reset=earliest -X heartbeat.interval.ms=500 -X session.timeout.ms=20000 \
+    -f '%s\n' "${@:3}" >>"$work/$1.read" 2>>"$work/$1.log" &
   member[$1]=$!
 }
-owned() { # NAME: what it was assigned last
-  grep -E 'assigned:|revoked:' "$work/$1.log" | tail -n 1 | sed -n 's/.* assigned: //p' | grep -o '\[[0-9]*\]' | sort -u
+leave() { # NAME...
+  local name
+  for name; do kill "${member[$name]}"; wait "${member[$name]}"; done
+}
+owned() { # NAME: what it was assigned, and has not given up
+  awk '/ rebalanced/ { for (i = 1; i <= NF; i++) if (match($i, /^\[[0-9]+\]/)) has[substr($i, 1, RLENGTH)] = !/revoke/ }
+    END { for (p in has) if (has[p]) print p }' "$work/$1.log"
 }
 shared_by() { # NAME...: the six partitions are owned, each by one of these, and each owns some
   local name
@@ -138,26 +145,44 @@ shared_by() { # NAME...: the six partitions are owned, each by one of these, and
 all_read() {
   sort -un "$work"/{a,b,c}.read | cmp -s - <(seq "$(wc -l <"$work/numbers")")
 }
-check_group() {
-  local why= strategy=range
-  local -A member
+check_group() { # STRATEGY TOPIC
+  local why= group=("$2" -X partition.assignment.strategy="$1" "$2")
   rm -f "$work/stop"
-  : >"$work/a.read" >"$work/b.read" >"$work/c.read" >"$work/a.log" >"$work/b.log" >"$work/c.log"
-  numbers "$work/stop" | tee "$work/numbers" | client -P -t kcat-group -X linger.ms=5 -X partitioner=random -X sticky.partitioning.linger.ms=0 &
+  numbers "$work/stop" | tee "$work/numbers" | client -P -t "$2" -X linger.ms=5 -X partitioner=random -X sticky.partitioning.linger.ms=0 &
   local producer=$!
-  join a; join b
+  join a "${group[@]}"; join b "${group[@]}"
   until_true 40 shared_by a b || why+="two members do not share the partitions; "
-  join c
+  join c "${group[@]}"
   until_true 40 shared_by a b c || why+="three members do not share the partitions; "
-  kill "${member[a]}"
-  wait "${member[a]}"
+  leave a
   until_true 40 shared_by b c || why+="the two that stay do not share the partitions; "
   touch "$work/stop"
   wait "$producer" || why+="producing failed; "
   until_true 40 all_read || why+="$(wc -l <"$work/numbers") records written, $(sort -un "$work"/{a,b,c}.read | wc -l) read; "
-  kill "${member[b]}" "${member[c]}"
-  wait "${member[b]}" "${member[c]}"
-  report group-$strategy "$why"
+  leave b c
+  report "group-$1" "$why"
+}
+check_static() { # one that comes back within its session finds its partitions again; the other sees no rebalance
+  local why= before
+  static() { join "$1" kcat-static -X group.instance.id="$1" kcat-group; }
+  static a; static b
+  until_true 40 shared_by a b || why+="two members do not share the partitions; "
+  before=$(grep -c rebalanced "$work/b.log")
+  leave a
+  static a
+  until_true 40 shared_by a b || why+="the member that came back is not assigned; "
+  [ "$(grep -c rebalanced "$work/b.log")" = "$before" ] || why+="the other saw: $(grep rebalanced "$work/b.log")"
+  leave a b
+  report static-member "$why"
+}
+check_pattern() { # it reads what is there, and a topic that comes to be because somebody writes to it
+  local why=
+  join a kcat-pattern -X topic.metadata.refresh.interval.ms=500 '^kcat-(group|auto)$'
+  until_true 40 grep -qx 1 "$work/a.read" || why+="no record of a topic that is there; "
+  report auto-create "$(echo first | client -P -t kcat-auto -X message.timeout.ms=30000 2>"$work/errors" || echo "status $?: $(cat "$work/errors")")"
+  until_true 40 grep -qx first "$work/a.read" || why+="no record of the new topic; "
+  leave a
+  report pattern "$why"
 }
 check_resume() {
   local why= read='-X auto.offset.reset=earliest -X session.timeout.ms=20000 -q'
@@ -177,10 +202,12 @@ expect_error() { # CHECK TEXT COMMAND...
   out=$(timeout 30 "$@" 2>&1 </dev/null)
   if grep -qF -- "$text" <<<"$out"; then report "$check" ""; else report "$check" "expected \"$text\", got: ${out:-nothing}"; fi
 }
-too_large() { head -c 2000000 /dev/zero | tr '\0' x | client -P -t kcat-kill -p 2 -X message.max.bytes=5000000; }
+one_record() { head -c "$1" /dev/zero | tr '\0' x | client -P -t kcat-kill -p 2 -X message.max.bytes=5000000; }
 check_errors() {
-  export -f too_large client
-  expect_error too-large "Broker: Message size too large" bash -c too_large
+  local largest=$((1048588 - 72)) # a topic's default, less the batch around the value
+  export -f one_record client
+  report at-the-limit "$(one_record $largest 2>"$work/errors" || echo "status $?: $(cat "$work/errors")")"
+  expect_error too-large "Broker: Message size too large" bash -c "one_record $((largest + 1))"
   expect_error unknown-topic "Unknown topic or partition" kcat -b "$BOOTSTRAP" -C -t kcat-no-such-topic -p 0 -e
 }
 
@@ -217,8 +244,11 @@ check_kill() { # records at a steady rate to partition 0 while its leader is kil
 check_create
 check_codecs
 check_offsets
-check_group
+check_group cooperative-sticky kcat-cooperative
+check_group range kcat-group
 check_resume
+check_static
+check_pattern
 check_errors
 check_kill
 exit 0

@@ -36,8 +36,9 @@ class KafkaPython:
     }
     null_headers = False  # it reads them, but does not send them
 
-    def __init__(self):
-        self.admin = kafka.KafkaAdminClient(**BASE)
+    def __init__(self, **config):
+        self.base = {**BASE, **config}
+        self.admin = kafka.KafkaAdminClient(**self.base)
 
     def create(self, topic, partitions, factor):
         self.admin.create_topics({topic: {"num_partitions": partitions, "replication_factor": factor}})
@@ -74,13 +75,13 @@ class KafkaPython:
         self.admin.delete_groups([group])
 
     def consumer(self, *topics, **config):
-        return kafka.KafkaConsumer(*topics, **BASE, auto_offset_reset="earliest", **config)
+        return kafka.KafkaConsumer(*topics, **self.base, auto_offset_reset="earliest", **config)
 
     def generation(self, consumer):
         return consumer.group_metadata().generation_id
 
     def producer(self, **config):
-        return kafka.KafkaProducer(**BASE, acks="all", **config)
+        return kafka.KafkaProducer(**self.base, acks="all", **config)
 
     def send(self, producer, topic, done, **record):
         producer.send(topic, **record).add_callback(lambda _: done(None)).add_errback(done)
@@ -189,7 +190,7 @@ class Checks:
     def __init__(self, name, library):
         self.name, self.library = name, library
         # The broker's view, whichever library is checked.
-        self.admin = library.admin if name == "kafka-python" else kafka.KafkaAdminClient(**BASE)
+        self.admin = library.admin if isinstance(library, KafkaPython) else kafka.KafkaAdminClient(**BASE)
 
     def in_sync(self, topic, partitions):
         found = next((t for t in self.admin.describe_topics([topic]) if not t["error_code"]), {"partitions": []})["partitions"]
@@ -379,6 +380,12 @@ class Checks:
         self.library.delete(topic)
         wait_for(15, "topic gone", lambda: topic not in self.library.admin.list_topics())
 
+    def life(self):
+        """Of one topic and one group."""
+        self.create(f"{self.name}-times", 1)
+        for step in self.times, self.topic_admin, self.group_admin, self.delete:
+            step()
+
     def kill(self):
         topic = f"{self.name}-kill"
         wait_for(60, f"{topic} in sync", lambda: self.in_sync(topic, 3))
@@ -401,6 +408,10 @@ class Checks:
         check("group-admin", self.group_admin)
         check("static-member", self.static_member)
         check("pattern", self.pattern)
+        if isinstance(self.library, KafkaPython):
+            for release in (2, 1), (2, 8):
+                name = "{}.{}".format(*release)
+                check(f"old-versions-{name}", lambda: Checks(f"{self.name}-{name}", KafkaPython(api_version=release)).life())
         self.errors()
         check("delete", self.delete)
         check("kill-leader", self.kill)

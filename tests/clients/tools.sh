@@ -198,7 +198,25 @@ grep -qP 'Partition: 1\tLeader: 1\tReplicas: 1\tIsr: 1\b(?!,)' "$work/describe" 
 grep -q throttled "$work/throttles" && why+="throttles are left: $(cat "$work/throttles"); "
 [ "$(awk -F: '$1 == "tools-move" { n += $3 } END { print n + 0 }' "$work/ends")" = 1000 ] || why+="not 1000 records: $(cat "$work/ends"); "
 report reassign "${why:+$why$(cat "$work/verify" "$work/describe")}"
-expect reassign-list 'No partition reassignments found.' "$work/list"
+expect reassign-nothing-to-list 'No partition reassignments found.' "$work/list"
+
+# A move that would take hours, of more than a few fetches bring, is listed and called off.
+tool topics --create --topic tools-slow --replica-assignment 1:2 >"$work/create" 2>&1
+tool producer-perf-test --topic tools-slow --num-records 100 --record-size 100000 --throughput -1 --command-property acks=all >"$work/produce" 2>&1
+echo '{"version": 1, "partitions": [{"topic": "tools-slow", "partition": 0, "replicas": [1, 3]}]}' >"$work/slow.json"
+move execute --execute --throttle 1000 --reassignment-json-file "$work/slow.json"
+move list --list &
+move verify --verify --reassignment-json-file "$work/slow.json" &
+wait
+expect reassign-list 'tools-slow-0: replicas: 1,3,2. adding: 3. removing: 2.' "$work/list"
+expect reassign-in-progress 'tools-slow-0 is still in progress' "$work/verify"
+move cancel --cancel --reassignment-json-file "$work/slow.json"
+tool topics --describe --topic tools-slow >"$work/describe" 2>&1
+why=
+grep -q 'Successfully cancelled partition reassignment for: tools-slow-0' "$work/cancel" || why+="not cancelled; "
+grep -qP 'Replicas: 1,2\tIsr: (1,2|2,1)\b(?!,)' "$work/describe" || why+="not on 1 and 2 again; "
+grep -qE 'throttled|Adding' "$work/describe" && why+="something of the move is left; "
+report reassign-cancel "${why:+$why$(cat "$work/execute" "$work/cancel" "$work/describe")}"
 
 # Elections. Nodes 1 and 3 die in turn, so that the one replica of tools-stale that is left misses what the other took alone.
 elect() { # FILE ARGS

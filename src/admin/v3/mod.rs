@@ -1,4 +1,4 @@
-//! The cluster in the resource model of Confluent's REST API v3, so that its clients work here: names of fields, kinds, links.
+//! The cluster in the resource model of Confluent's REST API v3: names of fields, kinds, links.
 //!
 //! | resources below `/v3/clusters/{id}` | where the answer comes from |
 //! |---|---|

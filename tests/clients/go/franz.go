@@ -222,16 +222,84 @@ func ownConfigs(topic string) (own []string, err error) {
 	return own, nil
 }
 
+// franzAdmin is kadm as an administrator.
+type franzAdmin struct{}
+
+func (franzAdmin) traits() traits { return traits{nulls: true, once: true} }
+
+func (franzAdmin) setConfig(topic, name, value string) error {
+	answers, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
+	answer, missing := answers.On(topic, nil)
+	return errors.Join(err, missing, answer.Err)
+}
+
+func (franzAdmin) config(topic, name string) (string, error) {
+	own, err := ownConfigs(topic)
+	for _, config := range own {
+		if value, found := strings.CutPrefix(config, name+"="); found {
+			return value, nil
+		}
+	}
+	return "", err
+}
+
+func (franzAdmin) grow(topic string, partitions int32) error {
+	answers, err := admin.UpdatePartitions(ctx, int(partitions), topic)
+	return errors.Join(err, answers.Error())
+}
+
+func inFirstPartition(topic string, offset int64) kadm.Offsets {
+	return kadm.Offsets{topic: {0: {Topic: topic, At: offset, LeaderEpoch: -1}}}
+}
+
+func (franzAdmin) deleteRecords(topic string, before int64) error {
+	answers, err := admin.DeleteRecords(ctx, inFirstPartition(topic, before))
+	return errors.Join(err, answers.Error())
+}
+
+func (franzAdmin) groups() ([]string, error) {
+	listed, err := admin.ListGroups(ctx)
+	return listed.Groups(), err
+}
+
+func (franzAdmin) describeGroup(group string) (state string, members int, err error) {
+	found, err := admin.DescribeGroups(ctx, group)
+	return found[group].State, len(found[group].Members), errors.Join(err, found.Error())
+}
+
+func (franzAdmin) deleteGroup(group string) error {
+	_, err := admin.DeleteGroup(ctx, group)
+	return err
+}
+
+func (franzAdmin) committed(group, topic string) (int64, error) {
+	stored, err := admin.FetchOffsets(ctx, group)
+	return stored[topic][0].At, errors.Join(err, stored.Error())
+}
+
+func (franzAdmin) setCommitted(group, topic string, offset int64) error {
+	return admin.CommitAllOffsets(ctx, group, inFirstPartition(topic, offset))
+}
+
+func (franzAdmin) offset(topic string, at int64) (int64, error) {
+	listed, err := admin.ListOffsetsAfterMilli(ctx, at, topic)
+	return listed[topic][0].Offset, errors.Join(err, listed[topic][0].Err)
+}
+
+func (franzAdmin) join(g *group, topic, name, _ string) (leave func()) {
+	return g.join(topic, name, kgo.RangeBalancer())
+}
+
 // join starts a member; it notes what it owns and commits what it has handled before it gives a partition up. The result makes it leave.
-func (g *group) join(name string, balancer kgo.GroupBalancer) (leave func()) {
+func (g *group) join(topic, name string, balancer kgo.GroupBalancer) (leave func()) {
 	stopped, done := make(chan struct{}), make(chan struct{})
 	cl := client(
-		kgo.ConsumerGroup(g.id), kgo.ConsumeTopics("franz-group"), kgo.Balancers(balancer), kgo.DisableAutoCommit(),
+		kgo.ConsumerGroup(g.id), kgo.ConsumeTopics(topic), kgo.Balancers(balancer), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond), kgo.SessionTimeout(20*time.Second), kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, given map[string][]int32) {
 			g.Lock()
 			defer g.Unlock()
-			for _, p := range given["franz-group"] {
+			for _, p := range given[topic] {
 				if other, owned := g.owners[p]; owned {
 					g.fault("partition %d given to %s while %s owns it", p, name, other)
 				}
@@ -245,7 +313,7 @@ func (g *group) join(name string, balancer kgo.GroupBalancer) (leave func()) {
 			if err != nil {
 				g.fault("%s committing: %v", name, err)
 			}
-			for _, p := range taken["franz-group"] {
+			for _, p := range taken[topic] {
 				delete(g.owners, p)
 			}
 		}),
@@ -291,13 +359,13 @@ func checkGroup(f *feed, balancer kgo.GroupBalancer, arrive func(), seen *sync.W
 	defer arrive()
 	g := newGroup("franz-" + balancer.ProtocolName())
 	const limit = 40 * time.Second
-	leaveA, leaveB := g.join("a", balancer), g.join("b", balancer)
+	leaveA, leaveB := g.join("franz-group", "a", balancer), g.join("franz-group", "b", balancer)
 	defer leaveB()
 	defer leaveA()
 	if err = waitFor(limit, "two members share the partitions", g.sharedBy("a", "b")); err != nil {
 		return err
 	}
-	leaveC := g.join("c", balancer)
+	leaveC := g.join("franz-group", "c", balancer)
 	defer leaveC()
 	if err = waitFor(limit, "three members share the partitions", g.sharedBy("a", "b", "c")); err != nil {
 		return err
@@ -513,7 +581,9 @@ func checkFranz() {
 	report("seek-and-pause", checkSeekAndPause())
 	report("pattern", checkPattern())
 	report("configs", checkConfigs())
+	report("admin", libraryAdmin(franzAdmin{}, "franz-times"))
 	report("group-feed", checkGroups())
+	report("group-admin", libraryGroupAdmin(franzAdmin{}, "franz-admin", "franz-times"))
 	report("static-member", checkStatic())
 	report("commit-resume", checkResume())
 	report("old-versions", func() (err error) {
@@ -525,6 +595,7 @@ func checkFranz() {
 		return err
 	}())
 	checkErrors()
+	report("refusals-change-nothing", checkRefusals())
 	report("delete", checkDelete())
 	report("kill-leader", checkKill("franz-kill", franzProducer{client(kgo.ProducerLinger(time.Millisecond))}, true))
 }

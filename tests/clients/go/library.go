@@ -14,12 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// library is a Go client other than franz-go, as far as checkLibrary drives it.
-type library interface {
+// administrator is a Go client as far as libraryAdmin and libraryGroupAdmin drive it.
+type administrator interface {
 	traits() traits
-	create(topic string, partitions int32, factor int16) error
-	delete(topic string) error
-	topics() ([]string, error)
 	setConfig(topic, name, value string) error
 	config(topic, name string) (string, error)
 	grow(topic string, partitions int32) error
@@ -33,12 +30,20 @@ type library interface {
 	setCommitted(group, topic string, offset int64) error
 	// offset of partition 0 at a time in ms since 1970; -1 is the end, -2 the start, -1 is answered if there is nothing so late.
 	offset(topic string, at int64) (int64, error)
+	// join lets a member handle the topic's records and commit them until it leaves.
+	join(g *group, topic, name, strategy string) (leave func())
+}
+
+// library is a Go client other than franz-go, as far as checkLibrary drives it.
+type library interface {
+	administrator
+	create(topic string, partitions int32, factor int16) error
+	delete(topic string) error
+	topics() ([]string, error)
 	// producer in a codec (its number) that sends records up to limit bytes.
 	producer(codec, limit int) (producer, error)
 	read(limited context.Context, topic string, partition int32, from, end int64) ([]*kgo.Record, error)
 	strategies() []string
-	// join lets a member handle the topic's records and commit them until it leaves.
-	join(g *group, topic, name, strategy string) (leave func())
 	// more are the checks that only this library can do, on a topic with six partitions.
 	more(topic string)
 }
@@ -148,7 +153,7 @@ func libraryTimes(l library, topic string) error {
 }
 
 // libraryAdmin gives a topic with 50 records a config and a second partition, and takes 40 records from it.
-func libraryAdmin(l library, topic string) error {
+func libraryAdmin(l administrator, topic string) error {
 	const name, value = "retention.ms", "123456789"
 	if err := l.setConfig(topic, name, value); err != nil {
 		return fmt.Errorf("setting a config: %w", err)
@@ -176,7 +181,7 @@ func libraryAdmin(l library, topic string) error {
 }
 
 // libraryReset: a group whose offset is set outside the log goes on where its reset policy says: at the start, 10 records from the end.
-func libraryReset(l library, id, topic string, offset int64) error {
+func libraryReset(l administrator, id, topic string, offset int64) error {
 	if err := l.setCommitted(id, topic, offset); err != nil {
 		return fmt.Errorf("setting an offset: %w", err)
 	}
@@ -200,7 +205,7 @@ func libraryReset(l library, id, topic string, offset int64) error {
 	return nil
 }
 
-func libraryGroupAdmin(l library, id, topic string) error {
+func libraryGroupAdmin(l administrator, id, topic string) error {
 	if err := libraryReset(l, id, topic, 10); err != nil {
 		return fmt.Errorf("before the log's start: %w", err)
 	}

@@ -23,10 +23,14 @@ import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.AdminClient;
+import org.apache.kafka.clients.admin.CreatePartitionsOptions;
+import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -377,7 +381,8 @@ public final class Checks {
                         group.handled.merge(Integer.parseInt(new String(r.value(), StandardCharsets.UTF_8)), 1, Integer::sum);
                     }
                 }
-                onPartitionsRevoked(consumer.assignment()); // an old client does not call it when it closes
+                // An old client does not call it when it closes. Amid a rebalance all is given up already, and a commit would be refused.
+                if (group.owners.containsValue(getName())) onPartitionsRevoked(consumer.assignment());
                 consumer.close();
             } catch (RuntimeException e) {
                 group.faults.add(getName() + ": " + e);
@@ -463,6 +468,59 @@ public final class Checks {
             for (var r : consumer.poll(Duration.ofMillis(200))) seen.computeIfAbsent(r.partition(), p -> new ArrayList<>()).add(r.offset());
             return seen.values().stream().mapToInt(List::size).sum() >= count;
         });
+    }
+
+    /** A group that reads a topic takes its new partitions up, and they can be written to: the last, number 4, gets 100 records. */
+    static void checkGrow(String topic, Runnable whileItReads) throws Exception {
+        create(topic, 2, 3, Map.of());
+        TopicPartition first = new TopicPartition(topic, 0), last = new TopicPartition(topic, 4);
+        try (var consumer = consumer("group.id", topic, "metadata.max.age.ms", 500)) {
+            consumer.subscribe(Set.of(topic));
+            Condition hasAll = () -> {
+                consumer.poll(Duration.ofMillis(100));
+                return consumer.assignment().size() == Release.describe(admin, topic).partitions().size();
+            };
+            waitFor(40, "assignment", hasAll);
+            admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(9)), new CreatePartitionsOptions().validateOnly(true)).all().get();
+            admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(3, List.of(List.of(3, 1, 2))))).all().get();
+            admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(5))).all().get();
+            waitFor(30, "5 partitions in sync", () -> inSync(topic, 5));
+            expect(Release.describe(admin, topic).partitions().get(2).replicas().get(0).id() == 3, "partition 2 is not where it was to be");
+            waitFor(40, "the new partitions are assigned", hasAll);
+            try (var producer = producer("acks", "all")) {
+                for (int i = 0; i < 100; i++) producer.send(new ProducerRecord<>(topic, 4, null, noise(i + 1, 1000)));
+            }
+            waitFor(40, "100 records of partition 4", () -> {
+                consumer.poll(Duration.ofMillis(100));
+                return consumer.position(last) == 100;
+            });
+            consumer.commitSync(Map.of(first, new OffsetAndMetadata(0), last, new OffsetAndMetadata(100)));
+            whileItReads.run();
+        }
+    }
+
+    /** Of a partition with 100 records, 90 go. */
+    static void checkDeleteRecords(TopicPartition partition) throws Exception {
+        long low = admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(90))).lowWatermarks().get(partition).get().lowWatermark();
+        expect(low == 90, "low watermark " + low);
+        try (var consumer = consumer("max.poll.records", 1)) {
+            consumer.assign(Set.of(partition));
+            consumer.seek(partition, 10);
+            List<Long> read = new ArrayList<>();
+            waitFor(20, "a record", () -> {
+                consumer.poll(Duration.ofMillis(200)).forEach(r -> read.add(r.offset()));
+                return !read.isEmpty();
+            });
+            expect(read.get(0) == 90, "a consumer that was at offset 10 goes on at " + read);
+        }
+    }
+
+    /** Of the topic that has grown. */
+    static void checkImpossibleChanges(String topic) {
+        TopicPartition inner = new TopicPartition("__consumer_offsets", 0), last = new TopicPartition(topic, 4);
+        checkError("shrink", "InvalidPartitionsException", () -> admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(1))).all().get());
+        checkError("delete-beyond", "OffsetOutOfRangeException", () -> admin.deleteRecords(Map.of(last, RecordsToDelete.beforeOffset(1_000_000))).all().get());
+        checkError("delete-internal", "InvalidTopicException", () -> admin.deleteRecords(Map.of(inner, RecordsToDelete.beforeOffset(0))).all().get());
     }
 
     private static void checkErrors() {

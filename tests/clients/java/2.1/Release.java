@@ -32,6 +32,10 @@ final class Release {
 
     static void checkMore(AdminClient admin, String client) {
         Checks.check("alter-configs", () -> checkConfigs(admin, new ConfigResource(ConfigResource.Type.TOPIC, client + "-times")));
+        String grown = client + "-grow";
+        Checks.check("grow", () -> Checks.checkGrow(grown, () -> {}));
+        Checks.check("delete-records", () -> Checks.checkDeleteRecords(new TopicPartition(grown, 4)));
+        Checks.checkImpossibleChanges(grown);
     }
 
     /** A topic gets the configs that it shall have, and loses the others. */
