@@ -504,6 +504,8 @@ impl Fetcher {
 
     fn lose_session(&mut self) {
         self.session = SessionTurn::default();
+        // Another life of the leader may give the same id again.
+        self.called_back = None;
         self.forgotten.clear();
         self.unsaid.clear();
         for (id, state) in &mut self.partitions {
@@ -674,6 +676,19 @@ mod tests {
         assert_eq!(fetcher.next_progress(ms(20)), None);
         assert!(fetcher.next_progress(ms(21)).is_some_and(|call| call.synced.is_empty()));
         assert_eq!(fetcher.next_due(), None, "its answer comes next");
+    }
+
+    #[test]
+    fn a_fetch_was_not_called_back_because_one_of_a_lost_session_had_been() {
+        let mut fetcher = fetcher();
+        for now in [ms(0), ms(1000)] {
+            fetcher.next_request(now).expect("it opens a session");
+            fetcher.on_response(answer(vec![]), now);
+            fetcher.next_request(now).expect("it is parked");
+            fetcher.start(B, EPOCH, at(0, 0));
+            assert!(fetcher.next_progress(now).is_some(), "{now:?}");
+            fetcher.on_failure(now);
+        }
     }
 
     #[test]
