@@ -50,7 +50,8 @@ def stopping():
 
 
 def base(a):
-    return {"bootstrap.servers": a.bootstrap, "log_level": 3, "client.id": a.name, "error_cb": lambda e: a.journal.write("notice", error=f"{e.name()}: {e.str()}")}
+    # When it reaches no broker and begins anew from the bootstrap addresses, the library may deadlock (its issue 5476). The nodes' addresses never change here.
+    return {"bootstrap.servers": a.bootstrap, "metadata.recovery.strategy": "none", "log_level": 3, "client.id": a.name, "error_cb": lambda e: a.journal.write("notice", error=f"{e.name()}: {e.str()}")}
 
 
 def value_of(message):
