@@ -16,6 +16,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 PADDING = "." * 90
 WRITER_STEP = 1_000_000_000
+# A consumer that reaches no broker, and begins anew from the bootstrap addresses, may deadlock (librdkafka's issue 5476). The nodes' addresses never change here.
+NO_REBOOTSTRAP = {"metadata.recovery.strategy": "none"}
 
 
 class Journal:
@@ -50,8 +52,7 @@ def stopping():
 
 
 def base(a):
-    # When it reaches no broker and begins anew from the bootstrap addresses, the library may deadlock (its issue 5476). The nodes' addresses never change here.
-    return {"bootstrap.servers": a.bootstrap, "metadata.recovery.strategy": "none", "log_level": 3, "client.id": a.name, "error_cb": lambda e: a.journal.write("notice", error=f"{e.name()}: {e.str()}")}
+    return {"bootstrap.servers": a.bootstrap, "log_level": 3, "client.id": a.name, "error_cb": lambda e: a.journal.write("notice", error=f"{e.name()}: {e.str()}")}
 
 
 def value_of(message):
@@ -107,7 +108,7 @@ def producer(a):
 def consumer(a, at_once=500):
     """Follows every partition from its start, by itself. A position that is out of range would be an anomaly: no reset."""
     journal, stop = a.journal, stopping()
-    c = Consumer({**base(a), "group.id": "none", "enable.auto.commit": False, "auto.offset.reset": "error"})
+    c = Consumer({**base(a), **NO_REBOOTSTRAP, "group.id": "none", "enable.auto.commit": False, "auto.offset.reset": "error"})
     c.assign([TopicPartition(a.topic, p, 0) for p in range(a.partitions)])
     quiet = 0
     # At the end, what is there already is still read.
@@ -166,7 +167,7 @@ def member(a):
     def lost(c, partitions):
         handled.clear()
 
-    c = Consumer({**base(a), "group.id": a.group, "enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 10000})
+    c = Consumer({**base(a), **NO_REBOOTSTRAP, "group.id": a.group, "enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 10000})
     c.subscribe([a.topic], on_assign=assigned, on_revoke=revoked, on_lost=lost)
     last = time.monotonic()
     while not stop.is_set():
