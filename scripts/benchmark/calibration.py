@@ -126,6 +126,7 @@ OTHERS, STOLEN = "processors used by others", "processors taken away by the host
 
 def calibrate(folder):
     """Yields (figure, value, unit)."""
+    yield "load average", os.getloadavg()[0], ""
     yield OTHERS, round(part(0, lambda: time.sleep(3)), 1), "%"
     yield STOLEN, round(part(1, keep_busy), 1), "%"
     for writers, name in (1, "one writer"), (3, "three writers"):

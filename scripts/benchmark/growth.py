@@ -1,11 +1,14 @@
 """What grows with what: the cost of a record with partitions and with connections, and what partitions cost that nobody uses."""
 
+import json
 import subprocess
 import time
 
-from operations import cpu_seconds
+from loads import LoadError
+from operations import Api, cpu_seconds
 
 IDLE = 10  # seconds for which idle nodes are watched
+PATIENCE = 120  # seconds
 
 
 def create(rookery, cluster, load, topic, partitions):
@@ -21,6 +24,29 @@ def idle(pids):
     before = [cpu_seconds(pid) for pid in pids]
     time.sleep(IDLE)
     return [(cpu_seconds(pid) - spent) / IDLE * 100 for pid, spent in zip(pids, before)]
+
+
+def fail_over(cluster, node):
+    """Seconds from the kill of a node until the first one knows another leader of all that it led. Afterwards it is back, and in sync."""
+    api = Api(cluster)
+
+    def until(what, holds):
+        end = time.monotonic() + PATIENCE
+        while not holds(json.loads(api.get("/admin/v1/cluster"))):
+            if time.monotonic() > end:
+                raise LoadError(f"not within {PATIENCE} s: {what}")
+            time.sleep(0.02)
+
+    def others_lead(view):
+        return not view["partitions"]["offline"] and not any(b["leads"] for b in view["brokers"] if b["node_id"] == node)
+
+    begin = time.monotonic()
+    cluster.run("signal", node, "KILL")
+    until(f"others lead instead of node {node}", others_lead)
+    took = time.monotonic() - begin
+    cluster.run("up", node)
+    until(f"node {node} is in sync", lambda view: not view["partitions"]["under_replicated"])
+    return took
 
 
 def load_partitions(load, topic, megabytes, partitions):

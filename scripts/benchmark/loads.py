@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 REPLICAS = 3
+WARM, ROUNDS_MAX = 0.9, 18
 
 
 class LoadError(Exception):
@@ -24,13 +25,12 @@ class Loads:
         self.topics += 1
         return "bench-" + re.sub("[^a-z0-9.]+", "-", f"{self.column} {self.topics}".lower())
 
-    def bench(self, command, topic, *args, measured=True):
-        """What the tool says; CPU and bytes written of the brokers too, unless it is only to warm up."""
+    def bench(self, command, topic, *args, judged=False):
+        """What the tool says; CPU and bytes written of the brokers too. Records that went wrong are an error, unless they are `judged` by whoever asks."""
         line = [self.rookery, "bench", command, "--bootstrap", self.cluster.bootstrap, "--topic", topic, "--output", "json", *map(str, args)]
-        if measured:
-            line += ["--broker-pids", ",".join(map(str, self.cluster.pids()))]
+        line += ["--broker-pids", ",".join(map(str, self.cluster.pids()))]
         done = subprocess.run(line, stdout=subprocess.PIPE, text=True)
-        if done.returncode != 0:
+        if done.returncode != 0 and not (judged and done.stdout):
             raise LoadError(f"{' '.join(line)} ended with {done.returncode}")
         return json.loads(done.stdout)
 
@@ -41,10 +41,13 @@ class Loads:
         return args
 
     def warm_up(self, seconds):
-        """A JVM compiles what it runs often."""
-        topic = self.topic()
-        self.bench("produce", topic, *self.creating(12), "--duration", f"{seconds}s", measured=False)
-        self.bench("consume", topic, measured=False)
+        """A JVM compiles what it runs often, for minutes: until the last two rounds were not much cheaper than those before."""
+        costs = []
+        while len(costs) < 3 or (min(costs[-2:]) < WARM * min(costs[:-2]) and len(costs) < ROUNDS_MAX):
+            topic = self.topic()
+            costs.append(self.bench("produce", topic, *self.creating(12), "--duration", f"{seconds}s")["brokers"]["cpu_s_per_gb"])
+            self.bench("consume", topic)
+        print(f"bench: {self.column} warmed up: {', '.join(f'{cost:.0f}' for cost in costs)} s/GB", file=sys.stderr)
 
     def produce(self, megabytes, size, partitions, codec):
         """Topic, and what came of writing so much as fast as it goes."""

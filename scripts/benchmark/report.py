@@ -35,7 +35,7 @@ class Figures:
 
 # What to reach. Against a column: (figure, column's kind, at least or at most, factor). By itself: (figure, None, ..., value).
 # "peer" is the other broker as it comes, "peer-fsync" the one with topic configs that make it sync.
-AT_LEAST, AT_MOST = "≥", "≤"
+AT_LEAST, AT_MOST, ALWAYS_AT_MOST = "≥", "≤", "always ≤"
 
 
 def goals(sizes, partitions, codecs):
@@ -57,8 +57,8 @@ def goals(sizes, partitions, codecs):
     yield "a page of the list of 10,000 topics over HTTP", None, AT_MOST, 50.0
     yield "metrics looked at every 15 s, 10,000 topics", None, AT_MOST, 1.0
     yield "p99 meanwhile against before and after", None, AT_MOST, 1.5
-    for what, most in ("memory of a node", 1200.0), ("records not acknowledged in the end", 0.0), ("suspicions, elections and other alarms", 0.0), ("until the p99 is no more than twice that before", 10.0):
-        yield f"512 MiB under way: {what}", None, AT_MOST, most
+    for what, most in ("memory of a node", 1074.0), ("records not acknowledged in the end", 0.0), ("suspicions, elections and other alarms", 0.0), ("until the p99 is no more than twice that before", 10.0):
+        yield f"512 MiB under way: {what}", None, ALWAYS_AT_MOST, most
     yield "10,000 partitions created, and led", None, AT_MOST, 5.0
     yield "CPU of an idle node with 10,000 partitions", None, AT_MOST, 5.0
     yield "memory of an idle partition, of 10,000", None, AT_MOST, 8.0
@@ -92,7 +92,7 @@ def goal_of(figure, own, kinds, all_goals, figures):
             continue
         if kind is None:
             texts.append(f"{direction} {bound:g}")
-            found = figures.median(figure, own)
+            found = max(figures.of(figure, own), default=None) if direction == ALWAYS_AT_MOST else figures.median(figure, own)
         else:
             texts.append(f"{direction} {bound:g} × {kinds.get(kind, kind)}")
             found = figures.ratio(figure, own, kinds[kind]) if kind in kinds else None
