@@ -32,7 +32,7 @@ class Loads:
         done = subprocess.run(line, stdout=subprocess.PIPE, text=True)
         if done.returncode != 0 and not (judged and done.stdout):
             raise LoadError(f"{' '.join(line)} ended with {done.returncode}")
-        return json.loads(done.stdout)
+        return {**json.loads(done.stdout), "exit_code": done.returncode}
 
     def creating(self, partitions):
         args = ["--partitions", partitions, "--replication-factor", REPLICAS, "--config", "min.insync.replicas=2"]
