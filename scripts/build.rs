@@ -3,9 +3,9 @@
 use std::env;
 
 fn main() {
-    const SOURCES: [&str; 3] =
-        ["src/storage/rocksdb/delete_pace.cc", "src/storage/rocksdb/flush_pace.cc", "src/storage/rocksdb/sync_time.cc"];
-    SOURCES.iter().for_each(|source| println!("cargo:rerun-if-changed={source}"));
+    let sources =
+        ["delete_pace", "flush_pace", "garbage", "sync_time"].map(|name| format!("src/storage/rocksdb/{name}.cc"));
+    sources.iter().for_each(|source| println!("cargo:rerun-if-changed={source}"));
     println!("cargo:rerun-if-env-changed=ROCKSDB_INCLUDE_DIR");
     if env::var_os("CARGO_FEATURE_ROCKSDB").is_none() {
         return;
@@ -16,5 +16,6 @@ fn main() {
         let source = env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR").expect("librocksdb-sys says where it is");
         format!("{source}/rocksdb/include")
     });
-    cc::Build::new().cpp(true).std("c++20").files(SOURCES).include(headers).compile("rocksdb_gaps");
+    // RocksDB is built without RTTI, and so has to be what inherits from it.
+    cc::Build::new().cpp(true).std("c++20").flag("-fno-rtti").files(sources).include(headers).compile("rocksdb_gaps");
 }

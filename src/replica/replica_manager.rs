@@ -528,7 +528,9 @@ impl ReplicaManager {
     fn has_space_to_give_back(&self) -> bool {
         let deleted = self.context.deleted_bytes();
         let is_short = self.context.disk_space() != DiskSpace::Ample;
-        std::mem::take(&mut self.unfinished.lock().garbage) || deleted >= DELETED_BYTES_MAX || (is_short && deleted > 0)
+        let is_worth_it = deleted >= DELETED_BYTES_MAX || (is_short && deleted > 0);
+        let has_deleted_logs = std::mem::take(&mut self.unfinished.lock().garbage);
+        has_deleted_logs || is_worth_it || self.directory.load().store().wants_to_reclaim()
     }
 
     /// Give the space of deleted records back. **Blocks.**

@@ -252,6 +252,11 @@ pub trait LogStore: Send + Sync + 'static {
     /// Gives space of deleted batches back to the file system where that is worth it. Blocks; call after a retention pass.
     fn reclaim(&self) -> Result<(), StorageError>;
 
+    /// Whether [`reclaim`](Self::reclaim) has more to do, though nothing more was deleted: it works in portions.
+    fn wants_to_reclaim(&self) -> bool {
+        false
+    }
+
     /// Completes what is queued, then closes. Later writes get [`StorageError::Closed`]. Blocks.
     fn close(&self) -> Result<(), StorageError>;
 

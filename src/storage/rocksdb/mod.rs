@@ -18,6 +18,7 @@
 //! | `options`, `no_resume` | RocksDB's options, each with its reason |
 //! | `flush_pace` | how fast full write buffers are written away |
 //! | `delete_pace` | how files go that are not needed any more |
+//! | `reclaim`, `garbage` | how the space of deleted batches comes back |
 //! | `properties` | what RocksDB says of itself, for metrics |
 //! | `commit` | the queue and the one thread that writes |
 //! | `wal_scan` | first witness: what later commits say about earlier ones |
@@ -52,12 +53,14 @@ mod damage_tests;
 mod data_directory;
 mod delete_pace;
 mod flush_pace;
+mod garbage;
 mod keys;
 mod no_resume;
 mod open_mark;
 mod options;
 mod properties;
 mod quorum_log;
+mod reclaim;
 mod store;
 mod sync_mark;
 mod sync_time;

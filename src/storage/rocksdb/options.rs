@@ -42,6 +42,7 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
 pub fn partition_logs(path: &Path, pace: &FlushPace) -> Options {
     let mut options = database(path, pace.buffers());
     pace.hold(&mut options);
+    super::garbage::let_relocation_fail(&mut options);
     options
 }
 
@@ -53,8 +54,9 @@ pub fn column_family() -> Options {
     options.set_max_write_buffer_number(6);
     options.set_enable_blob_files(true);
     options.set_min_blob_size(512);
-    options.set_blob_file_size(256 * MIB as u64);
-    // A blob file goes when its last value has died; moving live ones doubles what is written.
+    // More than a flush writes; and a file is the least that can be relocated, which a disk that fills up must have room for.
+    options.set_blob_file_size(64 * MIB as u64);
+    // A blob file goes when its last value has died; moving live ones with every compaction doubles what is written. `reclaim` does it where it pays.
     options.set_enable_blob_gc(false);
     // Producers compress.
     options.set_blob_compression_type(DBCompressionType::None);

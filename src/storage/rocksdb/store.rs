@@ -24,10 +24,11 @@ use super::data_directory::{DataDirectory, DirectoryError, Part, sync_parent, wr
 use super::flush_pace::FlushPace;
 use super::keys::{self, META_PREFIX, NEXT_PARTITION, offset_key};
 use super::open_mark::OpenMark;
+use super::reclaim::Reclaimer;
 use super::sync_mark::SyncMarkWriter;
 use super::witness::{self, Witnessed, damaged, directory_error, io_error};
 use super::write_batch::{Database, class_family, families, time_index};
-use super::{options, properties};
+use super::{garbage, options, properties};
 use ::rocksdb::{
     AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, FlushOptions, IteratorMode,
     Options, ReadOptions, WriteBufferManager,
@@ -87,6 +88,7 @@ struct Open {
     db: Arc<Database>,
     queue: Arc<CommitQueue>,
     pace: Arc<FlushPace>,
+    reclaimer: Reclaimer,
 }
 
 struct Threads {
@@ -165,7 +167,7 @@ impl RocksDbStore {
     /// A table of a column family is damaged, and compaction, which has to read it, would take the whole store offline: the family is
     /// compacted no more, now and after a restart. Everything else goes on.
     fn note_damaged_table(&self, db: &Database, family: &str, what: &str) {
-        // A value in a blob file is read by nobody but readers.
+        // A damaged value in a blob file takes nothing offline.
         if !what.contains(".sst") || !self.damaged.lock().insert(family.to_owned()) {
             return;
         }
@@ -290,7 +292,7 @@ impl RocksDbStore {
         *self.threads.lock() = Some(Threads { commit, mark });
         *self.loss.lock() = loss;
         let generation = StoreGeneration(self.generation.fetch_add(1, Ordering::AcqRel) + 1);
-        *self.open.write() = Some(Open { db, queue: queue.clone(), pace });
+        *self.open.write() = Some(Open { reclaimer: Reclaimer::new(&db), db, queue: queue.clone(), pace });
         *self.queue.lock() = Some((generation, queue));
         Ok(())
     }
@@ -311,7 +313,10 @@ impl RocksDbStore {
             threads.mark.close();
         }
         // Nobody commits any more. Whoever holds the store open just now is to be done soon.
-        self.open.read().iter().for_each(|open| open.pace.hurry());
+        if let Some(open) = self.open.read().as_ref() {
+            open.pace.hurry();
+            garbage::abandon(&open.db);
+        }
         let Some(open) = self.open.write().take() else { return Ok(()) };
         match open.queue.failure() {
             Some(error) if error != StorageError::Closed => {
@@ -341,13 +346,13 @@ impl RocksDbStore {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {
-        let open = self.open.read();
-        let open = open.as_ref().ok_or(StorageError::Closed)?;
-        match open.queue.failure() {
-            Some(error) => Err(error),
-            None => read(&open.db),
-        }
+        read(&online(&self.open.read())?.db)
     }
+}
+
+fn online(open: &Option<Open>) -> Result<&Open, StorageError> {
+    let open = open.as_ref().ok_or(StorageError::Closed)?;
+    open.queue.failure().map_or(Ok(open), Err)
 }
 
 impl Drop for RocksDbStore {
@@ -650,19 +655,20 @@ impl LogStore for RocksDbStore {
     fn reclaim(&self) -> Result<(), StorageError> {
         // The deletions first: those that are still queued would keep their space. Not under `open`, which `stop` takes.
         self.commit_queue(self.generation())?.settle()?;
+        let open = self.open.read();
+        let open = online(&open)?;
         // Where nothing else is written there is nobody to leave room for.
-        self.open.read().iter().for_each(|open| open.pace.hurry());
-        self.read(|db| {
-            // Range tombstones in a memtable make the next read expensive; in the index they are merged away, and blob
-            // files without a live value go.
-            flush_all(db)?;
-            let damaged = self.damaged.lock().clone();
-            let names = LogClass::ALL.iter().map(|class| class.column_family()).chain([keys::TIME]);
-            for family in names.filter(|name| !damaged.contains(*name)).filter_map(|name| db.cf_handle(name)) {
-                db.compact_range_cf(&family, None::<&[u8]>, None::<&[u8]>);
-            }
-            Ok(())
-        })
+        open.pace.hurry();
+        // Range tombstones in a memtable make the next read expensive.
+        flush_all(&open.db)?;
+        let damaged = self.damaged.lock().clone();
+        open.reclaimer.pass(&open.db, &damaged);
+        Ok(())
+    }
+
+    fn wants_to_reclaim(&self) -> bool {
+        // Not while it is opened or closed, which may wait for a disk.
+        self.open.try_read().is_some_and(|open| online(&open).is_ok_and(|open| open.reclaimer.is_due()))
     }
 
     fn close(&self) -> Result<(), StorageError> {
