@@ -4,6 +4,7 @@ use super::client::{KafkaClient, check};
 use super::elect;
 use super::exit::WrongUsage;
 use super::output::{OutputArgument, table};
+use crate::client::configs;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use rookery_protocol::codec::SmolStr;
@@ -13,6 +14,8 @@ use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicCo
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::metadata::MetadataResponsePartition;
 use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
+use rookery_raft::image::config_def::DURABILITY;
+use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use serde_json::json;
 
 /// Controllers decide at once, or have no majority: whoever waits hears of that only when this time is over.
@@ -206,6 +209,15 @@ async fn describe(client: &mut KafkaClient, name: &str, output: OutputArgument) 
         })
     };
     let partitions: Vec<_> = topic.partitions.iter().map(partition).collect();
-    let value = json!({ "name": name, "id": id, "partitions": partitions });
-    output.show(&value, || format!("topic {name}, id {id}\n{table}"))
+    let durability = durability(client, name).await;
+    let value = json!({ "name": name, "id": id, "durability": durability.as_deref(), "partitions": partitions });
+    let durability = durability.map_or_else(String::new, |durability| format!(", durability {durability}"));
+    output.show(&value, || format!("topic {name}, id {id}{durability}\n{table}"))
+}
+
+/// If the broker tells it: other brokers than this one have no such config.
+async fn durability(client: &mut KafkaClient, topic: &str) -> Option<SmolStr> {
+    let resource = ConfigResource { kind: ConfigResourceType::Topic, name: topic.to_owned() };
+    let answer = client.ask_any(&configs::describe(&resource, Some(DURABILITY))).await.ok()?;
+    configs::described(answer).ok()?.pop()?.value
 }

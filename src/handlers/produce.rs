@@ -114,7 +114,8 @@ pub async fn handle(
         }
         topics.push((topic.name, topic.topic_id, found.ok().map(|t| t.id), partitions));
     }
-    metrics::histogram!("rookery_produce_append_seconds").record(began.elapsed().as_secs_f64());
+    metrics::histogram!("rookery_produce_append_seconds", "durability" => durability)
+        .record(began.elapsed().as_secs_f64());
     if request.acks == 0 {
         return without_answer(topics.into_iter().flat_map(|(.., partitions)| partitions));
     }

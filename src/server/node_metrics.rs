@@ -110,7 +110,7 @@ fn add_partitions(view: &View, lines: &mut Lines) {
     }
     for (id, traffic) in replicas.traffic().by_topic() {
         let Some(topic) = image.topics.by_id(id) else { continue };
-        let labels = format!("topic=\"{}\"", topic.name);
+        let labels = format!("topic=\"{}\",durability=\"{}\"", topic.name, image.durability(&topic.name));
         lines.add("rookery_topic_received_bytes_total", &labels, traffic.received.bytes);
         lines.add("rookery_topic_received_records_total", &labels, traffic.received.records);
         lines.add("rookery_topic_sent_bytes_total", &labels, traffic.sent.bytes);

@@ -257,6 +257,9 @@ fn configs_groups_and_health_are_told_and_changed() {
     assert!(!is_set && said.contains("INVALID_CONFIG"), "{said}");
     assert!(kafka(&["config", "unset", "topic", "t", "retention.ms", "cleanup.policy"]).0);
     assert!(kafka(&["config", "get", "topic", "t"]).1.contains("nothing is set"));
+    assert!(kafka(&["topic", "describe", "t"]).1.contains("durability fsync"));
+    assert!(kafka(&["config", "set", "topic", "t", "durability=os"]).0);
+    assert!(kafka(&["topic", "describe", "t"]).1.contains("durability os"));
     assert!(kafka(&["config", "set", "broker", "all", "log.retention.ms=1000000"]).0);
     assert!(kafka(&["config", "get", "broker", "1"]).1.contains("1000000"));
 

@@ -157,8 +157,8 @@ fn the_lag_of_a_group_was_known_only_where_its_coordinator_had_a_replica() {
         for (series, least) in [
             (format!("rookery_partition_high_watermark{{topic=\"{topic}\",partition=\"0\"}}"), 10.0),
             (format!("rookery_group_committed_offset{{topic=\"{topic}\",partition=\"0\",group=\"g\"}}"), 4.0),
-            (format!("rookery_topic_received_records_total{{topic=\"{topic}\"}}"), 10.0),
-            (format!("rookery_topic_sent_records_total{{topic=\"{topic}\"}}"), 10.0),
+            (format!("rookery_topic_received_records_total{{topic=\"{topic}\",durability=\"fsync\"}}"), 10.0),
+            (format!("rookery_topic_sent_records_total{{topic=\"{topic}\",durability=\"fsync\"}}"), 10.0),
         ] {
             cluster.until(&format!("one broker tells {series}"), || {
                 let told: Vec<f64> = (0..3).filter_map(|i| value(&metrics(i), &series)).collect();
@@ -173,7 +173,9 @@ fn the_lag_of_a_group_was_known_only_where_its_coordinator_had_a_replica() {
         "rookery_net_queue_seconds_count",
         "rookery_net_send_seconds_count{api=\"Fetch\"}",
         "rookery_net_send_seconds_count{api=\"Produce\"}",
+        "rookery_produce_append_seconds_count{durability=\"fsync\"}",
         "rookery_quorum_write_seconds_count",
+        "rookery_storage_commit_seconds_count{durability=\"fsync\"}",
     ] {
         let counted = all.iter().any(|metrics| value(metrics, stage).is_some_and(|count| count > 0.0));
         assert!(counted, "{stage} is nowhere in\n{}", all[0]);

@@ -25,6 +25,7 @@ use super::wal_scan::CommitNumbers;
 use super::write_batch::{self, Database};
 use ::rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 use parking_lot::{Condvar, Mutex};
+use rookery_raft::image::config_def::{DURABILITY_FSYNC, DURABILITY_OS};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -192,11 +193,14 @@ impl CommitThread {
                 _ => self.commit(&group),
             };
             let (took, synced) = (started.elapsed(), syncs.since_last());
-            metrics::histogram!("rookery_storage_commit_seconds").record(took.as_secs_f64());
+            let durability = if self.unsynced_since.is_some() { DURABILITY_OS } else { DURABILITY_FSYNC };
+            metrics::histogram!("rookery_storage_commit_seconds", "durability" => durability)
+                .record(took.as_secs_f64());
             metrics::histogram!("rookery_storage_sync_seconds").record(synced.as_secs_f64());
             metrics::histogram!("rookery_storage_commit_writes").record(group.len() as f64);
             let bytes: usize = group.iter().map(|w| w.bytes).sum();
-            metrics::counter!("rookery_storage_committed_bytes_total").increment(bytes as u64);
+            metrics::counter!("rookery_storage_committed_bytes_total", "durability" => durability)
+                .increment(bytes as u64);
             if took > SLOW {
                 let waited = group.first().map(|oldest| started - oldest.queued_at);
                 tracing::debug!(?took, ?synced, ?waited, writes = group.len(), bytes, "a slow commit");
