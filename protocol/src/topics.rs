@@ -11,6 +11,11 @@ pub fn is_internal(topic: &str) -> bool {
     matches!(topic, GROUP_METADATA_TOPIC | "__transaction_state" | "__share_group_state")
 }
 
+/// Whether no client may create a topic of this name.
+pub fn is_reserved(topic: &str) -> bool {
+    is_internal(topic) || topic == CLUSTER_METADATA_TOPIC
+}
+
 /// Kafka's rule: 1 to 249 characters out of letters, digits, `.`, `_`, `-`; not `.` or `..`.
 pub fn is_legal_topic_name(name: &str) -> bool {
     let legal = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');

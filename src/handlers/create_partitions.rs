@@ -1,7 +1,7 @@
 //! CreatePartitions (key 37): more partitions for topics that are there.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
+use super::create_topics::{bounded_timeout, named_twice};
 use super::errors::{channel_code, controller_code};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -12,12 +12,10 @@ use rookery_raft::controller::{
     ControllerRequest, ControllerResponse, CreatePartitionsRequest as Create, NewPartitions,
 };
 use rookery_raft::ids::NodeId;
-use std::collections::BTreeSet;
 
 pub async fn handle(handlers: &Handlers, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     // Kafka refuses a name that is there twice, and says so once.
-    let mut seen = BTreeSet::new();
-    let twice: BTreeSet<&SmolStr> = request.topics.iter().map(|t| &t.name).filter(|name| !seen.insert(*name)).collect();
+    let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let refused = |error: ErrorCode, message: &str| (error, Some(SmolStr::new(message)));
     let mut results: Vec<_> =
         twice.iter().map(|name| result(name, refused(ErrorCode::InvalidRequest, "Duplicate topic name."))).collect();

@@ -7,7 +7,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult};
 use rookery_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, is_internal};
+use rookery_protocol::topics::is_reserved;
 use rookery_raft::controller::{
     ControllerRequest, ControllerResponse, CreateTopicsRequest as Create, NewTopic, TopicCreated,
 };
@@ -26,16 +26,20 @@ pub fn bounded_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
 }
 
+/// What a request names more than once.
+pub fn named_twice<T: Ord>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut seen = BTreeSet::new();
+    named.filter_map(|one| seen.replace(one)).collect()
+}
+
 pub async fn handle(handlers: &Handlers, request: CreateTopicsRequest) -> CreateTopicsResponse {
     // Kafka refuses a name that is there twice; the others of the request are created.
-    let mut seen = BTreeSet::new();
-    let twice: BTreeSet<SmolStr> =
-        request.topics.iter().filter(|t| !seen.insert(&t.name)).map(|t| t.name.clone()).collect();
+    let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut asked = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         match wanted(topic) {
-            _ if is_internal(&topic.name) || topic.name == CLUSTER_METADATA_TOPIC => {
+            _ if is_reserved(&topic.name) => {
                 let message = "this topic is the cluster's own: it makes it when it is needed";
                 results.push(refused(topic, ErrorCode::InvalidRequest, message));
             }

@@ -1,7 +1,7 @@
 //! DeleteTopics (key 20): by name, or by id from version 6 on.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
+use super::create_topics::{bounded_timeout, named_twice};
 use super::errors::{channel_code, controller_code};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -9,7 +9,6 @@ use rookery_protocol::messages::delete_topics::{DeletableTopicResult, DeleteTopi
 use rookery_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, TopicRef};
 use rookery_raft::ids::TopicId;
-use std::collections::BTreeSet;
 
 pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let asked: Vec<DeleteTopicState> = if version >= 6 {
@@ -23,11 +22,23 @@ pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequ
         let responses = asked.iter().map(|t| refused(version, t, code, "Topic deletion is disabled.")).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
-    let mut seen = BTreeSet::new();
     let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
-    let twice: BTreeSet<_> = asked.iter().map(named).filter(|topic| !seen.insert(topic.clone())).collect();
+    let twice = named_twice(asked.iter().map(named));
     let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !twice.contains(&named(t));
     let (asked, unclear): (Vec<_>, Vec<_>) = asked.into_iter().partition(is_clear);
+    let mut responses =
+        if asked.is_empty() { Vec::new() } else { delete(handlers, version, &asked, request.timeout_ms).await };
+    let message = "name a topic once, either by its name or by its id";
+    responses.extend(unclear.iter().map(|topic| refused(version, topic, ErrorCode::InvalidRequest, message)));
+    DeleteTopicsResponse { responses, ..Default::default() }
+}
+
+async fn delete(
+    handlers: &Handlers,
+    version: i16,
+    asked: &[DeleteTopicState],
+    timeout_ms: i32,
+) -> Vec<DeletableTopicResult> {
     let topics = asked
         .iter()
         .map(|topic| match &topic.name {
@@ -35,11 +46,9 @@ pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequ
             None => TopicRef::Id(TopicId(topic.topic_id)),
         })
         .collect();
-    let answer = handlers
-        .broker
-        .ask_controller(ControllerRequest::DeleteTopics { topics }, bounded_timeout(request.timeout_ms))
-        .await;
-    let mut responses: Vec<_> = match answer {
+    let answer =
+        handlers.broker.ask_controller(ControllerRequest::DeleteTopics { topics }, bounded_timeout(timeout_ms)).await;
+    match answer {
         Ok(ControllerResponse::DeleteTopics(outcomes)) if outcomes.len() == asked.len() => asked
             .iter()
             .zip(outcomes)
@@ -59,10 +68,7 @@ pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequ
             let (code, message) = (channel_code(&error), error.to_string());
             asked.iter().map(|t| refused(version, t, code, &message)).collect()
         }
-    };
-    let message = "name a topic once, either by its name or by its id";
-    responses.extend(unclear.iter().map(|topic| refused(version, topic, ErrorCode::InvalidRequest, message)));
-    DeleteTopicsResponse { responses, ..Default::default() }
+    }
 }
 
 fn refused(version: i16, topic: &DeleteTopicState, error: ErrorCode, message: &str) -> DeletableTopicResult {

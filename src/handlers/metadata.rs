@@ -10,7 +10,7 @@ use rookery_protocol::messages::metadata::{
     MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use rookery_protocol::messages::{MetadataRequest, MetadataResponse};
-use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, GROUP_METADATA_TOPIC, is_internal, is_legal_topic_name};
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_internal, is_legal_topic_name, is_reserved};
 use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::{MetadataImage, PartitionRegistration, TopicImage};
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ pub async fn handle(
                     match &topic.name {
                         // The cluster's own topics are made with their own shape.
                         Some(name) if name == GROUP_METADATA_TOPIC => handlers.broker.create_group_metadata_topic(),
-                        Some(name) if is_internal(name) || name == CLUSTER_METADATA_TOPIC => {}
+                        Some(name) if is_reserved(name) => {}
                         name => missing.extend(name.clone().map(|name| (answers.len(), name))),
                     }
                 }
