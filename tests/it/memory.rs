@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
 const BUDGET: usize = 128 * MIB;
-/// What a node has without clients, and what of a connection is no buffer: tasks, a little to read ahead.
-const BESIDE: usize = 128 * MIB;
+/// What of a connection is no buffer: its tasks and their state.
+const CONNECTION: usize = 12 << 10;
 const CONSUMERS: usize = 1000;
-const PRODUCERS: usize = 200;
+const PRODUCERS: usize = 1000;
 
 /// A connection whose client's kernel takes next to nothing for it.
 fn connect(port: u16) -> TcpStream {
@@ -54,6 +54,8 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     cluster.launch_with(0, &["--set", &format!("memory.budget={BUDGET}")]);
     cluster.wait_ready(0);
+    // What a node needs for itself is no buffer.
+    let idle = cluster.anonymous_bytes(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
     let lines: Vec<String> = (0..320).map(|n| format!("{n:06}-{}", "x".repeat(200_000))).collect();
     cluster.rookery(&["produce", "t"], &(lines.join("\n") + "\n"));
@@ -66,8 +68,12 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
         most = most.max(cluster.anonymous_bytes(0));
         std::thread::sleep(Duration::from_millis(50));
     }
-    eprintln!("{CONSUMERS} slow consumers and {PRODUCERS} stalled producers: {} MiB at most", most / MIB);
-    assert!(most < BUDGET + BESIDE, "{} MiB", most / MIB);
+    eprintln!(
+        "{CONSUMERS} slow consumers and {PRODUCERS} stalled producers: {} MiB at most, {} idle",
+        most / MIB,
+        idle / MIB
+    );
+    assert!(most < idle + BUDGET + (CONSUMERS + PRODUCERS) * CONNECTION, "{} MiB", most / MIB);
     assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "whoever sends little is served");
 
     // Those who read are served when the others have gone.
