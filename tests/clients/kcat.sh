@@ -118,8 +118,8 @@ check_offsets() { # earliest, latest and by time
   report offsets-by-time "$why"
 }
 
-numbers() { # LIMIT_FILE: 1, 2, 3 ... about a hundred a second until the file exists
-  local n=0
+numbers() { # LIMIT_FILE [LAST]: 1, 2, 3 ... or those after LAST, about a hundred a second until the file exists
+  local n=${2:-0}
   until [ -e "$1" ]; do echo $((++n)); sleep 0.01; done
 }
 declare -A member
@@ -146,19 +146,29 @@ all_read() {
   sort -un "$work"/{a,b,c}.read | cmp -s - <(seq "$(wc -l <"$work/numbers")")
 }
 check_group() { # STRATEGY TOPIC
-  local why= group=("$2" -X partition.assignment.strategy="$1" "$2")
-  rm -f "$work/stop"
-  numbers "$work/stop" | tee "$work/numbers" | client -P -t "$2" -X linger.ms=5 -X partitioner=random -X sticky.partitioning.linger.ms=0 &
-  local producer=$!
+  local why= topic=$2 group=("$2" -X partition.assignment.strategy="$1" "$2") producer
+  begin_writing() {
+    rm -f "$work/stop"
+    numbers "$work/stop" "$(wc -l <"$work/numbers")" | tee -a "$work/numbers" | client -P -t "$topic" -X linger.ms=5 -X partitioner=random -X sticky.partitioning.linger.ms=0 &
+    producer=$!
+  }
+  end_writing() {
+    touch "$work/stop"
+    wait "$producer" || why+="producing failed; "
+    until_true 40 all_read || why+="$(wc -l <"$work/numbers") records written, $(sort -un "$work"/{a,b,c}.read | wc -l) read; "
+  }
+  : >"$work/numbers"
+  begin_writing
   join a "${group[@]}"; join b "${group[@]}"
   until_true 40 shared_by a b || why+="two members do not share the partitions; "
   join c "${group[@]}"
   until_true 40 shared_by a b c || why+="three members do not share the partitions; "
+  # A record that reaches kcat just after its signal is committed, and not printed.
+  end_writing
   leave a
+  begin_writing
   until_true 40 shared_by b c || why+="the two that stay do not share the partitions; "
-  touch "$work/stop"
-  wait "$producer" || why+="producing failed; "
-  until_true 40 all_read || why+="$(wc -l <"$work/numbers") records written, $(sort -un "$work"/{a,b,c}.read | wc -l) read; "
+  end_writing
   leave b c
   report "group-$1" "$why"
 }
