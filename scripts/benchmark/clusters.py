@@ -6,6 +6,18 @@ import subprocess
 import time
 
 NODES = 3
+RESTS_FOR, RESTS_WITHIN_MB = 5, 10  # seconds, in which disk that is used changes by no more
+
+
+def disk_mb(folder):
+    used = 0
+    for where, _, files in os.walk(folder):
+        for name in files:
+            try:
+                used += os.lstat(os.path.join(where, name)).st_blocks * 512
+            except FileNotFoundError:
+                pass  # deleted meanwhile
+    return used / 1e6
 
 
 class Cluster:
@@ -48,6 +60,13 @@ class Cluster:
     def pids(self):
         return [int(line.split()[1]) for line in self.run("pids").splitlines()]
 
+    def until_disks_rest(self):
+        """Nothing is written away or deleted any more."""
+        seen = []
+        while len(seen) <= RESTS_FOR or max(seen[-RESTS_FOR - 1 :]) - min(seen[-RESTS_FOR - 1 :]) > RESTS_WITHIN_MB:
+            seen.append(disk_mb(self.folder))
+            time.sleep(1)
+
     def shell(self, verb, *args):
         """A line of shell that does this to node {}."""
         command, more = self.command(verb, "{}", *args)
@@ -60,6 +79,10 @@ class Rookery(Cluster):
     def command(self, verb, *args):
         ports = {"KAFKA_PORT": os.environ.get("KAFKA_PORT", "21092"), "HTTP_PORT": str(self.http_port)}
         return ["scripts/cluster", verb, *map(str, args)], {"CLUSTER_DIR": self.folder, "NO_TRY": "1", **ports}
+
+    def records_mb(self, node):
+        """Disk of its partition logs."""
+        return disk_mb(os.path.join(self.folder, str(node), "data", "log"))
 
 
 class Peer(Cluster):

@@ -1,7 +1,6 @@
 """What grows with what: the cost of a record with partitions and with connections, and what partitions cost that nobody uses."""
 
 import json
-import subprocess
 import time
 
 from loads import LoadError
@@ -11,11 +10,10 @@ IDLE = 10  # seconds for which idle nodes are watched
 PATIENCE = 120  # seconds
 
 
-def create(rookery, cluster, load, topic, partitions):
+def create(load, topic, partitions):
     """Seconds until every partition has a leader."""
-    args = [str(arg) for arg in load.creating(partitions)]
     begin = time.monotonic()
-    subprocess.run([rookery, "topic", "create", topic, *args, "--bootstrap", cluster.bootstrap], check=True)
+    load.command("topic", "create", topic, *load.creating(partitions))
     return time.monotonic() - begin
 
 

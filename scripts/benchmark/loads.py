@@ -1,13 +1,19 @@
 """The loads, each one run of `rookery bench`."""
 
+import itertools
 import json
 import os
 import re
 import subprocess
 import sys
+import time
+
+from clusters import disk_mb
 
 REPLICAS = 3
-WARM, ROUNDS_MAX = 0.9, 18
+WARM, ROUNDS_MAX, WARM_UP_MB = 0.9, 12, 200
+# Kafka deletes the files of a topic a minute after the topic.
+DELETION_MAX, LEFT_MB = 120, 500
 
 
 class LoadError(Exception):
@@ -19,11 +25,29 @@ class Loads:
 
     def __init__(self, rookery, cluster, column, configs):
         self.rookery, self.cluster, self.column, self.configs = rookery, cluster, column, configs
-        self.topics = 0
+        self.numbers, self.topics, self.empty_mb = itertools.count(1), set(), disk_mb(cluster.folder)
 
     def topic(self):
-        self.topics += 1
-        return "bench-" + re.sub("[^a-z0-9.]+", "-", f"{self.column} {self.topics}".lower())
+        """A new name."""
+        name = "bench-" + re.sub("[^a-z0-9.]+", "-", f"{self.column} {next(self.numbers)}".lower())
+        self.topics.add(name)
+        return name
+
+    def command(self, *args):
+        subprocess.run([self.rookery, *map(str, args), "--bootstrap", self.cluster.bootstrap], check=True, capture_output=True)
+
+    def delete_topic(self, topic):
+        self.command("topic", "delete", topic)
+        self.topics.remove(topic)
+
+    def delete_topics(self):
+        """All that were named here, and their files: nothing that is measured later pays for that."""
+        for topic in sorted(self.topics):
+            self.delete_topic(topic)
+        end = time.monotonic() + DELETION_MAX
+        while disk_mb(self.cluster.folder) > self.empty_mb + LEFT_MB and time.monotonic() < end:
+            time.sleep(0.5)
+        self.cluster.until_disks_rest()
 
     def bench(self, command, topic, *args, judged=False):
         """What the tool says; CPU and bytes written of the brokers too. Records that went wrong are an error, unless they are `judged` by whoever asks."""
@@ -41,12 +65,16 @@ class Loads:
         return args
 
     def warm_up(self, seconds):
-        """A JVM compiles what it runs often, for minutes: until the last two rounds were not much cheaper than those before."""
+        """A JVM compiles what it has run often: until the last two rounds were not much cheaper than those before. Small requests are many, and need little disk."""
         costs = []
         while len(costs) < 3 or (min(costs[-2:]) < WARM * min(costs[:-2]) and len(costs) < ROUNDS_MAX):
-            topic = self.topic()
-            costs.append(self.bench("produce", topic, *self.creating(12), "--duration", f"{seconds}s")["brokers"]["cpu_s_per_gb"])
-            self.bench("consume", topic)
+            small = ["--duration", f"{seconds}s", "--record-bytes", 100, "--batch-bytes", "1KiB", "--request-bytes", "1KiB", "--in-flight", "64KiB"]
+            self.bench("end-to-end", self.topic(), *self.creating(12), *small)
+            for codec in "lz4", "none":
+                topic, result = self.produce(WARM_UP_MB, 1024, 12, codec)
+                self.consume(topic, 1024)
+            costs.append(result["brokers"]["cpu_s_per_gb"])
+        self.delete_topics()
         print(f"bench: {self.column} warmed up: {', '.join(f'{cost:.0f}' for cost in costs)} s/GB", file=sys.stderr)
 
     def produce(self, megabytes, size, partitions, codec):
@@ -66,6 +94,13 @@ class Loads:
 
     def fan_out(self, megabytes, consumers):
         return self.bench("fan-out", self.topic(), *self.creating(12), "--records", int(megabytes * 1e6 / 1024), "--consumers", consumers)
+
+    def tail(self, rate, seconds, consumers):
+        """CPU seconds of the brokers for a GB that readers get who wait for each batch: beyond what it takes to write them without readers."""
+        steady = [*self.creating(12), "--rate", rate, "--duration", f"{seconds}s", "--warm-up", "2s", "--linger", "50ms"]
+        alone = self.bench("produce", self.topic(), *steady)
+        read = self.bench("fan-out", self.topic(), *steady, "--consumers", consumers)
+        return (read["brokers"]["cpu_s"] - alone["brokers"]["cpu_s"]) * 1e9 / read["consumed"]["bytes"]
 
 
 def drop_caches():

@@ -107,6 +107,8 @@ def add_broker(rookery, cluster, load, megabytes, throttle, rate, seconds, warm_
     took, status = over[0]
     if status != 0:
         raise LoadError(f"{' '.join(command)} ended with {status}")
+    # The others give back the space of what has left them.
+    cluster.until_disks_rest()
     otherwise += [p99(load, rate, seconds, warm_up) for _ in range(LOOKS)]
     return took, meanwhile, otherwise
 

@@ -53,6 +53,12 @@ def goals(sizes, partitions, codecs):
     for q in "p99", "p99.9":
         yield f"acknowledgement, open loop, {q}", "peer", AT_MOST, 0.5
     yield "end to end, open loop, p99", "peer", AT_MOST, 0.5
+    yield "CPU consumed by 100 readers who wait at the tail", "peer", AT_MOST, 1.0
+    yield "throughput while retention deletes, of that without", None, AT_LEAST, 0.95
+    for by in "time", "size":
+        yield f"disk is back after retention by {by}", None, AT_MOST, 60.0
+    yield "disk against live records, in one retention class", None, AT_MOST, 1.3
+    yield "disk against live records, in two retention classes", None, AT_MOST, 2.0
     yield "1,000 topics of 3 partitions created", "peer", AT_MOST, 0.5
     yield "a page of the list of 10,000 topics over HTTP", None, AT_MOST, 50.0
     yield "metrics looked at every 15 s, 10,000 topics", None, AT_MOST, 1.0

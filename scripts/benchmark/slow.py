@@ -1,6 +1,7 @@
 """Acknowledgements that took long, and whether a disk did, by what the nodes say in their logs."""
 
 import bisect
+import collections
 import datetime
 import re
 
@@ -27,34 +28,33 @@ def read(path):
     return found
 
 
-def merged(syncs):
-    """The times in which some disk was syncing, in order and apart."""
-    times = []
-    for since, until in sorted(syncs):
-        if times and since <= times[-1][1]:
-            times[-1][1] = max(times[-1][1], until)
-        else:
-            times.append([since, until])
-    return times
+Slow = collections.namedtuple("Slow", "took longest_sync all_syncs")
 
 
-def covered(times, begin, end):
-    """Seconds of those times between the two."""
-    first, last = bisect.bisect(times, begin, key=lambda time: time[1]), bisect.bisect(times, end, key=lambda time: time[0])
-    return sum(min(until, end) - max(since, begin) for since, until in times[first:last])
+def explains(disk, took):
+    return took - disk <= max(REST, took * REST_PART)
 
 
-def explained(paths, since):
-    """How many acknowledgements took long after that time, and those that no disk explains: when, how long, and how much of it disks had."""
+def within(syncs, begin, end):
+    """Seconds between the two of the sync that has most of them, and in which any disk was syncing. Syncs are in the order of their beginnings."""
+    longest, covered, counted = 0, 0, begin
+    for since, until in syncs:
+        since, until = max(since, begin), min(until, end)
+        longest = max(longest, until - since)
+        covered += max(0, until - max(since, counted))
+        counted = max(counted, until)
+    return longest, covered
+
+
+def acknowledgements(paths, since):
+    """Those that took long after that time, with the disks' part in each."""
     nodes = [read(path) for path in paths]
     # A commit ends with its sync.
-    syncs = merged((at - took["synced"], at) for node in nodes for at, took in node["commit"])
-    slow, rest = 0, []
+    syncs = sorted((at - took["synced"], at) for node in nodes for at, took in node["commit"])
+    longest = max((until - begin for begin, until in syncs), default=0)
+    found = []
     for at, took in sorted((at, took["took"]) for node in nodes for at, took in node["produce"]):
-        if at - took < since:
-            continue
-        slow += 1
-        disk = covered(syncs, at - took, at)
-        if took - disk > max(REST, took * REST_PART):
-            rest.append((at, took, disk))
-    return slow, rest
+        if at - took >= since:
+            near = syncs[bisect.bisect(syncs, (at - took - longest,)) : bisect.bisect(syncs, (at,))]
+            found.append(Slow(took, *within(near, at - took, at)))
+    return found
