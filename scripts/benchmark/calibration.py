@@ -124,10 +124,17 @@ OTHERS_MAX = 5
 OTHERS, STOLEN = "processors used by others", "processors taken away by the host"
 
 
-def calibrate(folder):
-    """Yields (figure, value, unit)."""
+def used_by_others(own_seconds, seconds=3):
+    """Percent of all processors' time, but for what is our own."""
+    before = own_seconds()
+    used = part(0, lambda: time.sleep(seconds))
+    return max(0, used - 100 * (own_seconds() - before) / seconds / os.cpu_count())
+
+
+def calibrate(folder, own_seconds):
+    """Yields (figure, value, unit). `own_seconds` tells the CPU time of the clusters that wait to be measured."""
     yield "load average", os.getloadavg()[0], ""
-    yield OTHERS, round(part(0, lambda: time.sleep(3)), 1), "%"
+    yield OTHERS, round(used_by_others(own_seconds), 1), "%"
     yield STOLEN, round(part(1, keep_busy), 1), "%"
     for writers, name in (1, "one writer"), (3, "three writers"):
         times = syncs_of(folder, writers, 500)

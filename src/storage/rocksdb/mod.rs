@@ -45,7 +45,7 @@
 //!
 //! Latest-key rewriting of `__consumer_offsets` (until there is a log cleaner): it belongs beside `reclaim`, reads the
 //! compacted class below the high watermark, and puts rewritten batches under their old keys through the commit thread.
-//! A retention pass compacts the index of the classes it touched every time, not only above a tenth of garbage.
+//! A retention pass compacts the index of the classes that hold deletions every time, not only above a tenth of garbage.
 
 mod commit;
 #[cfg(test)]
