@@ -209,15 +209,18 @@ async fn describe(client: &mut KafkaClient, name: &str, output: OutputArgument) 
         })
     };
     let partitions: Vec<_> = topic.partitions.iter().map(partition).collect();
-    let durability = durability(client, name).await;
+    let durability = durability(client, name).await.unwrap_or_else(|error| {
+        eprintln!("warning: the durability of {name} is not known: {error:#}");
+        None
+    });
     let value = json!({ "name": name, "id": id, "durability": durability.as_deref(), "partitions": partitions });
     let durability = durability.map_or_else(String::new, |durability| format!(", durability {durability}"));
     output.show(&value, || format!("topic {name}, id {id}{durability}\n{table}"))
 }
 
 /// If the broker tells it: other brokers than this one have no such config.
-async fn durability(client: &mut KafkaClient, topic: &str) -> Option<SmolStr> {
+async fn durability(client: &mut KafkaClient, topic: &str) -> Result<Option<SmolStr>> {
     let resource = ConfigResource { kind: ConfigResourceType::Topic, name: topic.to_owned() };
-    let answer = client.ask_any(&configs::describe(&resource, Some(DURABILITY))).await.ok()?;
-    configs::described(answer).ok()?.pop()?.value
+    let answer = client.ask_any(&configs::describe(&resource, Some(DURABILITY))).await?;
+    Ok(configs::described(answer)?.pop().and_then(|config| config.value))
 }
