@@ -36,7 +36,7 @@ pub const TOOLS: &[Tool] = &[
     tool("kafka-consumer-perf-test", "works", &["tools consumer-perf-test"]),
     tool("kafka-delegation-tokens", "does not work: there is no authentication yet", &[]),
     tool("kafka-delete-records", "works", &["tools delete-records"]),
-    tool("kafka-dump-log", "does not work: logs lie in RocksDB, not in segment files; `rookery consume --details` shows records with their offsets and times", &[]),
+    tool("kafka-dump-log", "does not work: logs lie in one journal with RocksDB as its index, not in files of their own; `rookery consume --details` shows records with their offsets and times", &[]),
     tool("kafka-e2e-latency", "works; `rookery bench end-to-end` shows more", &["tools e2e-latency"]),
     tool("kafka-features", "works, but the one feature is `metadata.version`, whose levels are Rookery's own: `--feature metadata.version=LEVEL`, not `--release-version`", &["configs features-describe"]),
     tool("kafka-get-offsets", "works", &["tools get-offsets"]),

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | requests that are read or worked on (`queued.max.request.bytes`) | 1/4 | sockets are not read |
 //! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 1/4 | fetches wait |
-//! | records on their way from the write-ahead log to their place | 1/4, at most 256 MiB | appends wait |
+//! | the index and small batches, until they are flushed | 1/4, at most 256 MiB | appends wait |
 //! | writes that wait for the disk | 1/8 | appends are refused, to be tried again |
 //! | recent batches for readers at the tail (`log.cache.bytes`) | 1/16 | the oldest go |
 //!

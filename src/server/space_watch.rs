@@ -45,7 +45,8 @@ impl SpaceWatch {
     pub fn open(path: PathBuf, watermarks: Watermarks, reserve_bytes: u64) -> io::Result<Arc<Self>> {
         let space = FileSystemSpace::of(&path)?;
         let reserve = DiskReserve::open(&path, reserve_bytes, space.total)?;
-        let replay: u64 = ["log", "quorum/log"].iter().map(|part| write_ahead_bytes(&path.join(part))).sum();
+        // Of the partition logs an open writes little but the index; if there is no room for that, it asks for the reserve.
+        let replay = write_ahead_bytes(&path.join("quorum/log"));
         let headroom = space.available.saturating_sub(replay.saturating_add(reserve.owed()));
         let cannot_be_made = reserve.owed() > 0 && !reserve.is_due(headroom, watermarks.within(space.total).soft);
         if cannot_be_made || !reserve.is_enough_to_open(space.available, replay) {

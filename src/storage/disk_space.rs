@@ -1,7 +1,7 @@
 //! How much room the data directory has: two watermarks over one figure, with hysteresis.
 //!
 //! The figure is the **headroom**: what the file system has left for us, less what is **owed**: what is in memory only and still has to
-//! be written beside its copy in the write-ahead log ([`LogStore::unflushed_bytes`](super::log_store::LogStore::unflushed_bytes)), since a store
+//! be written beside its copy in the journal ([`LogStore::unflushed_bytes`](super::log_store::LogStore::unflushed_bytes)), since a store
 //! that runs out of space while it writes out its memory has failed; and what is missing of the reserve
 //! ([`DiskReserve::owed`](super::disk_reserve::DiskReserve::owed)).
 //!

@@ -1,8 +1,8 @@
-//! Which logs share a column family: those whose data dies at about the same time.
+//! Which logs share a column family, and a file once their batches are relocated: those whose data dies at about the same time.
 //!
-//! Space comes back when every value of a blob file is dead. One log kept for ever among logs kept for a day pins every
-//! file both wrote to, without bound (measured). So logs are grouped by how long they live: duration buckets, each four
-//! times the last, so that within one class the longest-lived is at most four times the shortest-lived.
+//! Space comes back for nothing when every batch of a file is dead. One log kept for ever among logs kept for a day would be copied
+//! again and again to that end. So logs are grouped by how long they live: duration buckets, each four times the last, so that within one
+//! class the longest-lived is at most four times the shortest-lived.
 
 /// A retention class; each has a column family of its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

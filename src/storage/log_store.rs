@@ -246,7 +246,7 @@ pub trait LogStore: Send + Sync + 'static {
     /// disk ends one commit after the other, however long the queue.
     fn oldest_unfinished_commit_age(&self) -> Option<Duration>;
 
-    /// Bytes that are durable only in the write-ahead log and will be written once more. May block.
+    /// Bytes that are durable only in the journal and will be written once more. May block.
     fn unflushed_bytes(&self) -> u64;
 
     /// Gives space of deleted batches back to the file system where that is worth it. Blocks; call after a retention pass.

@@ -8,7 +8,7 @@
 //! LogDirectory ── one per data directory: topic id + partition → PartitionLog
 //!   PartitionLog ── offsets, epochs, producers, time index, tail, retention: all logic, no disk
 //!     LogStore ── the disk: an atomic list of operations in, a completion after its fsync out
-//!       RocksDbStore (feature `rocksdb`)   one commit thread, one synced write per group
+//!       RocksDbStore (feature `rocksdb`)   one commit thread, one synced write per group: a journal, and RocksDB as its index
 //!       MemoryStore                        the twin: no threads, the test decides when a commit completes
 //! ```
 //!

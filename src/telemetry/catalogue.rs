@@ -135,9 +135,9 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_storage_scrub_passes_total", Counter, "", "whole searches for damage"),
     metric("rookery_storage_scrub_running", Gauge, "", "1 while there is one"),
     metric("rookery_storage_space_level", Gauge, "", "0: ample; 1: clients' records are refused; 2: they are not copied here either"),
-    metric("rookery_storage_sync_seconds", Histogram, "", "the part of a commit that was the disk's sync"),
+    metric("rookery_storage_sync_seconds", Histogram, "", "the part of a commit that was the disk: its write and its sync"),
     metric("rookery_storage_tail_bytes", Gauge, "", "recent batches in memory"),
-    metric("rookery_storage_unflushed_bytes", Gauge, "", "bytes in memory and in the write-ahead log that are still to be written to their place"),
+    metric("rookery_storage_unflushed_bytes", Gauge, "", "bytes of the index, and of small batches, that are in memory and in the journal, and still to be written to their place"),
     metric("rookery_storage_writes_stopped", Gauge, "store", "1 while RocksDB takes no writes, because what is in memory does not get to the disk"),
 ];
 

@@ -19,7 +19,7 @@
 //! | `memory` | a thousand clients that do not read, or stall, take no more than `memory.budget` |
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
 //! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
-//! | `scrub` | flipped bits, in blob files and in tables, are found, and mended or copied anew from another replica |
+//! | `scrub` | flipped bits, in segments and in tables, are found, and mended or copied anew from another replica |
 //! | `storage_kill` | the store under kill -9 |
 //! | `unclean` | leaders elected by hand; unclean elections, asked for and allowed |
 //! | `without_gossip` | failures are found with gossip switched off |

@@ -6,18 +6,19 @@ use std::os::unix::fs::FileExt;
 
 const RECORDS: usize = 4000;
 
-/// Of a kilobyte: values in blob files, and more than a start replays.
+/// Of a kilobyte: they lie in the journal, and are more than a start replays.
 fn lines() -> Vec<String> {
     (0..RECORDS).map(|n| format!("record-{n:06}-{}", "x".repeat(1000))).collect()
 }
 
-/// Flips one bit in the largest blob file of a node that is down: in an early record of the only topic with data.
+/// Flips one bit in the largest segment of a node that is down: in an early record of the only topic with data.
 fn flip(cluster: &Cluster, i: usize) {
     let files = std::fs::read_dir(cluster.data_dir(i).join("log")).unwrap().map(|file| file.unwrap().path());
-    let blobs = files.filter(|path| path.extension().is_some_and(|extension| extension == "blob"));
-    let path = blobs.max_by_key(|path| path.metadata().unwrap().len()).expect("a blob file");
+    let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "journal"));
+    let path = segments.max_by_key(|path| path.metadata().unwrap().len()).expect("a segment");
     let file = std::fs::File::options().read(true).write(true).open(&path).unwrap();
-    let at = file.metadata().unwrap().len() / 4;
+    let bytes = std::fs::read(&path).unwrap();
+    let at = (bytes.len() / 4..).find(|at| bytes[*at..].starts_with(b"record-")).unwrap() as u64;
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();

@@ -1,11 +1,11 @@
 //! The queue in front of the disk, and the one thread that writes.
 //!
-//! The thread takes what has gathered (at most [`GROUP_BYTES`] or [`GROUP_WRITES`]), makes one write batch of it, writes it
-//! with one fsync, and completes its writes in order. While it waits for the disk the next group gathers. (Another thread that syncs, while the
-//! next group is written here, was slower: the median of an acknowledgement rose from 6 to 9 ms, as each sync had more to do.)
+//! The thread takes what has gathered (at most [`GROUP_BYTES`] or [`GROUP_WRITES`]), makes one commit of it (`writer`), and completes its writes in order.
+//! While it waits for the disk the next group gathers. (Another thread that syncs, while the next group is written here, was slower: the median of an
+//! acknowledgement rose from 6 to 9 ms, as each sync had more to do.)
 //!
-//! A group in which nobody asks for an fsync ([`Durability::Os`]) is written without one; so the operating system has it. What is not synced
-//! with a later group is after [`SYNC_EVERY`].
+//! A group in which nobody asks for an fsync ([`Durability::Os`](super::super::log_store::Durability::Os)) is written without one; so the operating system has it. What is
+//! not synced with a later group is after a second. Whoever else has to change the store [has the thread do it](CommitQueue::run), between two groups.
 //!
 //! | queue | becomes | by |
 //! |---|---|---|
@@ -15,27 +15,21 @@
 //! The queue's lock guards its state; it is never held during a write or a completion.
 
 use super::super::error::StorageError;
-use super::super::log_store::{Durability, StoreWrite, WriteCompletion};
-use super::flush_pace::FlushPace;
-use super::keys::{COMMIT, NEXT_PARTITION};
+use super::super::log_store::{StoreWrite, WriteCompletion};
 use super::open_mark::OpenMark;
-use super::sync_mark::SyncMarkHandle;
-use super::sync_time::SyncTime;
-use super::wal_scan::CommitNumbers;
-use super::write_batch::{self, Database};
-use ::rocksdb::{ErrorKind, WriteBatch, WriteOptions};
+use super::writer::Writer;
+use ::rocksdb::ErrorKind;
+use metrics::{Counter, Histogram};
 use parking_lot::{Condvar, Mutex};
 use rookery_raft::image::config_def::{DURABILITY_FSYNC, DURABILITY_OS};
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 /// A group is closed at this many bytes.
 pub const GROUP_BYTES: usize = 4 << 20;
 /// Or at this many writes.
 pub const GROUP_WRITES: usize = 256;
-/// What only the operating system has is synced after this long.
-const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// A commit that takes longer is told in the log, at level `debug`, with how much of it was the disk.
 const SLOW: Duration = Duration::from_millis(10);
 
@@ -47,17 +41,33 @@ struct QueuedWrite {
     queued_at: Instant,
 }
 
+type Chore = Box<dyn FnOnce(&mut Writer) -> Result<(), StorageError> + Send>;
+
+enum Work {
+    Group(Vec<QueuedWrite>),
+    Chore(Chore),
+    /// A sync is due.
+    Nothing,
+}
+
 #[derive(Default)]
 struct State {
+    chores: VecDeque<Chore>,
     writes: VecDeque<QueuedWrite>,
     bytes: usize,
     closing: bool,
     failed: Option<StorageError>,
-    /// Since when the group now on its way to the disk is there.
+    /// Since when the thread is at its present work.
     committing_since: Option<Instant>,
     /// Writes ever queued, and ever completed.
     queued: u64,
     completed: u64,
+}
+
+impl State {
+    fn failure(&self) -> Option<StorageError> {
+        self.failed.clone().or_else(|| self.closing.then_some(StorageError::Closed))
+    }
 }
 
 /// The queue of one open of a store.
@@ -79,11 +89,8 @@ impl CommitQueue {
     pub fn push(&self, write: StoreWrite, done: Arc<dyn WriteCompletion>, ticket: u64) -> Result<(), StorageError> {
         let bytes = write.size();
         let mut state = self.state.lock();
-        if let Some(error) = &state.failed {
-            return Err(error.clone());
-        }
-        if state.closing {
-            return Err(StorageError::Closed);
+        if let Some(error) = state.failure() {
+            return Err(error);
         }
         if state.bytes > 0 && state.bytes + bytes > self.bytes_max {
             return Err(StorageError::QueueFull { queued_bytes: state.bytes });
@@ -97,6 +104,28 @@ impl CommitQueue {
         Ok(())
     }
 
+    /// Has the thread do something before the next group, and waits for it. An error fails the store.
+    pub fn run<T: Send + 'static>(
+        &self,
+        chore: impl FnOnce(&mut Writer) -> Result<T, StorageError> + Send + 'static,
+    ) -> Result<T, StorageError> {
+        let (tell, told) = mpsc::sync_channel(1);
+        let mut state = self.state.lock();
+        if let Some(error) = state.failure() {
+            return Err(error);
+        }
+        state.chores.push_back(Box::new(move |writer| {
+            let result = chore(writer);
+            let failure = result.as_ref().err().cloned();
+            // Whoever has asked waits for it.
+            let _ = tell.send(result);
+            failure.map_or(Ok(()), Err)
+        }));
+        drop(state);
+        self.wake.notify_one();
+        told.recv().unwrap_or_else(|_| Err(self.failure().unwrap_or(StorageError::Closed)))
+    }
+
     /// Takes nothing new from now on.
     pub fn close(&self) {
         self.state.lock().closing = true;
@@ -105,8 +134,7 @@ impl CommitQueue {
 
     /// Why nothing is written any more.
     pub fn failure(&self) -> Option<StorageError> {
-        let state = self.state.lock();
-        state.failed.clone().or_else(|| state.closing.then_some(StorageError::Closed))
+        self.state.lock().failure()
     }
 
     /// Waits until everything that is queued now is on disk.
@@ -129,10 +157,11 @@ impl CommitQueue {
         oldest.map(|since| since.elapsed())
     }
 
-    /// Waits for a group, which is empty when a sync is due and nothing else to do; `None` when the queue is closing and empty.
-    fn next_group(&self, sync_due: Option<Instant>) -> Option<Vec<QueuedWrite>> {
+    /// Waits for something to do; `None` when the queue is closing and empty.
+    fn next_work(&self, sync_due: Option<Instant>) -> Option<Work> {
         let mut state = self.state.lock();
-        while state.writes.is_empty() {
+        state.committing_since = None;
+        while state.writes.is_empty() && state.chores.is_empty() {
             match sync_due {
                 _ if state.closing => return None,
                 Some(due) if due <= Instant::now() => break,
@@ -140,17 +169,23 @@ impl CommitQueue {
                 None => self.wake.wait(&mut state),
             }
         }
+        state.committing_since = Some(Instant::now());
+        if let Some(chore) = state.chores.pop_front() {
+            return Some(Work::Chore(chore));
+        }
+        if state.writes.is_empty() {
+            return Some(Work::Nothing);
+        }
         let mut bytes = 0;
         let fits = |write: &&QueuedWrite| {
             bytes += write.bytes;
             bytes <= GROUP_BYTES
         };
-        let count = state.writes.iter().take(GROUP_WRITES).take_while(fits).count().max(1).min(state.writes.len());
+        let count = state.writes.iter().take(GROUP_WRITES).take_while(fits).count().max(1);
         let group: Vec<QueuedWrite> = state.writes.drain(..count).collect();
         state.bytes -= group.iter().map(|w| w.bytes).sum::<usize>();
         metrics::gauge!("rookery_storage_queued_bytes").set(state.bytes as f64);
-        state.committing_since = Some(Instant::now());
-        Some(group)
+        Some(Work::Group(group))
     }
 
     /// Nothing is written any more; what was still queued.
@@ -158,6 +193,7 @@ impl CommitQueue {
         let mut state = self.state.lock();
         state.failed.get_or_insert_with(|| error.clone());
         state.bytes = 0;
+        state.chores.clear();
         self.done.notify_all();
         state.writes.drain(..).collect()
     }
@@ -165,101 +201,88 @@ impl CommitQueue {
 
 /// The thread's own state.
 pub struct CommitThread {
-    pub db: Arc<Database>,
+    pub writer: Writer,
     pub queue: Arc<CommitQueue>,
-    pub pace: Arc<FlushPace>,
-    pub mark: SyncMarkHandle,
     /// Told when the disk fails while only the operating system had what counted.
     pub open_mark: OpenMark,
-    /// The last commit, ...
-    pub last: u64,
-    /// ... the last one that is on disk, ...
-    pub synced: u64,
-    /// ... and since when there is one behind it.
-    pub unsynced_since: Option<Instant>,
-    /// The next unused partition id, as on disk.
-    pub next_partition: u32,
 }
 
 impl CommitThread {
-    /// Runs until the queue is closed and empty.
+    /// Runs until the queue is closed and empty, or has failed.
     pub fn run(mut self) {
         let _guard = FailOnPanic(self.queue.clone());
-        let mut syncs = SyncTime::of_this_thread();
-        while let Some(group) = self.queue.next_group(self.sync_due()) {
-            let started = Instant::now();
-            let result = match self.queue.failure() {
-                Some(error) if error != StorageError::Closed => Err(error),
-                _ => self.commit(&group),
-            };
-            let (took, synced) = (started.elapsed(), syncs.since_last());
-            let durability = if self.unsynced_since.is_some() { DURABILITY_OS } else { DURABILITY_FSYNC };
-            metrics::histogram!("rookery_storage_commit_seconds", "durability" => durability)
-                .record(took.as_secs_f64());
-            metrics::histogram!("rookery_storage_sync_seconds").record(synced.as_secs_f64());
-            metrics::histogram!("rookery_storage_commit_writes").record(group.len() as f64);
-            let bytes: usize = group.iter().map(|w| w.bytes).sum();
-            metrics::counter!("rookery_storage_committed_bytes_total", "durability" => durability)
-                .increment(bytes as u64);
-            if took > SLOW {
-                let waited = group.first().map(|oldest| started - oldest.queued_at);
-                tracing::debug!(?took, ?synced, ?waited, writes = group.len(), bytes, "a slow commit");
+        let mut group = Vec::new();
+        let Err(error) = self.work(&mut group) else { return };
+        tracing::error!(%error, "a commit failed: the store is offline until it is reopened");
+        // The queue is failed before any waiter hears of it, so that nobody can queue in between.
+        let abandoned = self.queue.fail(&error);
+        let result = Err(error);
+        for queued in group.iter().chain(&abandoned) {
+            queued.done.complete(queued.ticket, &result);
+        }
+        if self.writer.sync_due().is_some()
+            && let Err(error) = self.open_mark.doubt()
+        {
+            tracing::error!(%error, "it could not be written down that records may be missing");
+        }
+        self.queue.state.lock().committing_since = None;
+    }
+
+    /// After an error, `group` holds the writes that were taken and are not completed.
+    fn work(&mut self, group: &mut Vec<QueuedWrite>) -> Result<(), StorageError> {
+        let metrics = CommitMetrics::new();
+        while let Some(work) = self.queue.next_work(self.writer.sync_due()) {
+            match work {
+                Work::Group(taken) => {
+                    *group = taken;
+                    let started = Instant::now();
+                    let synced = self.writer.commit(group.iter().map(|queued| &queued.write))?;
+                    metrics.record(group, started, synced, self.writer.sync_due().is_none());
+                    let count = group.len() as u64;
+                    group.drain(..).for_each(|queued| queued.done.complete(queued.ticket, &Ok(())));
+                    self.queue.state.lock().completed += count;
+                    self.queue.done.notify_all();
+                }
+                Work::Chore(chore) => chore(&mut self.writer)?,
+                Work::Nothing => {}
             }
-            // The queue is failed before any waiter hears of it, so that nobody can queue in between.
-            let abandoned = result.as_ref().err().map_or_else(Vec::new, |error| {
-                tracing::error!(%error, "a commit failed: the store is offline until it is reopened");
-                self.queue.fail(error)
-            });
-            for queued in group.iter().chain(&abandoned) {
-                queued.done.complete(queued.ticket, &result);
-            }
-            if result.is_err()
-                && self.unsynced_since.take().is_some()
-                && let Err(error) = self.open_mark.doubt()
-            {
-                tracing::error!(%error, "it could not be written down that records may be missing");
-            }
-            let mut state = self.queue.state.lock();
-            state.committing_since = None;
-            state.completed += group.len() as u64;
-            self.queue.done.notify_all();
+            self.writer.do_what_is_due()?;
+        }
+        self.writer.close()
+    }
+}
+
+struct CommitMetrics {
+    /// Of commits that were not synced, and of those that were.
+    by_durability: [(Histogram, Counter); 2],
+    sync_seconds: Histogram,
+    writes: Histogram,
+}
+
+impl CommitMetrics {
+    fn new() -> Self {
+        let of = |durability: &'static str| {
+            let seconds = metrics::histogram!("rookery_storage_commit_seconds", "durability" => durability);
+            (seconds, metrics::counter!("rookery_storage_committed_bytes_total", "durability" => durability))
+        };
+        Self {
+            by_durability: [DURABILITY_OS, DURABILITY_FSYNC].map(of),
+            sync_seconds: metrics::histogram!("rookery_storage_sync_seconds"),
+            writes: metrics::histogram!("rookery_storage_commit_writes"),
         }
     }
 
-    fn sync_due(&self) -> Option<Instant> {
-        self.unsynced_since.map(|since| since + SYNC_EVERY)
-    }
-
-    fn commit(&mut self, group: &[QueuedWrite]) -> Result<(), StorageError> {
-        let bytes: usize = group.iter().map(|w| w.bytes).sum();
-        let mut batch = WriteBatch::with_capacity_bytes(bytes + 64 * group.len() + 64);
-        let numbers = CommitNumbers { commit: self.last + 1, synced: self.synced };
-        // First, where the scan of the WAL looks for it.
-        batch.put(COMMIT, numbers.encode());
-        let mut next_partition = self.next_partition;
-        for queued in group {
-            write_batch::create_missing_families(&self.db, &queued.write).map_err(store_error)?;
-            write_batch::add(&self.db, &mut batch, &queued.write);
-            next_partition = next_partition.max(queued.write.partition.0 + 1);
+    fn record(&self, group: &[QueuedWrite], started: Instant, synced: Duration, is_synced: bool) {
+        let (took, bytes) = (started.elapsed(), group.iter().map(|w| w.bytes).sum::<usize>());
+        let (seconds, committed) = &self.by_durability[usize::from(is_synced)];
+        seconds.record(took.as_secs_f64());
+        committed.increment(bytes as u64);
+        self.sync_seconds.record(synced.as_secs_f64());
+        self.writes.record(group.len() as f64);
+        if took > SLOW {
+            let waited = group.first().map(|oldest| started - oldest.queued_at);
+            tracing::debug!(?took, ?synced, ?waited, writes = group.len(), bytes, "a slow commit");
         }
-        if next_partition > self.next_partition {
-            batch.put(NEXT_PARTITION, next_partition.to_be_bytes());
-        }
-        let is_due = self.sync_due().is_some_and(|due| due <= Instant::now());
-        let syncs = is_due || group.iter().any(|queued| queued.write.durability == Durability::Fsync);
-        let mut options = WriteOptions::default();
-        // With it goes whatever was written before.
-        options.set_sync(syncs);
-        self.db.write_opt(batch, &options).map_err(store_error)?;
-        (self.next_partition, self.last) = (next_partition, numbers.commit);
-        if syncs {
-            (self.synced, self.unsynced_since) = (numbers.commit, None);
-            self.mark.synced(numbers.commit);
-        } else {
-            self.unsynced_since.get_or_insert_with(Instant::now);
-        }
-        self.pace.follow();
-        Ok(())
     }
 }
 

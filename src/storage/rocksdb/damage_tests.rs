@@ -6,7 +6,8 @@ use super::super::error::StorageError;
 use super::super::partition_log::{PartitionLog, ReadLimit};
 use super::super::{LogClass, LogDirectory, LogStore, StoreHealth};
 use super::RocksDbStore;
-use super::tests::{append, copy, leader, logs, open, synced};
+use super::tests::{append, copy, files_ending, leader, logs, new_partition, open, stored};
+use super::write_batch::class_family;
 use bytes::Bytes;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use std::fs::{self, File};
@@ -138,8 +139,12 @@ fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() 
     let Damaged { temp, store, directory, log } = image.flipped(image.bytes() / 2);
     // What is deleted lies in the same table: a compaction has to read it, and nobody else has.
     log.advance_log_start(10).unwrap();
-    synced(&log);
-    store.reclaim().unwrap();
+    log.when_written().blocking_recv().unwrap().unwrap();
+    let compacted = store.with_engine(|engine| {
+        engine.db.compact_range_cf(&class_family(&engine.db, LogClass::Hours1), None::<&[u8]>, None::<&[u8]>);
+        Ok(())
+    });
+    compacted.unwrap();
     let other = directory.get(&image.other).unwrap();
     let failed = std::iter::repeat_with(|| {
         // A log that has failed refuses it, and says so when asked.
@@ -159,4 +164,24 @@ fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() 
     let store = open(temp.path());
     assert_eq!(store.damaged_tables(), 1, "also in another process");
     image.assert_others_go_on(&store, &logs(&store));
+}
+
+/// Without checksums, a key that has become larger hides those behind it from a walk, and from no reader.
+#[test]
+fn no_segment_is_removed_on_the_word_of_a_damaged_table() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    for _ in 0..3 {
+        append(&log, 200, 600);
+        store.commit_queue(store.generation()).unwrap().run(|writer| writer.seal_above(0)).unwrap();
+    }
+    store.reclaim().unwrap();
+    let table = files_ending(temp.path(), "sst").into_iter().max_by_key(|path| path.metadata().unwrap().len());
+    // The first byte of the first key's partition, behind its three lengths.
+    File::options().write(true).open(table.unwrap()).unwrap().write_all_at(&[0x40], 3).unwrap();
+    let before = stored(temp.path());
+    store.reclaim().unwrap();
+    assert_eq!((store.health(), store.damaged_tables(), stored(temp.path())), (StoreHealth::Online, 1, before));
+    assert_eq!(log.read(400, 600, ONE_PASS).unwrap().batches.len(), 200);
 }

@@ -10,8 +10,9 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The newest layout this version reads and the one it writes.
-pub const FORMAT_VERSION: u32 = 1;
+/// The newest layout this version reads and the one it writes. 1 had batches in RocksDB's blob files, and no journal: they are read where they are,
+/// also by each pass of `reclaim`, until they are deleted.
+pub const FORMAT_VERSION: u32 = 2;
 const PROPERTIES: &str = "directory.json";
 const LOCK: &str = "directory.lock";
 
@@ -186,6 +187,14 @@ impl DataDirectory {
         self.change(|properties| {
             properties.parts.insert(part);
         })
+    }
+
+    /// Said before anything is written that an earlier version could not read.
+    pub(super) fn take_present_format(&mut self) -> Result<(), DirectoryError> {
+        if self.properties.format_version == FORMAT_VERSION {
+            return Ok(());
+        }
+        self.change(|properties| properties.format_version = FORMAT_VERSION)
     }
 
     fn change(&mut self, edit: impl FnOnce(&mut Properties)) -> Result<(), DirectoryError> {

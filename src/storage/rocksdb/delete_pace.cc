@@ -1,14 +1,9 @@
 // RocksDB deletes files in pieces if asked to, but its C interface cannot say how large they are.
-#include <rocksdb/c.h>
-#include <rocksdb/options.h>
 #include <rocksdb/sst_file_manager.h>
 
 #include <cstdint>
 
-// As RocksDB's db/c.cc defines it.
-struct rocksdb_options_t {
-  rocksdb::Options rep;
-};
+#include "options.h"
 
 extern "C" void rookery_options_delete_in_pieces(rocksdb_options_t* options, uint64_t piece_bytes, int64_t bytes_per_second,
                                                  double deleted_per_live) {

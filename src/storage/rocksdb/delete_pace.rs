@@ -1,14 +1,18 @@
 //! How files go that are not needed any more: a piece at a time.
 //!
-//! While a file system frees the blocks of a file, nobody's sync gets through. On ext4 with `discard` that takes some 0.8 ms for each MiB: a write-ahead
-//! log of 33 MB, of which a busy writer leaves one behind each second, held up all syncs on the disk for 25 ms, and a blob file of 256 MiB for 200 ms.
+//! While a file system frees the blocks of a file, nobody's sync gets through. On ext4 with `discard` that takes some 0.8 ms for each MiB: a file of
+//! 33 MB held up all syncs on the disk for 25 ms, and one of 256 MiB for 200 ms.
 //!
 //! So RocksDB renames a file to `*.trash`, cuts off one piece after the other on a thread of its own, and syncs each, so that the file system frees it by
 //! itself. What is left after a crash goes at the next open. A file system without a journal may bring the old name back for a log that was cut: the manifest says that it is done with,
-//! so that it is neither replayed nor taken for a hole (`wal_scan`).
+//! so that it is neither replayed nor taken for a hole (`wal_scan`). Segments of the journal go in the same way, under their own names.
 #![allow(unsafe_code)]
 
 use ::rocksdb::{AsRawPtr, Options};
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 const MIB: u64 = 1 << 20;
 /// What a sync may have to wait for.
@@ -34,14 +38,24 @@ pub fn delete_in_pieces(options: &mut Options) {
     unsafe { rookery_options_delete_in_pieces(options.as_raw_ptr(), PIECE, RATE, DELETED_PER_LIVE) }
 }
 
+/// Deletes a file of ours so. **Blocks.**
+pub fn delete(path: &Path) -> io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    let (whole, begin) = (file.metadata()?.len(), Instant::now());
+    for gone in (PIECE..whole).step_by(PIECE as usize) {
+        file.set_len(whole - gone)?;
+        file.sync_all()?;
+        std::thread::sleep(Duration::from_secs_f64(gone as f64 / RATE as f64).saturating_sub(begin.elapsed()));
+    }
+    fs::remove_file(path)
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::options;
     use super::*;
     use ::rocksdb::{DB, WriteBufferManager};
-    use std::fs::{self, File};
     use std::path::PathBuf;
-    use std::time::{Duration, Instant};
 
     #[test]
     fn a_log_that_was_deleted_whole_held_up_every_sync() {

@@ -1,4 +1,4 @@
-//! How fast full write buffers are written away.
+//! How fast the index is written away: that matters where batches are small, and lie in it.
 //!
 //! Left to itself a flush takes all that the disk can give, for as long as it takes: with 32 MiB and a volume of 125 MB/s that is a quarter of a second in which
 //! no commit gets through, and where a volume has a budget for bursts, what was overdrawn comes on top. So a flush goes only as fast as it has to, so
@@ -32,7 +32,9 @@ unsafe extern "C" {
 /// The pace of one database's flushes and compactions.
 pub struct FlushPace {
     limiter: *mut librocksdb_sys::rocksdb_ratelimiter_t,
+    /// It only counts: with a limit it would begin flushes.
     buffers: WriteBufferManager,
+    limit: usize,
     rate: AtomicI64,
     /// For compactions.
     least: AtomicI64,
@@ -44,16 +46,22 @@ unsafe impl Send for FlushPace {}
 unsafe impl Sync for FlushPace {}
 
 impl FlushPace {
-    /// Of the database that has these write buffers; without a limit until it is [told](Self::follow) to look.
-    pub fn new(buffers: WriteBufferManager) -> Self {
+    /// Of the database whose write buffers are to hold so many bytes; without a limit until it is [told](Self::follow) to look.
+    pub fn new(limit: usize) -> Self {
+        let buffers = WriteBufferManager::new_write_buffer_manager(1 << 48, false);
         // SAFETY: takes numbers, and gives a handle that is ours until it is destroyed.
         let limiter = unsafe { librocksdb_sys::rocksdb_ratelimiter_create(UNLIMITED, PORTION_US, FAIRNESS) };
-        Self { limiter, buffers, rate: AtomicI64::new(UNLIMITED), least: AtomicI64::new(RATE_MIN) }
+        Self { limiter, buffers, limit, rate: AtomicI64::new(UNLIMITED), least: AtomicI64::new(RATE_MIN) }
     }
 
     /// The write buffers whose memory it goes by.
     pub fn buffers(&self) -> &WriteBufferManager {
         &self.buffers
+    }
+
+    /// What they are to hold.
+    pub fn limit(&self) -> usize {
+        self.limit
     }
 
     /// Databases that are opened with these options keep to it.
@@ -64,7 +72,7 @@ impl FlushPace {
 
     /// Something was written: as fast as is needed by now.
     pub fn follow(&self) {
-        let rate = rate(self.buffers.get_usage(), self.buffers.get_buffer_size());
+        let rate = rate(self.buffers.get_usage(), self.limit);
         let rate = rate.max(self.least.load(Ordering::Relaxed));
         // A small difference is not worth the call.
         if (rate - self.rate.load(Ordering::Relaxed)).abs() > rate / 8 {
@@ -117,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_pace_that_is_set_is_kept_and_given_up() {
-        let pace = FlushPace::new(WriteBufferManager::new_write_buffer_manager(1 << 20, false));
+        let pace = FlushPace::new(1 << 20);
         pace.hold(&mut Options::default());
         pace.follow();
         assert_eq!(pace.rate.load(Ordering::Relaxed), RATE_MIN);

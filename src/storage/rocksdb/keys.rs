@@ -2,9 +2,10 @@
 //!
 //! | column family | key | value |
 //! |---|---|---|
-//! | `log.<class>` | partition u32, last offset u64 | the batch as on the wire |
+//! | `log.<class>` | partition u32, last offset u64 | the batch's `Location`; a small batch itself, as on the wire |
 //! | `time` | partition u32, last offset u64 | `TimeIndexEntry` |
 //! | `default` | `c` | number of the last commit u64, last synced commit before it u64 |
+//! | `default` | `j` | where that commit ends in the journal: a `Position` |
 //! | `default` | `n` | the next unused partition id u32 |
 //! | `default` | `p`, partition u32 | `PartitionMeta` |
 //! | `default` | `s`, partition u32, offset u64 | producer snapshot |
@@ -15,8 +16,10 @@ use super::super::log_store::LocalPartitionId;
 pub const TIME: &str = "time";
 /// The column family of everything small.
 pub const DEFAULT: &str = "default";
-/// The key of the commit numbers: the first operation of every commit.
+/// The key of the commit numbers; in the metadata log, the first operation of every commit.
 pub const COMMIT: &[u8] = b"c";
+/// The key of the place where replay begins.
+pub const JOURNAL_END: &[u8] = b"j";
 /// The key of the next unused partition id.
 pub const NEXT_PARTITION: &[u8] = b"n";
 /// First byte of the keys of partition metadata.

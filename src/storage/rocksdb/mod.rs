@@ -1,4 +1,14 @@
-//! The engine: one RocksDB per data directory, values in blob files, every commit synced.
+//! The engine: a journal that every commit is written to once, and one RocksDB per data directory as the index of all logs in it.
+//!
+//! ```text
+//! writes ─▶ commit queue ─▶ one thread ─1─▶ journal   batches and changes of the index: one write, one sync
+//!                                      └2─▶ RocksDB   (partition, last offset) → where the batch lies; time index, epochs, producers
+//! reads ──▶ RocksDB ─▶ journal
+//! ```
+//!
+//! With batches as RocksDB's values (blob files), each was written twice, to the write-ahead log and then to its place, and copied four times on the way: the disk
+//! was the limit at half of what Kafka takes (`docs/benchmarks.md` has both). The price is a garbage collector of our own (`reclaim`), and that the batches of a log lie
+//! between those of others. Batches below 512 bytes still lie in RocksDB itself. The arrangement is that of BookKeeper's DbLedgerStorage and of WiscKey (Lu et al., FAST 2016).
 //!
 //! ```text
 //! DIR/directory.json   who the directory is: format version, node id, directory id, cluster id
@@ -8,20 +18,22 @@
 //! DIR/log.open         present while the store is open, or was not closed in order (see `open_mark`)
 //! DIR/log.damaged      the column families with a damaged table, if there are any
 //! DIR/quorum/          the metadata quorum's log, with a mark of its own (where the server puts it)
-//! DIR/log/             RocksDB: `default`, `time`, and one `log.<class>` per retention class in use
+//! DIR/log/             segments (`*.journal`, `*.moved`), and RocksDB: `default`, `time`, and one `log.<class>` per retention class
 //! ```
 //!
 //! | file | what |
 //! |---|---|
 //! | `data_directory` | identity, format version, lock |
 //! | `keys` | the keys of each column family: part of the disk format |
-//! | `options`, `no_resume` | RocksDB's options, each with its reason |
+//! | `options`, `unwrapped` | RocksDB's options, each with its reason |
 //! | `flush_pace` | how fast full write buffers are written away |
 //! | `delete_pace` | how files go that are not needed any more |
-//! | `reclaim`, `garbage` | how the space of deleted batches comes back |
+//! | `reclaim` | how the space of deleted batches comes back |
 //! | `properties` | what RocksDB says of itself, for metrics |
 //! | `commit` | the queue and the one thread that writes |
-//! | `wal_scan` | first witness: what later commits say about earlier ones |
+//! | `writer`, `write_batch` | what that thread does: commits, checkpoints, recovery |
+//! | `journal` | its files; first witness: what later commits say about earlier ones |
+//! | `wal_scan` | the same witness for RocksDB's own write-ahead log, which the metadata log has |
 //! | `sync_mark` | second witness: a file outside RocksDB |
 //! | `witness` | asks both before an open |
 //! | `open_mark` | whether unsynced writes of an earlier open can be missing |
@@ -30,22 +42,15 @@
 //!
 //! # Why loss of synced data cannot pass unseen
 //!
-//! A damaged byte in the WAL makes RocksDB drop everything behind it without a word (in the mode that alone survives an
-//! ordinary power cut). So every commit carries its number and that of the last synced one before it. Before RocksDB opens
-//! the WAL, [`wal_scan`] reads it block by block, goes on behind damage, and takes the largest number that any valid commit
-//! names as synced. The mark file names another. If RocksDB then recovers fewer commits than either, synced data is gone:
-//! `log.lost` is written before anything else. What neither sees: a commit in the last 32 KiB of the WAL rotting after its sync, before the
-//! next block is begun and before the next mark (at most a second).
-//!
-//! All column families are flushed together (atomic flush; a flush that we ask for names all of them, since it takes along nothing else), so
-//! that they are always at one point of one history, and a WAL is never kept for the sake of a small one. One that is written
-//! out alone is beyond the point where a damaged WAL breaks off, and RocksDB then refuses to open.
+//! Replay ends at the first commit that is not whole, since a loss of power may leave any. So every commit carries its number and that of the last synced one
+//! before it. The search goes on behind damage, and takes the largest number that any commit names as synced. The mark file names another. If fewer commits are
+//! recovered than either says, synced data is gone: `log.lost` is written before anything else. What neither sees: the very last commit rotting after its sync,
+//! before the next mark (at most a second). A batch that rots after its checkpoint is no business of an open: whoever reads it notices, and it is mended.
 //!
 //! # Not here yet
 //!
 //! Latest-key rewriting of `__consumer_offsets` (until there is a log cleaner): it belongs beside `reclaim`, reads the
 //! compacted class below the high watermark, and puts rewritten batches under their old keys through the commit thread.
-//! A retention pass compacts the index of the classes that hold deletions every time, not only above a tenth of garbage.
 
 mod commit;
 #[cfg(test)]
@@ -53,9 +58,8 @@ mod damage_tests;
 mod data_directory;
 mod delete_pace;
 mod flush_pace;
-mod garbage;
+mod journal;
 mod keys;
-mod no_resume;
 mod open_mark;
 mod options;
 mod properties;
@@ -63,12 +67,13 @@ mod quorum_log;
 mod reclaim;
 mod store;
 mod sync_mark;
-mod sync_time;
 #[cfg(test)]
 mod tests;
+mod unwrapped;
 mod wal_scan;
 mod witness;
 mod write_batch;
+mod writer;
 
 pub use data_directory::{DataDirectory, DirectoryError};
 pub use quorum_log::{QuorumLog, SyncedCommit};

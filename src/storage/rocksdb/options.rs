@@ -6,6 +6,8 @@ use rustix::fs::{Mode, OFlags};
 use std::path::Path;
 
 const MIB: usize = 1 << 20;
+/// Of a column family: one is filled, some are written away.
+pub const WRITE_BUFFERS: usize = 6;
 
 /// Options of the database at `path`, in a directory that exists.
 pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
@@ -24,8 +26,7 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     options.set_recycle_log_file_num(0);
     // Background write-back must not pile up in front of a commit's fsync.
     options.set_bytes_per_sync(MIB as u64);
-    // The copy of blob files into the page cache was a fifth of a broker's CPU, and pushed out what is read again. Readers close
-    // behind the end have a cache of ours.
+    // The copy of a flush into the page cache is dear, and pushes out what is read again.
     options.set_use_direct_io_for_flush_and_compaction(path.parent().is_some_and(takes_direct_io));
     // A batch is read with those that follow it: the kernel may read ahead.
     options.set_advise_random_on_open(false);
@@ -34,32 +35,31 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     options.set_keep_log_file_num(4);
     super::delete_pace::delete_in_pieces(&mut options);
     // The store is closed and reopened by us, under a new generation.
-    super::no_resume::switch_off_automatic_resume(&mut options);
+    super::unwrapped::switch_off_automatic_resume(&mut options);
     options
 }
 
-/// Options of the database of partition logs.
-pub fn partition_logs(path: &Path, pace: &FlushPace) -> Options {
+/// Options of the index of the partition logs. It is flushed when we ask for it, and never else: see `writer`.
+pub fn index(path: &Path, pace: &FlushPace) -> Options {
     let mut options = database(path, pace.buffers());
     pace.hold(&mut options);
-    super::garbage::let_relocation_fail(&mut options);
+    super::unwrapped::switch_off_flush_at_close(&mut options);
     options
 }
 
-/// Options of every column family: keys in a tiny index, values from 512 bytes on in blob files.
+/// Options of a column family of that index.
+pub fn index_family() -> Options {
+    let mut options = column_family();
+    // Never reached.
+    options.set_write_buffer_size(1024 * MIB);
+    options
+}
+
+/// Options of every column family.
 pub fn column_family() -> Options {
     let mut options = Options::default();
-    options.set_write_buffer_size(32 * MIB);
-    // One is filled, some are written away at the pace of `flush_pace`.
-    options.set_max_write_buffer_number(6);
-    options.set_enable_blob_files(true);
-    options.set_min_blob_size(512);
-    // More than a flush writes; and a file is the least that can be relocated, which a disk that fills up must have room for.
-    options.set_blob_file_size(64 * MIB as u64);
-    // A blob file goes when its last value has died; moving live ones with every compaction doubles what is written. `reclaim` does it where it pays.
-    options.set_enable_blob_gc(false);
+    options.set_max_write_buffer_number(WRITE_BUFFERS as i32);
     // Producers compress.
-    options.set_blob_compression_type(DBCompressionType::None);
     options.set_compression_type(DBCompressionType::None);
     // The index is tiny: an append never waits for its compaction.
     options.set_level_zero_slowdown_writes_trigger(1 << 20);
@@ -71,7 +71,7 @@ pub fn column_family() -> Options {
 
 /// Whether files in a directory can be written past the page cache: some file systems in memory, in user space or on the
 /// network cannot.
-fn takes_direct_io(dir: &Path) -> bool {
+pub fn takes_direct_io(dir: &Path) -> bool {
     let probe = dir.join("direct.probe");
     let flags = OFlags::CREATE | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::DIRECT;
     let opened = rustix::fs::open(&probe, flags, Mode::RUSR | Mode::WUSR);

@@ -159,8 +159,6 @@ fn index_of(key: &[u8]) -> Result<u64, QuorumStorageError> {
 fn open_database(path: &Path) -> Result<Database, StorageError> {
     let write_buffers = WriteBufferManager::new_write_buffer_manager(WRITE_BUFFER_BYTES, false);
     let mut family = options::column_family();
-    // Entries are small and short-lived; the log is purged after every snapshot.
-    family.set_enable_blob_files(false);
     family.set_write_buffer_size(WRITE_BUFFER_BYTES / 2);
     let families = [ColumnFamilyDescriptor::new(super::keys::DEFAULT, family)];
     Database::open_cf_descriptors(&options::database(path, &write_buffers), path, families).map_err(store_error)

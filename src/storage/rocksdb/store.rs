@@ -22,16 +22,18 @@ use super::super::time_index::TimeIndexEntry;
 use super::commit::{CommitQueue, CommitThread, store_error};
 use super::data_directory::{DataDirectory, DirectoryError, Part, sync_parent, write_durably};
 use super::flush_pace::FlushPace;
+use super::journal::{Location, Segments};
 use super::keys::{self, META_PREFIX, NEXT_PARTITION, offset_key};
 use super::open_mark::OpenMark;
-use super::reclaim::Reclaimer;
+use super::reclaim::{DamagedTables, Reclaimer};
 use super::sync_mark::SyncMarkWriter;
 use super::witness::{self, Witnessed, damaged, directory_error, io_error};
-use super::write_batch::{Database, class_family, families, time_index};
-use super::{garbage, options, properties};
+use super::write_batch::{Database, class_family, families, family_names, time_index};
+use super::writer::{self, Engine, Writer};
+use super::{options, properties, unwrapped};
 use ::rocksdb::{
-    AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, FlushOptions, IteratorMode,
-    Options, ReadOptions, WriteBufferManager,
+    AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, IteratorMode, Options,
+    ReadOptions,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -85,9 +87,8 @@ pub enum OpenError {
 
 /// Everything that lives between an open and a close.
 struct Open {
-    db: Arc<Database>,
+    engine: Arc<Engine>,
     queue: Arc<CommitQueue>,
-    pace: Arc<FlushPace>,
     reclaimer: Reclaimer,
 }
 
@@ -119,7 +120,7 @@ pub struct RocksDbStore {
 }
 
 impl RocksDbStore {
-    /// Opens the store of a directory that is bound to a cluster. Blocks: replays the WAL.
+    /// Opens the store of a directory that is bound to a cluster. Blocks: replays the journal.
     pub fn open(directory: DataDirectory, config: RocksDbConfig) -> Result<Arc<Self>, OpenError> {
         let store = Self::closed(directory, config)?;
         let refused = |error: StorageError| OpenError::Store { path: store.database(), reason: error.to_string() };
@@ -167,7 +168,7 @@ impl RocksDbStore {
     /// A table of a column family is damaged, and compaction, which has to read it, would take the whole store offline: the family is
     /// compacted no more, now and after a restart. Everything else goes on.
     fn note_damaged_table(&self, db: &Database, family: &str, what: &str) {
-        // A damaged value in a blob file takes nothing offline.
+        // Nothing else takes it offline.
         if !what.contains(".sst") || !self.damaged.lock().insert(family.to_owned()) {
             return;
         }
@@ -212,10 +213,7 @@ impl RocksDbStore {
         let of_text = files.iter().find(|file| what.contains(file.name.as_str()));
         match of_text {
             Some(file) => drop(self.damaged.lock().insert(file.column_family_name.clone())),
-            None => {
-                let all = LogClass::ALL.iter().map(|class| class.column_family());
-                self.damaged.lock().extend(all.chain([keys::DEFAULT, keys::TIME]).map(str::to_owned));
-            }
+            None => self.damaged.lock().extend(family_names().map(str::to_owned)),
         }
         tracing::error!(%what, families = ?*self.damaged.lock(), "a table of the store is damaged: its column family is compacted no more");
         self.write_down_damage();
@@ -239,17 +237,24 @@ impl RocksDbStore {
         let known = std::fs::read_to_string(self.damaged_file());
         self.damaged.lock().extend(known.iter().flat_map(|text| text.lines()).map(str::to_owned));
         let damaged_families = self.damaged.lock().clone();
-        let buffers = WriteBufferManager::new_write_buffer_manager(self.config.write_buffer_bytes, false);
-        let pace = Arc::new(FlushPace::new(buffers));
-        let open = || open_database(&path, &pace, &damaged_families);
+        let pace = Arc::new(FlushPace::new(self.config.write_buffer_bytes));
+        let segments = Arc::new(Segments::new(&path));
+        let mut synced_by_journal = 0;
+        let open = || {
+            let db = open_database(&path, &pace, &damaged_families)?;
+            synced_by_journal = writer::recover(&db, &segments)?;
+            Ok(db)
+        };
         let synced_here = self.synced_here.load(Ordering::Acquire);
-        let witnessed = witness::open(&self.path.join("sync.mark"), &path, synced_here, open)?;
+        let mut witnessed = witness::open(&self.path.join("sync.mark"), &path, synced_here, open)?;
+        witnessed.hear(synced_by_journal)?;
         if witnessed.lost {
             // Before anything else: the next open may find no evidence any more.
             self.flag_loss()?;
         }
         // Before anything is written, let alone acknowledged.
         directory.keep_part(Part::PartitionLogs).map_err(directory_error)?;
+        directory.take_present_format().map_err(directory_error)?;
         let last_commit = witnessed.last_commit();
         let Witnessed { db, mark, .. } = witnessed;
         let in_doubt = self.open_mark.begin(self.generation().0 > 0).map_err(io_error)?;
@@ -269,17 +274,15 @@ impl RocksDbStore {
         let told = pace.clone();
         let teller = properties::teller("log", Arc::downgrade(&db), move |pending| told.compactions_pending(pending));
         let mark = SyncMarkWriter::start(mark, self.config.mark_interval, teller).map_err(io_error)?;
-        let thread = CommitThread {
-            db: db.clone(),
-            queue: queue.clone(),
-            pace: pace.clone(),
-            mark: mark.handle(),
-            open_mark: self.open_mark.clone(),
-            last: last_commit,
-            synced: last_commit,
-            unsynced_since: None,
-            next_partition,
+        let engine = Arc::new(Engine { db, segments, pace, changes_written: AtomicU64::new(0) });
+        let writer = match Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition) {
+            Ok(writer) => writer,
+            Err(error) => {
+                mark.close();
+                return Err(error);
+            }
         };
+        let thread = CommitThread { writer, queue: queue.clone(), open_mark: self.open_mark.clone() };
         let broken = self.broken.clone();
         let commit = std::thread::Builder::new().name("log-commit".into()).spawn(move || {
             // Nothing of the thread is used afterwards.
@@ -292,7 +295,8 @@ impl RocksDbStore {
         *self.threads.lock() = Some(Threads { commit, mark });
         *self.loss.lock() = loss;
         let generation = StoreGeneration(self.generation.fetch_add(1, Ordering::AcqRel) + 1);
-        *self.open.write() = Some(Open { reclaimer: Reclaimer::new(&db), db, queue: queue.clone(), pace });
+        *self.open.write() =
+            Some(Open { reclaimer: Reclaimer::new(engine.clone(), queue.clone()), engine, queue: queue.clone() });
         *self.queue.lock() = Some((generation, queue));
         Ok(())
     }
@@ -302,10 +306,12 @@ impl RocksDbStore {
         if let Some((_, queue)) = self.queue.lock().take() {
             queue.close();
         }
+        let mut has_ended = false;
         if let Some(threads) = self.threads.lock().take() {
             // The last handle of the store may be one that a completed write held: then we are on the commit thread, which
             // ends by itself once its queue is empty.
-            if threads.commit.thread().id() != std::thread::current().id() {
+            has_ended = threads.commit.thread().id() != std::thread::current().id();
+            if has_ended {
                 // A panic of the thread has been reported; its queue counts as failed.
                 let _ = threads.commit.join();
             }
@@ -314,39 +320,49 @@ impl RocksDbStore {
         }
         // Nobody commits any more. Whoever holds the store open just now is to be done soon.
         if let Some(open) = self.open.read().as_ref() {
-            open.pace.hurry();
-            garbage::abandon(&open.db);
+            open.engine.pace.hurry();
+            unwrapped::abandon_compactions(&open.engine.db);
         }
         let Some(open) = self.open.write().take() else { return Ok(()) };
         match open.queue.failure() {
             Some(error) if error != StorageError::Closed => {
                 if let StorageError::Corrupt(what) = &error {
-                    self.note_damage_met_by_compaction(&open.db, what);
+                    self.note_damage_met_by_compaction(&open.engine.db, what);
                 }
                 Err(error)
             }
-            _ => {
-                // The next open has nothing to replay.
-                if let Err(error) = flush_all(&open.db) {
-                    // What counted before it was synced may go with it.
-                    self.open_mark.doubt().map_err(io_error)?;
-                    return Err(error);
-                }
-                // What is missing since an earlier end is not told yet.
-                if *self.loss.lock() == Loss::Unsynced { Ok(()) } else { self.open_mark.end().map_err(io_error) }
-            }
+            // Its last sync is still to come, or what is missing since an earlier end is not told yet.
+            _ if !has_ended || *self.loss.lock() == Loss::Unsynced => Ok(()),
+            _ => self.open_mark.end().map_err(io_error),
         }
     }
 
     /// The queue of this open, and of no other.
-    fn commit_queue(&self, generation: StoreGeneration) -> Result<Arc<CommitQueue>, StorageError> {
+    pub(super) fn commit_queue(&self, generation: StoreGeneration) -> Result<Arc<CommitQueue>, StorageError> {
         let queue = self.queue.lock();
         let current = queue.as_ref().filter(|(current, _)| *current == generation);
         current.map(|(_, queue)| queue.clone()).ok_or(StorageError::Closed)
     }
 
+    pub(super) fn with_engine<T>(
+        &self,
+        work: impl FnOnce(&Engine) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        work(&online(&self.open.read())?.engine)
+    }
+
     fn read<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {
-        read(&online(&self.open.read())?.db)
+        self.with_engine(|engine| read(&engine.db))
+    }
+}
+
+impl DamagedTables for (&RocksDbStore, &Database) {
+    fn contains(&self, family: &str) -> bool {
+        self.0.damaged.lock().contains(family)
+    }
+
+    fn note(&self, family: &str, what: &str) {
+        self.0.note_damaged_table(self.1, family, what);
     }
 }
 
@@ -367,38 +383,24 @@ fn open_database(
     pace: &FlushPace,
     damaged_families: &BTreeSet<String>,
 ) -> Result<Database, StorageError> {
-    let database_options = options::partition_logs(path, pace);
-    let mut families = vec![keys::DEFAULT.to_owned(), keys::TIME.to_owned()];
+    let database_options = options::index(path, pace);
     if path.join("CURRENT").exists() {
         let found = Database::list_cf(&Options::default(), path).map_err(store_error)?;
-        families.extend(found.into_iter().filter(|name| name != keys::DEFAULT && name != keys::TIME));
+        if let Some(name) = found.iter().find(|name| family_names().all(|known| known != *name)) {
+            return Err(StorageError::Corrupt(
+                format!("unknown column family `{name}`: a newer version wrote it").into(),
+            ));
+        }
     }
-    let known = |name: &String| LogClass::ALL.iter().any(|class| class.column_family() == name);
-    if let Some(name) = families[2..].iter().find(|name| !known(name)) {
-        return Err(StorageError::Corrupt(format!("unknown column family `{name}`: a newer version wrote it").into()));
-    }
-    let families = families.iter().map(|name| {
-        let mut options = options::column_family();
+    let families = family_names().map(|name| {
+        let mut options = options::index_family();
         options.set_disable_auto_compactions(damaged_families.contains(name));
         ColumnFamilyDescriptor::new(name, options)
     });
     Database::open_cf_descriptors(&database_options, path, families).map_err(store_error)
 }
 
-fn unflushed(db: &Database, family: &impl AsColumnFamilyRef) -> u64 {
-    // Nothing but an unknown name is an error; then nothing is known to be owed.
-    db.property_int_value_cf(family, "rocksdb.cur-size-all-mem-tables").ok().flatten().unwrap_or(0)
-}
-
-fn flush_all(db: &Database) -> Result<(), StorageError> {
-    let mut flush = FlushOptions::default();
-    flush.set_wait(true);
-    // By name: a flush that somebody asks for takes along only what it names, also where flushes are atomic.
-    let families: Vec<_> = families(db).collect();
-    db.flush_cfs_opt(&families.iter().collect::<Vec<_>>(), &flush).map_err(store_error)
-}
-
-/// Whether RocksDB checks what it reads, blocks of tables and values of blob files.
+/// Whether RocksDB checks the blocks that it reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Blocks {
     Checked,
@@ -423,18 +425,22 @@ fn iterator<'a>(
 }
 
 fn batches(
-    db: &Database,
+    engine: &Engine,
     family: &impl AsColumnFamilyRef,
     partition: LocalPartitionId,
     last_offsets: Range<i64>,
     max_bytes: usize,
     blocks: Blocks,
 ) -> Result<Vec<StoredBatch>, StorageError> {
+    let reader = engine.segments.reader();
     let (mut found, mut size) = (Vec::new(), 0);
-    let mut at = iterator(db, family, partition, last_offsets.end, blocks);
+    // Those that lie in segments: which they are, and where.
+    let (mut places, mut locations) = (Vec::new(), Vec::new());
+    let mut at = iterator(&engine.db, family, partition, last_offsets.end, blocks);
     at.seek(offset_key(partition, last_offsets.start));
     while let Some((key, value)) = at.item() {
-        size += value.len();
+        let location = Location::decode(value);
+        size += location.map_or(value.len(), |location| location.length as usize);
         if size > max_bytes && !found.is_empty() {
             break;
         }
@@ -444,16 +450,23 @@ fn batches(
                 _ => return Err(damaged("a batch's key")),
             }
         };
-        found.push(StoredBatch { last_offset, batch: Bytes::copy_from_slice(value) });
+        places.extend(location.map(|_| found.len()));
+        locations.extend(location);
+        let batch = if location.is_some() { Bytes::new() } else { Bytes::copy_from_slice(value) };
+        found.push(StoredBatch { last_offset, batch });
         if size >= max_bytes {
             break;
         }
         at.next();
     }
     match at.status().map_err(store_error) {
-        Err(StorageError::Corrupt(_)) if blocks == Blocks::Unchecked && !found.is_empty() => Ok(found),
-        ended => ended.map(|()| found),
+        Err(StorageError::Corrupt(_)) if blocks == Blocks::Unchecked && !found.is_empty() => {}
+        ended => ended?,
     }
+    for (place, batch) in places.into_iter().zip(reader.read(&locations).map_err(io_error)?) {
+        found[place].batch = batch;
+    }
+    Ok(found)
 }
 
 /// Batches that were read although something there does not match its checksum, from `start` on. A value that is damaged is told from its own
@@ -553,9 +566,10 @@ impl LogStore for RocksDbStore {
         last_offsets: Range<i64>,
         max_bytes: usize,
     ) -> Result<Vec<StoredBatch>, StorageError> {
-        self.read(|db| {
-            let Some(family) = class_family(db, class) else { return Ok(Vec::new()) };
-            let read = |blocks| batches(db, &family, partition, last_offsets.clone(), max_bytes, blocks);
+        self.with_engine(|engine| {
+            let db = &engine.db;
+            let family = class_family(db, class);
+            let read = |blocks| batches(engine, &family, partition, last_offsets.clone(), max_bytes, blocks);
             match read(Blocks::Checked) {
                 Err(StorageError::Corrupt(what)) => {
                     self.note_damaged_table(db, class.column_family(), &what);
@@ -573,7 +587,7 @@ impl LogStore for RocksDbStore {
         last_offsets: Range<i64>,
     ) -> Result<Option<i64>, StorageError> {
         self.read(|db| {
-            let Some(family) = class_family(db, class) else { return Ok(None) };
+            let family = class_family(db, class);
             let read = |blocks| -> Result<Option<i64>, StorageError> {
                 let mut at = iterator(db, &family, partition, last_offsets.end, blocks);
                 at.seek_to_last();
@@ -647,9 +661,8 @@ impl LogStore for RocksDbStore {
 
     fn unflushed_bytes(&self) -> u64 {
         let open = self.open.read();
-        let Some(db) = open.as_ref().map(|open| &open.db) else { return 0 };
-        let of_class = |class: &LogClass| class_family(db, *class).map(|family| unflushed(db, &family));
-        LogClass::ALL.iter().filter_map(of_class).sum::<u64>() + unflushed(db, &time_index(db))
+        let Some(db) = open.as_ref().map(|open| &open.engine.db) else { return 0 };
+        families(db).map(|family| properties::of_family(db, &family, "rocksdb.cur-size-all-mem-tables")).sum()
     }
 
     fn reclaim(&self) -> Result<(), StorageError> {
@@ -657,13 +670,7 @@ impl LogStore for RocksDbStore {
         self.commit_queue(self.generation())?.settle()?;
         let open = self.open.read();
         let open = online(&open)?;
-        // Where nothing else is written there is nobody to leave room for.
-        open.pace.hurry();
-        // Range tombstones in a memtable make the next read expensive.
-        flush_all(&open.db)?;
-        let damaged = self.damaged.lock().clone();
-        open.reclaimer.pass(&open.db, &damaged);
-        Ok(())
+        open.reclaimer.pass(&(self, &*open.engine.db))
     }
 
     fn wants_to_reclaim(&self) -> bool {

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use rookery_raft::ids::{ClusterId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use smallvec::smallvec;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use std::time::Duration;
 const NODE: NodeId = NodeId(1);
 /// The second witness stays out of tests of the first one.
 const NO_MARK: Duration = Duration::from_secs(3600);
-const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
+pub(super) const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
 
 pub(super) fn open(path: &Path) -> Arc<RocksDbStore> {
     try_open(path).unwrap()
@@ -77,13 +78,28 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-pub(super) fn newest_wal(path: &Path) -> PathBuf {
-    let files = fs::read_dir(path.join("log")).unwrap().map(|e| e.unwrap().path());
-    files.filter(|p| p.extension().is_some_and(|e| e == "log")).max().unwrap()
+/// Of the partition logs, ascending.
+pub(super) fn files_ending(directory: &Path, end: &str) -> BTreeSet<PathBuf> {
+    let all = fs::read_dir(directory.join("log")).unwrap().map(|entry| entry.unwrap().path());
+    all.filter(|path| path.extension().is_some_and(|found| found == end)).collect()
+}
+
+pub(super) fn newest_journal(directory: &Path) -> PathBuf {
+    files_ending(directory, "journal").pop_last().unwrap()
+}
+
+/// Bytes of all segments.
+pub(super) fn stored(directory: &Path) -> u64 {
+    let segments = ["journal", "moved"].into_iter().flat_map(|end| files_ending(directory, end));
+    segments.map(|path| path.metadata().unwrap().len()).sum()
+}
+
+pub(super) fn new_partition() -> TopicIdPartition {
+    TopicIdPartition { topic_id: TopicId::random(), partition: 0 }
 }
 
 /// A directory with `count` synced batches, as a kill leaves it.
-fn killed(count: usize) -> (tempfile::TempDir, TopicIdPartition) {
+pub(super) fn killed(count: usize) -> (tempfile::TempDir, TopicIdPartition) {
     let (live, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = open(live.path());
     let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 3 };
@@ -93,7 +109,7 @@ fn killed(count: usize) -> (tempfile::TempDir, TopicIdPartition) {
     (image, partition)
 }
 
-fn recovered(image: &Path, partition: TopicIdPartition) -> (bool, i64) {
+pub(super) fn recovered(image: &Path, partition: TopicIdPartition) -> (bool, i64) {
     let store = open(image);
     let end = logs(&store).get(&partition).map_or(0, |log| {
         let read = log.read(0, i64::MAX, EVERYTHING).unwrap();
@@ -111,12 +127,12 @@ fn a_kill_loses_nothing_synced() {
 }
 
 #[test]
-fn a_flipped_byte_in_synced_wal_is_loss_and_stays_loss_until_acknowledged() {
+fn a_flipped_byte_in_the_synced_journal_is_loss_and_stays_loss_until_acknowledged() {
     let (image, partition) = killed(60);
-    let wal = newest_wal(image.path());
-    let mut bytes = fs::read(&wal).unwrap();
+    let journal = newest_journal(image.path());
+    let mut bytes = fs::read(&journal).unwrap();
     bytes[40_000] ^= 1;
-    fs::write(&wal, bytes).unwrap();
+    fs::write(&journal, bytes).unwrap();
     let (lost, end) = recovered(image.path(), partition);
     assert!(lost && end < 60, "lost {lost}, end {end}");
     assert!(recovered(image.path(), partition).0, "the evidence is gone, the knowledge stays");
@@ -128,24 +144,19 @@ fn a_flipped_byte_in_synced_wal_is_loss_and_stays_loss_until_acknowledged() {
     assert!(!open(image.path()).log_lost());
 }
 
-/// A close wrote out the commit number alone. The batches stayed in the WAL, and RocksDB refuses where one column family is beyond the
-/// point at which the WAL of another breaks off.
+/// A close wrote out the commit number alone, and left the other column families to be replayed.
 #[test]
-fn a_store_closed_in_good_order_did_not_open_after_a_byte_of_its_wal_had_flipped() {
+fn a_store_closed_in_good_order_has_nothing_to_replay() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 3 };
-    append(&logs(&store).get_or_create(partition, LogClass::Hours256).unwrap(), 60, 2000);
+    let partition = new_partition();
+    // They lie in the index.
+    append(&logs(&store).get_or_create(partition, LogClass::Hours256).unwrap(), 60, 100);
     store.close().unwrap();
     drop(store);
-    for wal in fs::read_dir(temp.path().join("log")).unwrap().map(|e| e.unwrap().path()) {
-        if wal.extension().is_some_and(|e| e == "log") {
-            let mut bytes = fs::read(&wal).unwrap();
-            bytes.iter_mut().skip(40_000).take(1).for_each(|byte| *byte ^= 1);
-            fs::write(&wal, bytes).unwrap();
-        }
-    }
-    assert_eq!(recovered(temp.path(), partition), (false, 60), "nothing is left to replay");
+    let journal = newest_journal(temp.path());
+    fs::write(&journal, vec![0; journal.metadata().unwrap().len() as usize]).unwrap();
+    assert_eq!(recovered(temp.path(), partition), (false, 60));
 }
 
 #[test]
@@ -186,23 +197,23 @@ fn who_counted_before_the_sync_is_in_doubt_after_an_end_of_the_machine_alone() {
 #[test]
 fn a_torn_tail_is_not_loss() {
     let (image, partition) = killed(30);
-    let wal = newest_wal(image.path());
-    let length = fs::metadata(&wal).unwrap().len();
-    // The file may be preallocated; its content ends with the last batch's payload.
-    let content = fs::read(&wal).unwrap().iter().rposition(|b| *b != 0).unwrap() as u64 + 1;
+    let journal = newest_journal(image.path());
+    let length = fs::metadata(&journal).unwrap().len();
+    // Its last block is filled up with zeros.
+    let content = fs::read(&journal).unwrap().iter().rposition(|b| *b != 0).unwrap() as u64 + 1;
     assert!(content <= length);
-    fs::File::options().write(true).open(&wal).unwrap().set_len(content - 100).unwrap();
+    fs::File::options().write(true).open(&journal).unwrap().set_len(content - 100).unwrap();
     let (lost, end) = recovered(image.path(), partition);
     assert!(!lost);
     assert_eq!(end, 29);
 }
 
 #[test]
-fn a_missing_wal_is_noticed_by_the_mark() {
+fn a_missing_database_is_noticed_by_the_mark() {
     let live = tempfile::tempdir().unwrap();
     let image = tempfile::tempdir().unwrap();
     let store = open(live.path());
-    let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
+    let partition = new_partition();
     let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
     append(&log, 3, 100);
     store.close().unwrap();
@@ -216,7 +227,7 @@ fn a_missing_wal_is_noticed_by_the_mark() {
 fn a_reopened_store_is_another_generation_and_old_logs_are_dead() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
+    let partition = new_partition();
     let old = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
     append(&old, 5, 10);
     let before = store.generation();
@@ -231,25 +242,17 @@ fn a_reopened_store_is_another_generation_and_old_logs_are_dead() {
 fn retention_frees_the_disk() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
+    let partition = new_partition();
     let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
     append(&log, 200, 50_000);
     store.reclaim().unwrap();
-    let size = |path: &Path| -> u64 {
-        fs::read_dir(path.join("log"))
-            .unwrap()
-            .map(|e| e.unwrap())
-            .filter(|e| e.path().extension().is_some_and(|x| x == "blob"))
-            .map(|e| e.metadata().unwrap().len())
-            .sum()
-    };
-    let full = size(temp.path());
-    assert!(full > 9_000_000, "{full} bytes in blob files");
+    let full = stored(temp.path());
+    assert!(full > 9_000_000, "{full} bytes stored");
     let start = log.retention_candidate(0, -1, 0, 200).unwrap().unwrap();
     log.advance_log_start(start).unwrap();
     append(&log, 1, 10);
     store.reclaim().unwrap();
-    let left = size(temp.path());
+    let left = stored(temp.path());
     assert!(left < full / 10, "{left} of {full} bytes left");
     assert_eq!(log.offsets().log_start, start);
 }
@@ -294,7 +297,7 @@ proptest! {
 fn batches_are_stored_as_they_came() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
+    let partition = new_partition();
     let log = logs(&store).get_or_create(partition, LogClass::Compacted).unwrap();
     let sent: Vec<Bytes> = [10, 511, 512, 100_000]
         .into_iter()
@@ -312,7 +315,7 @@ fn batches_are_stored_as_they_came() {
 fn the_last_handle_may_go_away_on_the_commit_thread() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
+    let partition = new_partition();
     let directory = logs(&store);
     let log = directory.get_or_create(partition, LogClass::Hours1).unwrap();
     for _ in 0..50 {

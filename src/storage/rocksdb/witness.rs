@@ -27,6 +27,17 @@ impl Witnessed {
     pub fn last_commit(&self) -> u64 {
         self.recovered.max(self.mark.commit())
     }
+
+    /// The journal names this commit as synced. It goes into the mark, which outlives the evidence.
+    pub fn hear(&mut self, synced: u64) -> Result<(), StorageError> {
+        if synced > self.mark.commit() {
+            self.mark.write(synced).map_err(io_error)?;
+        }
+        if synced > self.recovered && !std::mem::replace(&mut self.lost, true) {
+            tell_loss(self.db.path(), self.recovered, synced, false);
+        }
+        Ok(())
+    }
 }
 
 /// Asks the witnesses, then opens. The WAL is read before RocksDB replays and removes it; what it says goes into the mark,
@@ -58,10 +69,13 @@ pub fn open(
     }
     let lost = recovered < mark.commit() || witness_gone;
     if lost {
-        let must_hold = mark.commit();
-        tracing::error!(path = %database.display(), recovered, must_hold, witness_gone, "synced data is missing");
+        tell_loss(database, recovered, mark.commit(), witness_gone);
     }
     Ok(Witnessed { db, mark, recovered, lost })
+}
+
+fn tell_loss(database: &Path, recovered: u64, must_hold: u64, witness_gone: bool) {
+    tracing::error!(path = %database.display(), recovered, must_hold, witness_gone, "synced data is missing");
 }
 
 fn check_manifest(database: &Path) -> Result<(), StorageError> {
@@ -91,7 +105,8 @@ fn leave_what_can_be_replayed(database: &Path, wal: &Wal) -> Result<(), StorageE
     Ok(())
 }
 
-fn last_commit(db: &Database) -> Result<u64, StorageError> {
+/// 0 if there was none.
+pub fn last_commit(db: &Database) -> Result<u64, StorageError> {
     let Some(value) = db.get(COMMIT).map_err(store_error)? else { return Ok(0) };
     Ok(CommitNumbers::decode(&value).ok_or_else(|| damaged("the commit number"))?.commit)
 }
@@ -135,7 +150,7 @@ pub fn damaged(what: &str) -> StorageError {
 #[cfg(test)]
 mod tests {
     use super::super::options;
-    use super::super::tests::{copy, newest_wal};
+    use super::super::tests::{copy, files_ending};
     use super::*;
     use ::rocksdb::{WriteBatch, WriteBufferManager};
     use std::path::PathBuf;
@@ -152,7 +167,7 @@ mod tests {
         }
 
         fn newest(&self) -> PathBuf {
-            newest_wal(self.0.path())
+            files_ending(self.0.path(), "log").pop_last().unwrap()
         }
 
         fn recovered(&self) -> (u64, bool) {

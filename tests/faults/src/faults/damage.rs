@@ -3,9 +3,9 @@
 //!
 //! | damage | what the node does |
 //! |---|---|
-//! | garbage behind the end of its write-ahead logs, as a torn write leaves it | starts, nothing is missing |
-//! | the newest write-ahead log of the partition logs is cut, or a bit in it is flipped | says that synced data is missing, fetches what it lost from others |
-//! | bits flipped in a table or blob file | serves them to nobody; an operator replaces the node |
+//! | garbage behind the end of its journal and of its metadata log, as a torn write leaves it | starts, nothing is missing |
+//! | the newest segment of the journal is cut, or a bit in it is flipped | says that synced data is missing, fetches what it lost from others |
+//! | bits flipped in a table and a sealed segment | serves them to nobody; an operator replaces the node |
 //! | the newest write-ahead log of the metadata log is cut | refuses to start; an operator replaces the voter |
 
 use super::{Active, Kind, Need, Target, World, power, wiped};
@@ -90,31 +90,37 @@ pub fn kinds() -> Vec<Kind> {
     vec![
         of(
             "torn-write",
-            "power loss, and half a write behind the end of the write-ahead logs",
+            "power loss, and half a write behind the end of the journal and of the metadata log",
             Then::Goes,
             |data, random| {
-                let (one, other) = (newest_wal(&data.join("log"))?, newest_wal(&data.join("quorum/log"))?);
+                let (one, other) = (newest_journal(&data.join("log"))?, newest_wal(&data.join("quorum/log"))?);
                 Ok(format!("{}; {}", tear(&one, random)?, tear(&other, random)?))
             },
         ),
         of(
             "cut-log",
-            "power loss, and the newest write-ahead log of the partition logs has lost its second half",
+            "power loss, and the newest segment of the journal has lost its second half",
             Then::Says("synced data is missing"),
-            |data, _| cut(&newest_wal(&data.join("log"))?),
+            |data, _| cut(&newest_journal(&data.join("log"))?),
         ),
         of(
             "flip-log",
-            "power loss, and a bit flipped in the newest write-ahead log of the partition logs",
+            "power loss, and a bit flipped in the newest segment of the journal",
             Then::Says("synced data is missing"),
-            |data, random| flip(&newest_wal(&data.join("log"))?, random),
+            |data, random| flip(&newest_journal(&data.join("log"))?, random),
         ),
         of(
             "flip-table",
-            "power loss, and a bit flipped in each block of a table or blob file of the partition logs; \
+            "power loss, and a bit flipped in each block of a table and of a sealed segment of the partition logs; \
              mended by an operator: directory moved away, `rookery quorum add`",
             Then::Hides,
-            |data, random| flip_blocks(&largest_table(&data.join("log"))?, random),
+            |data, random| {
+                let mut sealed = files(&data.join("log"), &["journal"])?;
+                sealed.pop();
+                let segment = sealed.into_iter().max_by_key(|(_, length)| *length).map(|(path, _)| path);
+                let hit = [largest_table(&data.join("log"))?].into_iter().chain(segment);
+                Ok(hit.map(|file| flip_blocks(&file, random)).collect::<Result<Vec<_>>>()?.join("; "))
+            },
         ),
         of(
             "cut-metadata",
@@ -145,21 +151,24 @@ fn newest_wal(database: &Path) -> Result<PathBuf> {
     Ok(found.with_context(|| format!("{} has nothing in its write-ahead log", database.display()))?.0)
 }
 
+fn newest_journal(database: &Path) -> Result<PathBuf> {
+    let found = files(database, &["journal"])?.pop();
+    Ok(found.with_context(|| format!("{} has nothing in its journal", database.display()))?.0)
+}
+
 fn largest_table(database: &Path) -> Result<PathBuf> {
-    let found = files(database, &["sst", "blob"])?.into_iter().max_by_key(|(_, length)| *length);
+    let found = files(database, &["sst"])?.into_iter().max_by_key(|(_, length)| *length);
     Ok(found.with_context(|| format!("{} has no table yet", database.display()))?.0)
 }
 
-/// What a node recovers when it starts it writes into a table.
+/// A node that is shut down writes its index into tables, and seals its segment.
 fn with_a_table(world: &mut World, node: i32) -> Result<()> {
-    if largest_table(&world.disks.of(node)?.data().join("log")).is_err() {
-        world.nodes.mark(node, "SIGTERM");
-        world.nodes.signal(node, Signal::TERM)?;
-        world.nodes.wait(node)?;
-        world.nodes.start(&world.lab, node)?;
-        // In a mixture there may be no majority.
-        world.nodes.wait_ready(node, LEADS_WITHIN, &world.stop)?;
-    }
+    world.nodes.mark(node, "SIGTERM");
+    world.nodes.signal(node, Signal::TERM)?;
+    world.nodes.wait(node)?;
+    world.nodes.start(&world.lab, node)?;
+    // In a mixture there may be no majority.
+    world.nodes.wait_ready(node, LEADS_WITHIN, &world.stop)?;
     Ok(())
 }
 

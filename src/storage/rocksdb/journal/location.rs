@@ -1,0 +1,63 @@
+//! What the index holds in place of a batch that lies in a segment. Part of the disk format.
+
+use super::segment::SegmentId;
+use std::ops::Range;
+
+/// Smaller batches lie in the index itself, where those of a log come together; they are read with their keys.
+const BATCH_MIN: usize = 512;
+/// Where a record batch has its CRC.
+const CRC: Range<usize> = 17..21;
+
+/// Where a batch lies. Four numbers, big-endian.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Location {
+    pub segment: SegmentId,
+    pub offset: u32,
+    pub length: u32,
+    /// The batch's own. A batch does not name its partition: by this a sound one of another log is not taken for it.
+    crc: u32,
+}
+
+impl Location {
+    /// By this length it is told from a batch.
+    pub const BYTES: usize = 16;
+
+    /// Whether a batch is stored in a segment.
+    pub fn is_for(batch: &[u8]) -> bool {
+        batch.len() >= BATCH_MIN || batch.len() == Self::BYTES
+    }
+
+    /// Of a batch that begins there.
+    pub fn of(batch: &[u8], segment: SegmentId, offset: u64) -> Self {
+        let offset = u32::try_from(offset).expect("a segment is full long before, and a request is smaller than 2 GiB");
+        let length = u32::try_from(batch.len()).expect("a batch's length is an i32");
+        Self { segment, offset, length, crc: crc_of(batch) }
+    }
+
+    /// Whether these are the bytes that were meant, as far as their header tells.
+    pub fn means(&self, batch: &[u8]) -> bool {
+        self.crc == crc_of(batch)
+    }
+
+    /// In the segment.
+    pub fn range(&self) -> Range<u64> {
+        u64::from(self.offset)..u64::from(self.offset) + u64::from(self.length)
+    }
+
+    /// The value in the index.
+    pub fn encode(self) -> [u8; Self::BYTES] {
+        let fields = [self.segment.0, self.offset, self.length, self.crc];
+        fields.into_iter().fold(0, |all, field| all << 32 | u128::from(field)).to_be_bytes()
+    }
+
+    /// `None`: the value is a batch.
+    pub fn decode(value: &[u8]) -> Option<Self> {
+        let all = u128::from_be_bytes(value.try_into().ok()?);
+        let [segment, offset, length, crc] = [96, 64, 32, 0].map(|shift| (all >> shift) as u32);
+        Some(Self { segment: SegmentId(segment), offset, length, crc })
+    }
+}
+
+fn crc_of(batch: &[u8]) -> u32 {
+    batch.get(CRC).and_then(|crc| crc.try_into().ok()).map_or(0, u32::from_be_bytes)
+}

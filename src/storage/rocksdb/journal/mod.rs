@@ -1,0 +1,93 @@
+//! The journal: where every commit is written, once, and where its batches stay.
+//!
+//! A commit is one [`record`]: the batches of all logs that had queued, then the changes of the index that say where they lie. It is appended to the
+//! active [`segment`] with one write and one sync. Only then the index takes the changes, in memory; it has no write-ahead log of its own. What it had not
+//! flushed at a crash is [`replay`]ed from here.
+//!
+//! | file | what |
+//! |---|---|
+//! | `record` | a commit on disk, and how commits are found again |
+//! | `segment` | the files: their names, how they are made and removed |
+//! | `reader` | batches out of them |
+//! | `location` | what the index holds in place of a batch |
+//! | `appender` | writing a file past the page cache |
+//! | `buffer` | memory for both |
+//!
+//! | a segment | becomes | when |
+//! |---|---|---|
+//! | active | sealed | it is full, or `reclaim` asks; it is synced first. At the end of an open: the next one begins a new segment |
+//! | sealed | removed | `reclaim` has found that nothing points into it, and no replay begins in it or before it |
+//!
+//! This module knows nothing of RocksDB: the index's changes are bytes to it. Who keeps the two in step is `writer`.
+
+mod appender;
+mod buffer;
+mod location;
+mod reader;
+mod record;
+mod segment;
+
+pub use appender::Appender;
+pub use location::Location;
+pub use record::{Position, Record, replay};
+pub use segment::{SEGMENT_BYTES, SegmentId, Segments};
+
+use super::super::log_store::Durability;
+use super::wal_scan::CommitNumbers;
+use std::io;
+use std::sync::Arc;
+
+/// The writing end of one open.
+pub struct Journal {
+    segments: Arc<Segments>,
+    active: SegmentId,
+    file: Appender,
+    salt: u64,
+}
+
+impl Journal {
+    /// In a new segment, behind all that there are and behind the one named.
+    pub fn begin(segments: Arc<Segments>, behind: Option<SegmentId>) -> io::Result<Self> {
+        let newest = segments.list()?.into_iter().map(|segment| segment.id).filter(|id| id.is_journal()).max();
+        let active = newest.max(behind).map_or(SegmentId::FIRST_JOURNAL, SegmentId::next);
+        let file = segments.create(active)?;
+        Ok(Self { segments, active, file, salt: rand::random() })
+    }
+
+    /// Where the next record begins.
+    pub fn end(&self) -> Position {
+        Position { segment: self.active, offset: self.file.len(), salt: self.salt }
+    }
+
+    /// A record that is to be the next one.
+    pub fn record<'a>(&self) -> Record<'a> {
+        Record::at(self.end())
+    }
+
+    /// With [`Durability::Fsync`] it is on disk afterwards, as is everything before it.
+    pub fn append(
+        &mut self,
+        record: &Record<'_>,
+        numbers: CommitNumbers,
+        changes: &[u8],
+        durability: Durability,
+    ) -> io::Result<()> {
+        let header = record.header(numbers, changes);
+        self.file.append([&header[..]].into_iter().chain(record.batches()).chain([changes]), durability)
+    }
+
+    /// Everything is on disk afterwards.
+    pub fn sync(&mut self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    /// Goes on in a new segment. Everything has to be synced.
+    pub fn seal(&mut self) -> io::Result<()> {
+        let next = self.active.next();
+        (self.file, self.active) = (self.segments.create(next)?, next);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

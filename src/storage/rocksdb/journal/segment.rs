@@ -1,0 +1,141 @@
+//! The files that hold batches. They lie beside the index's own, so that whoever moves one away moves both.
+//!
+//! `<even number>.journal` holds records; `<odd number>.moved` holds nothing but batches, which `reclaim` has copied out of others. Numbers are used again only
+//! where nothing points to them.
+
+use super::super::data_directory::sync_parent;
+use super::super::delete_pace;
+use super::super::options::takes_direct_io;
+use super::appender::Appender;
+use super::reader::Reader;
+use parking_lot::RwLock;
+use rustix::fs::{Advice, OFlags};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+/// A segment is full at this size: about as much is replayed after a crash, and it is the least that can be given back.
+pub const SEGMENT_BYTES: u64 = 64 << 20;
+
+/// The number in a segment's name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SegmentId(pub(super) u32);
+
+impl SegmentId {
+    pub const FIRST_JOURNAL: Self = Self(0);
+    pub const FIRST_MOVED: Self = Self(1);
+
+    /// Of the same kind.
+    pub fn next(self) -> Self {
+        Self(self.0 + 2)
+    }
+
+    pub fn is_journal(self) -> bool {
+        self.0.is_multiple_of(2)
+    }
+
+    fn name(self) -> String {
+        format!("{:010}.{}", self.0, if self.is_journal() { "journal" } else { "moved" })
+    }
+
+    fn of_name(name: &str) -> Option<Self> {
+        name.split_once('.')?.0.parse().ok().map(Self).filter(|id| id.name() == name)
+    }
+}
+
+/// A file as it was found.
+#[derive(Clone, Copy, Debug)]
+pub struct Segment {
+    pub id: SegmentId,
+    pub bytes: u64,
+    /// Since it was last written to.
+    pub age: Duration,
+}
+
+/// Those of a directory.
+pub struct Segments {
+    directory: PathBuf,
+    takes_direct_io: bool,
+    /// The journal that was made last.
+    active: AtomicU32,
+    /// Shared by each [`Reader`].
+    reading: RwLock<()>,
+}
+
+impl Segments {
+    /// In a directory whose parent exists.
+    pub fn new(directory: &Path) -> Self {
+        let takes_direct_io = directory.parent().is_some_and(takes_direct_io);
+        Self { directory: directory.to_owned(), takes_direct_io, active: AtomicU32::new(0), reading: RwLock::new(()) }
+    }
+
+    fn path(&self, id: SegmentId) -> PathBuf {
+        self.directory.join(id.name())
+    }
+
+    /// Ascending.
+    pub fn list(&self) -> io::Result<Vec<Segment>> {
+        let mut found = Vec::new();
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            let Some(id) = entry.file_name().to_str().and_then(SegmentId::of_name) else { continue };
+            let metadata = entry.metadata()?;
+            // The clock may have been set back.
+            let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
+            found.push(Segment { id, bytes: metadata.len(), age });
+        }
+        found.sort_by_key(|segment| segment.id);
+        Ok(found)
+    }
+
+    /// Makes one, durably. If it is a journal, nothing is written to earlier ones any more.
+    pub fn create(&self, id: SegmentId) -> io::Result<Appender> {
+        let path = self.path(id);
+        let cached = File::create_new(&path)?;
+        cached.sync_all()?;
+        sync_parent(&path)?;
+        let direct = self.takes_direct_io.then(|| direct().write(true).open(&path)).transpose()?;
+        if id.is_journal() {
+            self.active.store(id.0, Ordering::Release);
+        }
+        Ok(Appender::new(cached, direct))
+    }
+
+    /// The rest of a segment, synced, and from the disk: after a sync that failed, the page cache may hold what never got there.
+    pub(super) fn read_what_is_on_disk(&self, id: SegmentId, offset: u64) -> io::Result<Vec<u8>> {
+        let mut file = File::open(self.path(id))?;
+        file.sync_data()?;
+        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+        file.seek(SeekFrom::Start(offset))?;
+        let mut content = Vec::new();
+        file.read_to_end(&mut content)?;
+        Ok(content)
+    }
+
+    /// To be taken before the index is asked: what that points to stays as long as this.
+    pub fn reader(&self) -> Reader<'_> {
+        Reader::new(self, self.reading.read())
+    }
+
+    /// For reading, and whether that goes past the page cache.
+    pub(super) fn open(&self, id: SegmentId) -> io::Result<(File, bool)> {
+        let is_direct = self.takes_direct_io && id.0 == self.active.load(Ordering::Acquire);
+        let mut options = if is_direct { direct() } else { File::options() };
+        Ok((options.read(true).open(self.path(id))?, is_direct))
+    }
+
+    /// Removes one that the index does not point into any more, once those are done who have asked it before.
+    pub fn remove(&self, id: SegmentId) -> io::Result<()> {
+        drop(self.reading.write());
+        delete_pace::delete(&self.path(id))
+    }
+}
+
+fn direct() -> OpenOptions {
+    let mut options = File::options();
+    options.custom_flags(OFlags::DIRECT.bits().cast_signed());
+    options
+}

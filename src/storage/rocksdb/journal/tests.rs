@@ -1,0 +1,199 @@
+//! Crashes as copies of the directory, in which the journal is then what a loss of power or a bad disk may leave.
+
+use super::super::super::batch_header::testing::TestBatch;
+use super::super::super::partition_log::PartitionLog;
+use super::super::super::{Durability, LogClass, LogStore, StorageError};
+use super::super::RocksDbStore;
+use super::super::tests::{
+    EVERYTHING, append, copy, files_ending, killed, leader, logs, new_partition, newest_journal, open, recovered,
+    synced,
+};
+use super::*;
+use bytes::Bytes;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use tempfile::TempDir;
+
+fn image_of(directory: &Path) -> TempDir {
+    let image = tempfile::tempdir().unwrap();
+    copy(directory, image.path());
+    image
+}
+
+fn overwrite(path: &Path, at: u64, bytes: &[u8]) {
+    File::options().write(true).open(path).unwrap().write_all_at(bytes, at).unwrap();
+}
+
+/// As a full one is, but with no checkpoint behind it.
+fn seal(store: &RocksDbStore) {
+    store.commit_queue(store.generation()).unwrap().run(|writer| writer.seal_above(0)).unwrap();
+}
+
+fn put(log: &Arc<PartitionLog>, payload: Vec<u8>) {
+    log.append_as_leader(TestBatch { payload, ..TestBatch::default() }.build(), leader()).unwrap();
+    synced(log);
+}
+
+#[test]
+fn batches_of_every_size_come_back_however_they_were_written() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let partitions = [new_partition(), new_partition()];
+    let both = partitions.map(|partition| directory.get_or_create(partition, LogClass::Hours1).unwrap());
+    both[1].set_durability(Durability::Os).unwrap();
+    let payloads: Vec<Vec<u8>> = [1, 450, 451, 4000, 3, 4096, 20_000, 5 << 20, 700, 2 << 20, 65_536]
+        .into_iter()
+        .map(|size| (0..size).map(|at: usize| (at % 251) as u8).collect())
+        .collect();
+    let assert_all = |log: &PartitionLog, count: usize| {
+        let batches = log.read(0, i64::MAX, EVERYTHING).unwrap().batches;
+        assert_eq!(batches.len(), count);
+        assert!(batches.iter().zip(&payloads).all(|(batch, payload)| batch.ends_with(payload)));
+    };
+    for (payload, count) in payloads.iter().zip(1..) {
+        for log in &both {
+            put(log, payload.clone());
+            assert_all(log, count);
+        }
+    }
+    let image = image_of(temp.path());
+    let replayed = logs(&open(image.path()));
+    partitions.iter().for_each(|partition| assert_all(&replayed.get(partition).unwrap(), payloads.len()));
+}
+
+#[test]
+fn a_block_that_is_missing_anywhere_leaves_a_prefix_and_is_loss_unless_it_is_the_last_commit() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, partition) = (open(temp.path()), new_partition());
+    let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
+    for _ in 0..3 {
+        seal(&store);
+        append(&log, 4, 5000);
+    }
+    let mut ends = Vec::new();
+    for path in files_ending(temp.path(), "journal") {
+        for at in (0..path.metadata().unwrap().len()).step_by(4096) {
+            let image = image_of(temp.path());
+            overwrite(&image.path().join("log").join(path.file_name().unwrap()), at, &[0; 4096]);
+            ends.push(recovered(image.path(), partition));
+        }
+    }
+    assert!(ends.is_sorted_by_key(|(_, end)| *end), "{ends:?}");
+    // The last header may go with the block of the commit before it.
+    assert!(ends.iter().all(|(lost, end)| *end < 12 && (*lost || *end >= 10)), "{ends:?}");
+    assert_eq!((ends[0], ends[ends.len() - 1]), ((true, 0), (false, 11)));
+}
+
+#[test]
+fn a_segment_that_is_missing_before_others_is_loss() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, partition) = (open(temp.path()), new_partition());
+    let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
+    for _ in 0..3 {
+        append(&log, 4, 5000);
+        seal(&store);
+    }
+    let image = image_of(temp.path());
+    assert_eq!(recovered(image_of(temp.path()).path(), partition), (false, 12));
+    fs::remove_file(files_ending(image.path(), "journal").iter().nth(1).unwrap()).unwrap();
+    assert_eq!(recovered(image.path(), partition), (true, 4));
+}
+
+#[test]
+fn a_journal_that_ends_before_its_index_is_loss() {
+    let (image, _) = killed(1);
+    let store = open(image.path());
+    append(&logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 10, 2000);
+    store.close().unwrap();
+    drop(store);
+    File::options().write(true).open(newest_journal(image.path())).unwrap().set_len(4096).unwrap();
+    assert!(open(image.path()).log_lost());
+}
+
+#[test]
+fn what_lay_behind_a_hole_never_comes_back() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, partition) = (open(temp.path()), new_partition());
+    let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
+    log.set_durability(Durability::Os).unwrap();
+    append(&log, 30, 2000);
+    let image = image_of(temp.path());
+    overwrite(&newest_journal(image.path()), 20_480, &[0; 4096]);
+    let store = open(image.path());
+    let log = logs(&store).get(&partition).unwrap();
+    let end = log.offsets().log_end;
+    assert!((5..12).contains(&end), "{end}");
+    // They have the numbers of those that are missing.
+    append(&log, 5, 1000);
+    assert_eq!(recovered(image_of(image.path()).path(), partition).1, end + 5);
+}
+
+#[test]
+fn a_header_in_a_producers_records_is_not_believed() {
+    let forged = Record::at(Position { segment: SegmentId::FIRST_JOURNAL, offset: 0, salt: 0 })
+        .header(CommitNumbers { commit: 1001, synced: 1000 }, &[]);
+    let temp = tempfile::tempdir().unwrap();
+    let (store, partition) = (open(temp.path()), new_partition());
+    let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
+    append(&log, 1, 1000);
+    put(&log, forged.repeat(1000));
+    let image = image_of(temp.path());
+    File::options().write(true).open(newest_journal(image.path())).unwrap().set_len(20_000).unwrap();
+    assert_eq!(recovered(image.path(), partition), (false, 1));
+}
+
+#[test]
+fn a_full_segment_is_followed_by_a_checkpoint_of_what_is_synced() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, partition) = (open(temp.path()), new_partition());
+    let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
+    log.set_durability(Durability::Os).unwrap();
+    let queue = store.commit_queue(store.generation()).unwrap();
+    let is_synced = || queue.run(|writer| Ok(writer.sync_due().is_none())).unwrap();
+    let tables = files_ending(temp.path(), "sst");
+    append(&log, 16, 4 << 20);
+    assert!(is_synced() && files_ending(temp.path(), "journal").len() == 2);
+    let begin = std::time::Instant::now();
+    while files_ending(temp.path(), "sst") == tables {
+        assert!(begin.elapsed().as_secs() < 60, "the index is not flushed");
+        std::thread::yield_now();
+    }
+    queue.run(|writer| writer.sync_all(true)).unwrap();
+    append(&log, 1, 1000);
+    assert!(is_synced(), "while others may flush");
+}
+
+#[test]
+fn batches_whose_segment_is_gone_or_cut_or_holds_another_logs_are_damaged_and_mended() {
+    let swap = |path: &Path, written: &[Bytes]| {
+        let at = fs::read(path).unwrap().windows(written[3].len()).position(|bytes| bytes == written[3]).unwrap();
+        let other = TestBatch { base_offset: 3, leader_epoch: 1, payload: vec![9; 2000], ..TestBatch::default() };
+        overwrite(path, at as u64, &other.build());
+    };
+    type Edit = fn(&Path, &[Bytes]);
+    let edits: [(Edit, usize); 3] = [
+        (|path, _| fs::remove_file(path).unwrap(), 10),
+        (|path, _| File::options().write(true).open(path).unwrap().set_len(10_000).unwrap(), 6),
+        (swap, 1),
+    ];
+    for (edit, expected) in edits {
+        let temp = tempfile::tempdir().unwrap();
+        let store = open(temp.path());
+        let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
+        append(&log, 10, 2000);
+        // The last batch is still in memory.
+        append(&log, 1, 10);
+        let (written, path) = (log.read(0, 10, EVERYTHING).unwrap().batches, newest_journal(temp.path()));
+        seal(&store);
+        edit(&path, &written);
+        assert_eq!(log.scrub(0, usize::MAX).unwrap().damaged as usize, expected);
+        for offset in log.damaged().iter().map(|damage| damage.last_offset) {
+            assert!(matches!(log.read(offset, 10, EVERYTHING), Err(StorageError::Corrupt(_))));
+            log.repair(offset, 10, &written[offset as usize]).unwrap();
+        }
+        append(&log, 1, 10);
+        assert!(log.read(0, 10, EVERYTHING).unwrap().batches == written);
+    }
+}

@@ -1,0 +1,252 @@
+//! Keeps journal and index in step. It belongs to the commit thread: nobody else writes to either.
+//!
+//! A commit goes to the journal, then to the index, in memory, together with its number and where it ends in the journal. A **checkpoint** flushes
+//! the index: replay begins there from then on. One is begun when a segment is full, or the index has enough in memory.
+//!
+//! # Invariants
+//!
+//! 1. **The index on disk is at one commit**: all column families are flushed together. (So all are there from the start: one that is made during a flush might be left out.)
+//! 2. **That commit is synced in the journal**, else a loss of power would leave the index pointing at nothing. So RocksDB never flushes by itself (`options`), this
+//!    thread syncs before it asks for a flush, and others flush or compact (which flushes) only while [every commit is synced](Writer::sync_all) before the index gets it.
+//! 3. **An open commits nothing before its own first checkpoint is on disk.** So all that is ever replayed is of one open, and what was left behind a hole stays behind.
+//! 4. **New locations point into the active segment, or into the one that `reclaim` has just written**: a sealed segment that nothing points into stays so.
+
+use super::super::error::StorageError;
+use super::super::log_class::LogClass;
+use super::super::log_store::{Durability, StoreWrite};
+use super::commit::store_error;
+use super::flush_pace::FlushPace;
+use super::journal::{self, Journal, Location, Position, Record, SEGMENT_BYTES, SegmentId, Segments};
+use super::keys::{COMMIT, JOURNAL_END, NEXT_PARTITION};
+use super::options::WRITE_BUFFERS;
+use super::sync_mark::SyncMarkHandle;
+use super::wal_scan::CommitNumbers;
+use super::witness::{self, damaged, io_error};
+use super::write_batch::{self, Database, class_family, families};
+use ::rocksdb::{FlushOptions, ReadOptions, ReadTier, WriteBatch, WriteOptions};
+use smallvec::SmallVec;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// What only the operating system has is synced after this long.
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+/// Whether a flush is done.
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The index is flushed when it has as much in memory; less where memory is short.
+const UNFLUSHED_MAX: usize = 32 << 20;
+/// What a key costs in memory beside its bytes.
+const PER_KEY: usize = 32;
+
+/// What the writer shares with those who read and reclaim.
+pub struct Engine {
+    pub db: Arc<Database>,
+    pub segments: Arc<Segments>,
+    pub pace: Arc<FlushPace>,
+    /// Bytes of changes in the journal, which are garbage there after a checkpoint; `reclaim` counts from zero again.
+    pub changes_written: AtomicU64,
+}
+
+impl Engine {
+    /// Afterwards the index is on disk, as it was before or newer. See the invariants for who may.
+    pub fn checkpoint(&self) -> Result<(), StorageError> {
+        let end_in = |tier| journal_end(&self.db, tier).map(|end| end.map(|end| (end.segment, end.offset)));
+        let wanted = end_in(ReadTier::All)?;
+        // RocksDB (11.8) mixes up whose memtable it waits for, and may come back flushes too early or too late: it is asked only why it has failed.
+        self.flush(false)?;
+        while end_in(ReadTier::Persisted)? < wanted {
+            if self.db.property_int_value("rocksdb.background-errors").map_err(store_error)? != Some(0) {
+                self.flush(true)?;
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+        Ok(())
+    }
+
+    fn flush(&self, wait: bool) -> Result<(), StorageError> {
+        let mut flush = FlushOptions::default();
+        flush.set_wait(wait);
+        // By name: a flush that somebody asks for takes along only what it names, also where flushes are atomic.
+        let families: Vec<_> = families(&self.db).collect();
+        self.db.flush_cfs_opt(&families.iter().collect::<Vec<_>>(), &flush).map_err(store_error)
+    }
+}
+
+/// A batch has been copied.
+#[derive(Clone)]
+pub struct Move {
+    pub key: SmallVec<[u8; 16]>,
+    pub from: Location,
+    pub to: Location,
+}
+
+/// Brings an index that was just opened, in memory, as far as the journal goes. Tells the last commit that the journal knows to have been synced.
+pub fn recover(db: &Database, segments: &Segments) -> Result<u64, StorageError> {
+    let Some(from) = journal_end(db, ReadTier::All)? else { return Ok(0) };
+    journal::replay(segments, from, witness::last_commit(db)?, |numbers, changes| {
+        // The position stays behind, and goes nowhere: the next flush is that of `Writer::begin`.
+        apply(db, WriteBatch::from_data(changes), numbers, from)
+    })
+}
+
+fn journal_end(db: &Database, tier: ReadTier) -> Result<Option<Position>, StorageError> {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(tier);
+    let value = db.get_opt(JOURNAL_END, &options).map_err(store_error)?;
+    value.map(|value| Position::decode(&value).ok_or_else(|| damaged("the end of the journal"))).transpose()
+}
+
+fn apply(db: &Database, mut changes: WriteBatch, numbers: CommitNumbers, end: Position) -> Result<(), StorageError> {
+    changes.put(COMMIT, numbers.encode());
+    changes.put(JOURNAL_END, end.encode());
+    let mut options = WriteOptions::default();
+    options.disable_wal(true);
+    db.write_opt(changes, &options).map_err(store_error)
+}
+
+/// Of one open. Of no use after an error.
+pub struct Writer {
+    engine: Arc<Engine>,
+    journal: Journal,
+    mark: SyncMarkHandle,
+    /// The last commit, and the last one that is on disk.
+    numbers: CommitNumbers,
+    /// Since when the two differ.
+    unsynced_since: Option<Instant>,
+    syncs_all: bool,
+    /// The next unused partition id, as on disk.
+    next_partition: u32,
+    /// Bytes that the index has got since the last checkpoint.
+    unflushed: usize,
+}
+
+impl Writer {
+    /// Goes on behind commit `last` of a [recovered](recover) index. What is missing has to be written down before: its evidence is void afterwards.
+    pub fn begin(
+        engine: Arc<Engine>,
+        mark: SyncMarkHandle,
+        last: u64,
+        next_partition: u32,
+    ) -> Result<Self, StorageError> {
+        let behind = journal_end(&engine.db, ReadTier::All)?.map(|end| end.segment);
+        let journal = Journal::begin(engine.segments.clone(), behind).map_err(io_error)?;
+        let numbers = CommitNumbers { commit: last, synced: last };
+        apply(&engine.db, WriteBatch::default(), numbers, journal.end())?;
+        engine.checkpoint()?;
+        Ok(Self {
+            engine,
+            journal,
+            mark,
+            numbers,
+            unsynced_since: None,
+            syncs_all: false,
+            next_partition,
+            unflushed: 0,
+        })
+    }
+
+    /// When what is not synced has to be.
+    pub fn sync_due(&self) -> Option<Instant> {
+        self.unsynced_since.map(|since| since + SYNC_EVERY)
+    }
+
+    /// One commit of all these. Tells how long the journal took.
+    pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a StoreWrite>) -> Result<Duration, StorageError> {
+        let (mut record, mut changes) = (self.journal.record(), WriteBatch::default());
+        let (mut next_partition, mut durability) = (self.next_partition, Durability::Os);
+        for write in writes {
+            write_batch::add(&self.engine.db, &mut changes, &mut record, write);
+            next_partition = next_partition.max(write.partition.0 + 1);
+            if write.durability == Durability::Fsync {
+                durability = Durability::Fsync;
+            }
+        }
+        if std::mem::replace(&mut self.next_partition, next_partition) < next_partition {
+            changes.put(NEXT_PARTITION, next_partition.to_be_bytes());
+        }
+        self.write(&record, changes, durability)
+    }
+
+    /// Points to the copies, which are on disk, of those batches that have been neither deleted nor written anew meanwhile. The inner error: the index
+    /// could not be read, nothing was changed, and the store goes on.
+    pub fn relocate(&mut self, class: LogClass, moves: &[Move]) -> Result<Result<(), StorageError>, StorageError> {
+        let mut changes = WriteBatch::default();
+        {
+            let family = class_family(&self.engine.db, class);
+            for Move { key, from, to } in moves {
+                match self.engine.db.get_pinned_cf(&family, key) {
+                    Ok(Some(now)) if *now == from.encode() => changes.put_cf(&family, key, to.encode()),
+                    Ok(_) => {}
+                    Err(error) => return Ok(Err(store_error(error))),
+                }
+            }
+        }
+        self.write(&self.journal.record(), changes, Durability::Fsync).map(|_| Ok(()))
+    }
+
+    fn write(&mut self, record: &Record<'_>, changes: WriteBatch, asked: Durability) -> Result<Duration, StorageError> {
+        let durability = if self.syncs_all { Durability::Fsync } else { asked };
+        let numbers = CommitNumbers { commit: self.numbers.commit + 1, ..self.numbers };
+        let begin = Instant::now();
+        self.journal.append(record, numbers, changes.data(), durability).map_err(io_error)?;
+        let took = begin.elapsed();
+        self.unflushed += changes.size_in_bytes() + (changes.len() + 4) * PER_KEY;
+        self.engine.changes_written.fetch_add(changes.size_in_bytes() as u64, Ordering::Relaxed);
+        apply(&self.engine.db, changes, numbers, self.journal.end())?;
+        self.numbers = numbers;
+        match durability {
+            Durability::Fsync => self.note_synced(),
+            Durability::Os => drop(self.unsynced_since.get_or_insert(begin)),
+        }
+        self.engine.pace.follow();
+        Ok(took)
+    }
+
+    fn note_synced(&mut self) {
+        (self.numbers.synced, self.unsynced_since) = (self.numbers.commit, None);
+        self.mark.synced(self.numbers.commit);
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        if self.unsynced_since.is_some() {
+            self.journal.sync().map_err(io_error)?;
+            self.note_synced();
+        }
+        Ok(())
+    }
+
+    /// Whether from now on everything that the index has is synced, whatever its writers ask for.
+    pub fn sync_all(&mut self, all: bool) -> Result<(), StorageError> {
+        self.syncs_all = all;
+        self.sync()
+    }
+
+    /// Seals the active segment if it has more than so many bytes. Tells which one is active: after the next checkpoint no earlier one is replayed.
+    pub fn seal_above(&mut self, bytes: u64) -> Result<SegmentId, StorageError> {
+        if self.journal.end().offset > bytes {
+            self.sync()?;
+            self.journal.seal().map_err(io_error)?;
+            apply(&self.engine.db, WriteBatch::default(), self.numbers, self.journal.end())?;
+        }
+        Ok(self.journal.end().segment)
+    }
+
+    /// Between two commits: the sync, the new segment or the checkpoint that is due.
+    pub fn do_what_is_due(&mut self) -> Result<(), StorageError> {
+        let before = self.journal.end().segment;
+        let has_sealed = self.seal_above(SEGMENT_BYTES)? != before;
+        if has_sealed || self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS) {
+            self.sync()?;
+            self.unflushed = 0;
+            return self.engine.flush(false);
+        }
+        if self.sync_due().is_some_and(|due| due <= Instant::now()) { self.sync() } else { Ok(()) }
+    }
+
+    /// The next open has nothing to replay.
+    pub fn close(&mut self) -> Result<(), StorageError> {
+        self.sync()?;
+        self.engine.pace.hurry();
+        self.engine.checkpoint()
+    }
+}
