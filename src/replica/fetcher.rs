@@ -9,8 +9,8 @@
 //! | *busy* | an answer is being applied (append, truncation, restart) | [`Fetcher::moved`] |
 //! | *resting* | its leader refused, the log could not take the answer (then longer each time, [`Fetcher::stuck`]), or it is throttled ([`Fetcher::hold`]) | its pause ends, or a newer registration |
 //!
-//! The position has two offsets. `wanted` is the log end, synced or not; `synced` is on disk. The next fetch is sent as
-//! soon as records are queued for the disk, so the leader's disk, the network and this disk work side by side; when the
+//! The position has two offsets. `wanted` is the log end, synced or not; `synced` is on disk. The next fetch may be sent as
+//! soon as records are queued for the disk (`fetch_task` says when it is), so the leader's disk, the network and this disk work side by side; when the
 //! commit completes while that fetch is parked at the leader, a progress message carries the new `synced`. One without
 //! positions asks for the answer of the parked fetch: there is a partition to mention (a new term, a rest that is over), and
 //! it must not wait until that fetch's time is up.
