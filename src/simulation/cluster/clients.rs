@@ -115,9 +115,12 @@ impl World {
     ) -> Result<(), Violation> {
         self.seen.add("acks");
         let value = self.producers[at].value;
-        let holds = |records: &[Record]| records.iter().rev().any(|(o, _, v)| (*o, *v) == (offset, value));
+        let find = |records: &[Record]| records.iter().rev().find(|(o, _, v)| (*o, *v) == (offset, value)).copied();
         self.machines.iter_mut().for_each(|machine| machine.look_at(id));
-        let held = |m: &Machine| m.on_disk(id, holds) || m.gone.get(&id).is_some_and(|r| holds(r));
+        // What is gone may be an earlier try at the same offset, in an earlier epoch: that is no copy of this one.
+        let present = self.machines.iter().filter_map(|m| m.on_disk(id, find)).max();
+        let had = |m: &Machine| m.gone.get(&id).and_then(|gone| find(gone)).is_some_and(|gone| Some(gone) >= present);
+        let held = |m: &Machine| m.on_disk(id, find).is_some() || had(m);
         let copies = self.machines.iter().filter(|m| held(m)).count();
         self.network.trace.note(|| format!("{} ack {value} at {offset} of {}", self.now, id.partition));
         let pause = self.rng.random_range(0..60);

@@ -9,6 +9,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_raft::image::PartitionRegistration;
 use rookery_raft::quorum::QuorumStorageError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -174,6 +175,9 @@ impl World {
         machine.quorum_disk.crash();
         self.network.trace.note(|| format!("{} crash {} kept {kept}", self.now, machine.id));
         self.ended(at, down_for);
+        if self.wishes.unsynced_counted {
+            self.machines[at].lose_unsynced();
+        }
     }
 
     fn ended(&mut self, at: usize, down_for: u64) {
@@ -309,6 +313,11 @@ impl World {
         else {
             return;
         };
+        // It may have to give its log up. Who has the same bytes, but is in neither ISR nor ELR, would need an unclean election.
+        let registration = self.history.newest().and_then(|image| image.partition(id));
+        if !registration.is_some_and(|p| has_other_candidate(p, self.machines[at].id)) {
+            return;
+        }
         self.seen.add("rotten");
         let byte = self.rng.random_range(8..sound.len());
         self.machines[at].store.rot(id, offset, byte);
@@ -362,7 +371,7 @@ impl World {
     /// Whether nothing committed goes with what a machine's disk holds.
     fn is_spared(&self, at: usize) -> bool {
         let id = self.machines[at].id;
-        let spared = self.all_partitions(|p| p.isr.iter().chain(&p.elr).any(|other| *other != id));
+        let spared = self.all_partitions(|p| has_other_candidate(p, id));
         let others_have_theirs = self.machines.iter().all(|m| m.id == id || (!m.lost && m.voting.is_settled()));
         // What only this one has in sync, or sound, must not go.
         let needed = self.wishes.least_insync < MIN_INSYNC || self.rotten.iter().any(|rot| rot.at != at);
@@ -381,7 +390,8 @@ impl World {
         let epoch = process.identity.current().broker_epoch;
         process.reach(self.now - 1);
         process.within(|| store.fail_and_forget());
-        (machine.gone, machine.lost, machine.lost_under) = (on_disk, true, Some(epoch));
+        machine.lose(on_disk);
+        (machine.lost, machine.lost_under) = (true, Some(epoch));
         machine.left.clear();
         self.seen.add("forgotten");
         true
@@ -403,7 +413,8 @@ impl World {
         let store = self.empty_store(self.machines[at].directory);
         let machine = &mut self.machines[at];
         (machine.store, machine.lost) = (store, true);
-        machine.gone = std::mem::take(&mut machine.left);
+        let left = std::mem::take(&mut machine.left);
+        machine.lose(left);
         if whole {
             machine.quorum_disk.wipe();
             machine.snapshots.wipe();
@@ -434,4 +445,9 @@ impl World {
             machine.resumes = machine.resumes.map(|resumes| resumes.min(self.now));
         }
     }
+}
+
+/// Whether somebody else could be elected cleanly.
+fn has_other_candidate(partition: &PartitionRegistration, than: NodeId) -> bool {
+    partition.isr.iter().chain(&partition.elr).any(|other| *other != than)
 }

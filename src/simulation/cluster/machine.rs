@@ -44,7 +44,7 @@ pub(super) struct Machine {
     pub forgets: bool,
     /// What was on its disk when it died, or when a sync failed.
     pub left: BTreeMap<TopicIdPartition, Vec<Record>>,
-    /// What went with the last disk: it was there when its broker said so.
+    /// What went with a disk, or with the power before it was synced: it was there when its broker said so.
     pub gone: BTreeMap<TopicIdPartition, Vec<Record>>,
     /// The metadata that it had when it was looked at last.
     pub image: Option<Arc<MetadataImage>>,
@@ -152,6 +152,22 @@ impl Machine {
     /// Something of a log that could not be read was mended.
     pub fn look_again_at(&mut self, id: TopicIdPartition) {
         self.seen.remove(&id);
+    }
+
+    /// These are not on its disk any more.
+    pub fn lose(&mut self, logs: BTreeMap<TopicIdPartition, Vec<Record>>) {
+        for (id, records) in logs {
+            self.gone.entry(id).or_default().extend(records);
+        }
+    }
+
+    /// After a crash: what counted, and is not among what is left.
+    pub fn lose_unsynced(&mut self) {
+        let behind_left = |(id, seen): (&TopicIdPartition, &SeenLog)| {
+            let last = self.left.get(id).and_then(|left| left.last()).map(|(offset, ..)| *offset);
+            (*id, seen.durable.iter().filter(|(offset, ..)| Some(*offset) > last).copied().collect())
+        };
+        self.lose(self.seen.iter().map(behind_left).collect());
     }
 
     /// What its disk holds of a partition; of an open log, as it was looked at last.
