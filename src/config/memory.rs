@@ -1,15 +1,17 @@
 //! One number for memory: `memory.budget`, and what has which part of it.
 //!
+//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), and the state of a thousand or two connections. Of the rest:
+//!
 //! | what | part | when it is used up |
 //! |---|---|---|
-//! | requests that are read or worked on (`queued.max.request.bytes`) | 1/4 | sockets are not read |
-//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 1/4 | fetches wait |
-//! | the index and small batches, until they are flushed | 1/4, at most 256 MiB | appends wait |
-//! | writes that wait for the disk | 1/8 | appends are refused, to be tried again |
-//! | recent batches for readers at the tail (`log.cache.bytes`) | 1/16 | the oldest go |
+//! | requests that are read or worked on (`queued.max.request.bytes`) | 4/15 | sockets are not read |
+//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 4/15 | fetches wait |
+//! | the index and small batches, until they are flushed | 4/15, at most 256 MiB | appends wait |
+//! | writes that wait for the disk | 2/15 | appends are refused, to be tried again |
+//! | recent batches for readers at the tail (`log.cache.bytes`) | 1/15 | the oldest go |
 //!
-//! What is left over is for everything small: metadata, groups, connections, and what one replica has asked another for. So no kind of client can take
-//! another one's memory, and nobody waits for a part while holding another. What has a name of its own and is set by it is what it is set to; the others keep their parts.
+//! So no kind of client can take another one's memory, and nobody waits for a part while holding another. What has a name of its own and is set by it is what it is
+//! set to; the others keep their parts. Nothing is refused for want of the node's own part: many connections (12 KiB each), partitions (2 KiB) and groups come on top of it.
 
 use super::ConfigError;
 use super::sources::{Settings, Source};
@@ -18,8 +20,10 @@ use std::fs;
 const MIB: u64 = 1 << 20;
 /// Without a setting, on a machine that has twice as much.
 const DEFAULT: u64 = 1 << 30;
+/// Not shared out.
+const OWN: u64 = 64 * MIB;
 /// With less, a usual fetch or a few producers would wait for each other.
-const LEAST: u64 = 64 * MIB;
+const LEAST: u64 = OWN + 64 * MIB;
 /// More of them would only be written away later, and read again at a start.
 const WRITE_BUFFERS_MAX: usize = 256 << 20;
 const NAME: &str = "memory.budget";
@@ -45,30 +49,36 @@ impl MemoryShares {
         Self::of_machine(s, machine_bytes())
     }
 
+    /// Bytes of requests that may wait for their answers before connections are muted: far from filling the disk's queue, and by default half of the tail cache.
+    pub fn backlog(&self) -> usize {
+        self.commit_queue / 4
+    }
+
     fn of_machine(s: &Settings, machine: Option<u64>) -> Result<Self, ConfigError> {
         let budget = match s.number::<u64>(NAME)? {
             0 => machine.map_or(DEFAULT, |bytes| DEFAULT.min(bytes / 2)).max(LEAST),
             set if set < LEAST => return Err(s.invalid(NAME, format!("0, or at least {LEAST} bytes"))),
             set => set,
         };
-        let part = |of: u64| usize::try_from(budget / of).unwrap_or(usize::MAX);
-        let or_set = |name: &str, of: u64| match s.source(name) {
-            Source::Default => Ok(part(of)),
+        let part = |fifteenths: u64| usize::try_from((budget - OWN) / 15 * fifteenths).unwrap_or(usize::MAX);
+        let or_set = |name: &str, fifteenths: u64| match s.source(name) {
+            Source::Default => Ok(part(fifteenths)),
             _ => s.number(name),
         };
         let shares = Self {
             requests: or_set("queued.max.request.bytes", 4)?,
             answers: or_set("queued.max.response.bytes", 4)?,
             write_buffers: part(4).min(WRITE_BUFFERS_MAX),
-            commit_queue: part(8),
-            log_cache: or_set("log.cache.bytes", 16)?,
+            commit_queue: part(2),
+            log_cache: or_set("log.cache.bytes", 1)?,
         };
         let Self { requests, answers, write_buffers, commit_queue, log_cache } = shares;
-        let all =
-            [requests, answers, write_buffers, commit_queue, log_cache].into_iter().fold(0, usize::saturating_add);
+        let all = [requests, answers, write_buffers, commit_queue, log_cache]
+            .into_iter()
+            .fold(OWN as usize, usize::saturating_add);
         if s.number::<u64>(NAME)? != 0 && all as u64 > budget {
             return Err(ConfigError::Conflict(format!(
-                "{NAME} ({budget}) is less than what its parts would take ({all}): requests {requests}, answers {answers}, log.cache.bytes {log_cache}, and {} to write: \
+                "{NAME} ({budget}) is less than what its parts would take ({all}): requests {requests}, answers {answers}, log.cache.bytes {log_cache}, {} to write, and {OWN} for the node itself: \
                  raise it, or lower what is set by name",
                 write_buffers.saturating_add(commit_queue)
             )));
@@ -109,8 +119,8 @@ mod tests {
     #[test]
     fn a_budget_is_shared_out_and_fits_the_machine() {
         assert_eq!(mib(shares(&[], 64_000).unwrap()), [256, 256, 256, 128, 64]);
-        assert_eq!(mib(shares(&[], 1024).unwrap()), [128, 128, 128, 64, 32], "half of what there is");
-        assert_eq!(mib(shares(&[("memory.budget", "4294967296")], 1024).unwrap()), [1024, 1024, 256, 512, 256]);
+        assert_eq!(mib(shares(&[], 1024).unwrap()), [119, 119, 119, 59, 29], "half of what there is");
+        assert_eq!(mib(shares(&[("memory.budget", "4294967296")], 1024).unwrap()), [1075, 1075, 256, 537, 268]);
         let named = [("log.cache.bytes", "1048576"), ("queued.max.request.bytes", "2097152")];
         assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 256, 256, 128, 1]);
     }
@@ -118,7 +128,7 @@ mod tests {
     #[test]
     fn a_budget_that_cannot_be_kept_is_refused() {
         let refused = shares(&[("memory.budget", "1000")], 64_000).unwrap_err();
-        assert!(refused.contains("memory.budget = `1000`") && refused.contains("at least 67108864"), "{refused}");
+        assert!(refused.contains("memory.budget = `1000`") && refused.contains("at least 134217728"), "{refused}");
         let refused =
             shares(&[("memory.budget", "1073741824"), ("log.cache.bytes", "1073741824")], 64_000).unwrap_err();
         assert!(refused.contains("log.cache.bytes 1073741824"), "{refused}");

@@ -11,8 +11,6 @@ use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
 const BUDGET: usize = 128 * MIB;
-/// What of a connection is no buffer: its tasks and their state.
-const CONNECTION: usize = 12 << 10;
 const CONSUMERS: usize = 1000;
 const PRODUCERS: usize = 1000;
 
@@ -54,7 +52,6 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     cluster.launch_with(0, &["--set", &format!("memory.budget={BUDGET}")]);
     cluster.wait_ready(0);
-    // What a node needs for itself is no buffer.
     let idle = cluster.anonymous_bytes(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
     let lines: Vec<String> = (0..320).map(|n| format!("{n:06}-{}", "x".repeat(200_000))).collect();
@@ -73,7 +70,7 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
         most / MIB,
         idle / MIB
     );
-    assert!(most < idle + BUDGET + (CONSUMERS + PRODUCERS) * CONNECTION, "{} MiB", most / MIB);
+    assert!(most < BUDGET, "{} MiB", most / MIB);
     assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "whoever sends little is served");
 
     // Those who read are served when the others have gone.
