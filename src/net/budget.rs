@@ -12,6 +12,7 @@
 //! Whatever is in memory is counted. Who waits for the whole of a large frame holds its first step, and who has the whole waits for nothing: so nobody
 //! can wait in a circle.
 
+use super::backlog::Backlog;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -26,6 +27,7 @@ pub struct RequestBudget {
     first_steps: Part,
     large: Part,
     waiting: Arc<AtomicUsize>,
+    backlog: Arc<Backlog>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,7 +52,18 @@ impl RequestBudget {
 
     pub(super) fn of_parts(parts: [usize; 3]) -> Self {
         let [small, first_steps, large] = parts.map(Part::new);
-        Self { small, first_steps, large, waiting: Arc::default() }
+        Self { small, first_steps, large, waiting: Arc::default(), backlog: Arc::new(Backlog::new(usize::MAX)) }
+    }
+
+    /// Connections are muted while requests of more than so many bytes wait for their answers.
+    #[must_use]
+    pub fn with_backlog(self, bytes: usize) -> Self {
+        Self { backlog: Arc::new(Backlog::new(bytes)), ..self }
+    }
+
+    /// Requests that wait for their answers, with or without their bytes.
+    pub(super) fn backlog(&self) -> &Backlog {
+        &self.backlog
     }
 
     /// Waits until there is room for a whole frame of so many bytes, and takes it. First come, first served.

@@ -1,6 +1,7 @@
 //! One client connection: a reader that runs requests in order, a writer that answers in order.
 
 use super::activity::{Activity, Due};
+use super::backlog::Unanswered;
 use super::budget::{FRAME_STEP_BYTES, RequestBudget, RequestBytes};
 use super::outgoing::Outgoing;
 use super::request_clock::{RequestClock, waited_for_room};
@@ -10,7 +11,7 @@ use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -43,8 +44,8 @@ const READ_BUFFER_BYTES: usize = 8 << 10;
 /// After a stop was asked for, time for answers that are already due.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
-/// What became of a request, and that the connection is not idle until it is answered.
-type Answered<'a> = (Handled, RequestClock, Due<'a>);
+/// What became of a request, and that the connection is not idle, and it is part of the backlog, until it is answered.
+type Answered<'a> = (Handled, RequestClock, Due<'a>, Option<Unanswered<'a>>);
 
 /// Why a connection ended, where that is worth a line.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +90,7 @@ pub async fn run(
     };
     let write = async {
         let mut result = Ok(());
-        while let Some((handled, clock, _due)) = responses.recv().await {
+        while let Some((handled, clock, _due, _unanswered)) = responses.recv().await {
             result = write_response(&mut output, handled, &clock).await;
             if result.is_err() {
                 break;
@@ -127,11 +128,16 @@ async fn both(
     }
 }
 
+/// Ends if the end of the connection is the next thing to be read.
+async fn has_left(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> {
+    if input.fill_buf().await?.is_empty() { Ok(()) } else { pending().await }
+}
+
 async fn read_requests<'a>(
-    input: &mut (impl AsyncRead + Unpin),
+    input: &mut (impl AsyncBufRead + Unpin),
     info: &Arc<ConnectionInfo>,
     handler: &dyn RequestHandler,
-    budget: &RequestBudget,
+    budget: &'a RequestBudget,
     limits: &ConnectionLimits,
     activity: &'a Activity,
     queue: &mpsc::Sender<Answered<'a>>,
@@ -140,8 +146,8 @@ async fn read_requests<'a>(
         let Some((frame, held)) = read_frame(input, budget, limits, activity).await? else {
             return Ok(());
         };
-        let (due, clock) = (activity.due(), RequestClock::start(&frame));
-        metrics::counter!("rookery_net_request_bytes_total").increment(frame.len() as u64 + 4);
+        let (due, clock, length) = (activity.due(), RequestClock::start(&frame), frame.len());
+        metrics::counter!("rookery_net_request_bytes_total").increment(length as u64 + 4);
         let handled = match handler.handle(info, frame, held).await {
             Handled::NoReply => continue,
             Handled::Close(reason) => return Err(Ended::Refused(reason)),
@@ -151,8 +157,18 @@ async fn read_requests<'a>(
         if let Handled::Reply(_) = handled {
             clock.stop();
         }
-        if queue.send((handled, clock, due)).await.is_err() {
+        // Long polls and heartbeats are small, and are no load while they wait.
+        let counts = matches!(handled, Handled::Later(_)) && length > READ_BUFFER_BYTES;
+        let (unanswered, muted) = counts.then(|| budget.backlog().add(length)).unzip();
+        if queue.send((handled, clock, due, unanswered)).await.is_err() {
             return Ok(()); // the writer failed and says so itself
+        }
+        if let Some(muted) = muted.flatten() {
+            tokio::select! {
+                biased;
+                _answered = muted => {}
+                left = has_left(input) => return left,
+            }
         }
     }
 }
@@ -375,7 +391,7 @@ mod tests {
 
     async fn start_with(idle_max: Duration) -> Fixture {
         let (echo, stop, tracker) = (Arc::new(Echo::default()), CancellationToken::new(), TaskTracker::new());
-        let budget = RequestBudget::of_parts([LARGE_HALF, 4 * FRAME_STEP_BYTES, LARGE_HALF]);
+        let budget = RequestBudget::of_parts([LARGE_HALF, 4 * FRAME_STEP_BYTES, LARGE_HALF]).with_backlog(1 << 20);
         let config = NetConfig {
             admission: Admission::new(ConnectionBounds { connections: 8, ..Default::default() }),
             budget: budget.clone(),
@@ -413,6 +429,45 @@ mod tests {
         assert_eq!(receive(&mut client).await, b"p1");
         assert_eq!(receive(&mut client).await, b"a2");
         assert_eq!(receive(&mut client).await, b"a4");
+    }
+
+    #[tokio::test]
+    async fn producers_were_read_on_however_much_waited_for_its_answer() {
+        let f = start().await;
+        let until_handled = async |count: usize| {
+            while f.echo.order.lock().len() < count {
+                tokio::task::yield_now().await;
+            }
+        };
+        let release = || f.echo.parked.lock().remove(0).send(()).unwrap();
+        // Two of them are more than the backlog's megabyte.
+        let large = vec![b'p'; 600 << 10];
+        let mut client = TcpStream::connect(f.address).await.unwrap();
+        for body in [&large[..], &large, b"p3", b"p4"] {
+            send(&mut client, body).await;
+        }
+        until_handled(2).await;
+        let mut other = TcpStream::connect(f.address).await.unwrap();
+        for _ in 0..10 {
+            send(&mut other, b"a").await;
+            assert_eq!(receive(&mut other).await, b"a", "others are served");
+        }
+        assert_eq!(f.echo.parked.lock().len(), 2, "nothing is read behind the second");
+        for _ in 0..2 {
+            release();
+            assert_eq!(receive(&mut client).await, large);
+        }
+        // Both at once: the backlog is gone.
+        timeout(LONG, until_handled(14)).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_client_that_leaves_while_it_is_muted_is_not_waited_for() {
+        let f = start().await;
+        let mut client = TcpStream::connect(f.address).await.unwrap();
+        send(&mut client, &vec![b'p'; 2 << 20]).await;
+        client.shutdown().await.unwrap();
+        assert_eq!(timeout(LONG, client.read(&mut [0; 1])).await.unwrap().unwrap(), 0);
     }
 
     #[tokio::test]

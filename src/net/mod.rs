@@ -24,6 +24,7 @@
 //! - What a frame has taken goes to the handler with it, which holds it as long as it holds the frame's bytes or what it made of
 //!   them: an append has its own copy when it returns, and then waits for replication at nobody's cost; everything else
 //!   holds it until there is an answer.
+//! - While too much waits for its answer, a connection has one such request at a time (`backlog.rs`).
 //!
 //! # What one client can take from others
 //!
@@ -37,6 +38,7 @@
 
 mod activity;
 mod admission;
+mod backlog;
 mod budget;
 mod connection;
 mod listener;

@@ -440,7 +440,7 @@ impl Node {
         let limits = &self.config.limits;
         let net = NetConfig {
             admission,
-            budget: RequestBudget::new(limits.memory.requests),
+            budget: RequestBudget::new(limits.memory.requests).with_backlog(limits.memory.backlog()),
             frame_bytes_max: limits.request_bytes,
             idle_max: limits.connection_idle,
         };

@@ -4,7 +4,7 @@
 //! or a generator that is busy, is part of its latency, and a backlog costs no memory: it is a number.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
@@ -85,28 +85,44 @@ pub struct Pacer {
     thread: Option<JoinHandle<()>>,
 }
 
+/// Between a producer and its pacer.
+#[derive(Debug, Default)]
+pub struct Beat {
+    /// A record is due.
+    pub due: Notify,
+    /// Records that the producer has made.
+    pub made: AtomicU64,
+}
+
+/// Who is behind is woken less often, by this part of its delay: a hundred producers whom a broker holds back would keep the machine busy with wake-ups.
+const DELAY_PER_STEP: u64 = 100;
 /// Above ten thousand records a second, several go with one wake-up.
 const STEP_MIN: Nanos = 100_000;
 /// So that a stop is noticed.
 const SLEEP_MAX: Nanos = 50_000_000;
 
 impl Pacer {
-    /// Wakes `due` for every record of the schedule.
-    pub fn start(clock: Clock, schedule: Schedule, due: Arc<Notify>) -> std::io::Result<Self> {
+    /// Beats for every record of the schedule.
+    pub fn start(clock: Clock, schedule: Schedule, beat: Arc<Beat>) -> std::io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let thread = std::thread::Builder::new().name("pacer".into()).spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 let now = clock.now();
-                let next = schedule.due(schedule.count(now)).max(now + STEP_MIN);
+                let next = next_beat(schedule, beat.made.load(Ordering::Relaxed), now);
                 std::thread::sleep(Duration::from_nanos((next - now).min(SLEEP_MAX)));
                 if clock.now() >= next {
-                    due.notify_one();
+                    beat.due.notify_one();
                 }
             }
         })?;
         Ok(Self { stop, thread: Some(thread) })
     }
+}
+
+fn next_beat(schedule: Schedule, made: u64, now: Nanos) -> Nanos {
+    let delay = now.saturating_sub(schedule.due(made));
+    schedule.due(schedule.count(now)).max(now + (delay / DELAY_PER_STEP).clamp(STEP_MIN, SLEEP_MAX))
 }
 
 impl Drop for Pacer {
@@ -146,14 +162,21 @@ mod tests {
         assert_eq!(schedule.due(500), 1_500_000_000);
     }
 
+    #[test]
+    fn a_producer_that_was_held_back_was_woken_for_every_record() {
+        let (schedule, second) = (Schedule::new(0, 1000.0), 1_000_000_000);
+        assert_eq!(next_beat(schedule, 1001, second), second + 1_000_000, "in time: for the next record");
+        assert_eq!(next_beat(schedule, 0, second), second + 10_000_000, "a second behind");
+    }
+
     #[tokio::test]
     async fn the_pacer_wakes_when_a_record_is_due() {
         let clock = Clock::start();
-        let (schedule, due) = (Schedule::new(0, 2000.0), Arc::new(Notify::new()));
-        let pacer = Pacer::start(clock, schedule, due.clone()).unwrap();
+        let (schedule, beat) = (Schedule::new(0, 2000.0), Arc::new(Beat::default()));
+        let pacer = Pacer::start(clock, schedule, beat.clone()).unwrap();
         for n in 1..=20 {
             while schedule.count(clock.now()) < n {
-                due.notified().await;
+                beat.due.notified().await;
             }
         }
         drop(pacer);

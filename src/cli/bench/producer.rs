@@ -20,7 +20,7 @@
 
 use super::leaders::{Leaders, Lookup};
 use super::link;
-use super::pace::{Clock, Nanos, Schedule, nanos};
+use super::pace::{Beat, Clock, Nanos, Schedule, nanos};
 use super::partition::{Numbered, Outcome, Partition, RETRY_PAUSE};
 use super::payload::{Mold, OpenBatch, Run, SealedBatch};
 use super::recorder::{Latencies, Recorder};
@@ -35,6 +35,7 @@ use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData
 use rookery_protocol::messages::{ProduceRequest, request_frame};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep, sleep_until};
@@ -297,7 +298,7 @@ impl Producer {
     pub async fn run(
         mut self,
         plan: Plan,
-        due: Arc<Notify>,
+        beat: Arc<Beat>,
         stop: CancellationToken,
         abandon: CancellationToken,
     ) -> Result<Produced> {
@@ -313,6 +314,7 @@ impl Producer {
             }
             let allowed = if stopped { self.made } else { plan.allowed(now, self.made, self.made_before) };
             self.make(allowed, &plan, now)?;
+            beat.made.store(self.made, Ordering::Relaxed);
             // Nothing more is due, ever: the last batch need not wait.
             let complete =
                 stopped || plan.is_past(now) || plan.allowed(Nanos::MAX - 1, self.made, self.made_before) <= self.made;
@@ -336,7 +338,7 @@ impl Producer {
                         self.react(event)?;
                     }
                 }
-                () = due.notified(), if plan.schedule.is_some() => {}
+                () = beat.due.notified(), if plan.schedule.is_some() => {}
                 // What has lingered and still cannot be sent waits for an answer.
                 () = sleep_until(self.clock.instant(lingers.unwrap_or(0))), if lingers.is_some_and(|at| at > now) => {}
                 _ = housekeeping.tick() => self.keep_house()?,

@@ -5,7 +5,7 @@ use super::check::Depth;
 use super::consumer::{Consumed, Consumer, ConsumerSettings, Ends};
 use super::leaders::Lookup;
 use super::monitor::{Goal, Monitor};
-use super::pace::{Clock, Nanos, Pacer, Schedule, nanos};
+use super::pace::{Beat, Clock, Nanos, Pacer, Schedule, nanos};
 use super::payload::{Mold, ProducerIdentity};
 use super::processes::Brokers;
 use super::producer::{Plan, Produced, Producer, ProducerSettings};
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -342,12 +342,12 @@ async fn produce(
             Schedule::new(first, rate / count as f64)
         });
         let records = records.map(|records| records / count + u64::from(number < records % count));
-        let due = Arc::new(Notify::new());
+        let beat = Arc::new(Beat::default());
         if let Some(schedule) = schedule {
-            pacers.push(Pacer::start(clock, schedule, due.clone())?);
+            pacers.push(Pacer::start(clock, schedule, beat.clone())?);
         }
         let plan = Plan { schedule, measured_from, records, until };
-        writing.spawn(producer.run(plan, due, signals.stop.clone(), signals.abandon.clone()));
+        writing.spawn(producer.run(plan, beat, signals.stop.clone(), signals.abandon.clone()));
     }
     let mut all = Produced::default();
     while let Some(ended) = writing.join_next().await {
