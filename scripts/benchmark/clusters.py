@@ -7,6 +7,7 @@ import time
 
 NODES = 3
 RESTS_FOR, RESTS_WITHIN_MB = 5, 10  # seconds, in which disk that is used changes by no more
+RESTS_AFTER_MAX = 600  # seconds
 
 
 def disk_mb(folder):
@@ -64,6 +65,8 @@ class Cluster:
         """Nothing is written away or deleted any more."""
         seen = []
         while len(seen) <= RESTS_FOR or max(seen[-RESTS_FOR - 1 :]) - min(seen[-RESTS_FOR - 1 :]) > RESTS_WITHIN_MB:
+            if len(seen) > RESTS_AFTER_MAX:
+                raise SystemExit(f"bench: after {RESTS_AFTER_MAX} s without a load, files in {self.folder} still come or go")
             seen.append(disk_mb(self.folder))
             time.sleep(1)
 

@@ -13,6 +13,8 @@ from loads import LoadError, REPLICAS
 LOOKS = 5
 SCRAPES = 100
 SCRAPE_EVERY = 15  # seconds, as Prometheus is often told to
+OVERLOAD_TIMES = 10
+CLOSED_LOOP, OPEN_LOOP = "overload, closed loop", "overload, open loop"
 
 
 def create_topics(python, cluster, count, partitions):
@@ -114,25 +116,27 @@ def add_broker(rookery, cluster, load, megabytes, throttle, rate, seconds, warm_
 
 
 def overload(cluster, load, megabytes, in_flight, rate, seconds):
-    """Ten producers write as fast as they can, with so many MiB under way: what that does to the cluster, and how soon it is over."""
+    """Far more than the disks take, with so many MiB under way: what that does to the cluster, and how soon it is over."""
     _, found = load.produce(megabytes, 1024, 12, "none")
-    most, before = found["produced"]["mb_per_s"], p99(load, rate, seconds)
-    told = json.loads(Api(cluster).get("/admin/v1/events?limit=1"))["events"][0]["number"]
-    wanted = ["--duration", f"{seconds}s", "--producers", 10, "--in-flight", f"{in_flight}MiB"]
-    result = load.bench("produce", load.topic(), *load.creating(12), *wanted)
-    after = [p99(load, rate, 2) for _ in range(5)]
-    # A topic was created for each load; everything else would be an alarm: somebody suspected, fenced, elected, out of sync.
-    events = json.loads(Api(cluster).get(f"/admin/v1/events?limit=1000&after={told}"))["events"]
-    alarms = [event["what"] for event in events if event["kind"] != "topics_created"]
-    for alarm in alarms[:10]:
-        print(f"bench: meanwhile {alarm}", file=sys.stderr)
-    produced, of = result["produced"], f"{in_flight} MiB under way"
-    soon = next((2 * (n + 1) for n, now in enumerate(after) if now <= 2 * before), 1000)
-    return [
-        (f"{of}: throughput, of that with 16 MiB", produced["mb_per_s"] / most, ""),
-        (f"{of}: longest acknowledgement", produced["ack_ms"]["max"] / 1000, "s"),
-        (f"{of}: memory of a node", result["brokers"]["anonymous_mb_max"], "MB"),
-        (f"{of}: records not acknowledged in the end", produced["unacknowledged"], ""),
-        (f"{of}: suspicions, elections and other alarms", len(alarms), ""),
-        (f"{of}: until the p99 is no more than twice that before", soon, "s"),
-    ]
+    most, before = found["produced"], p99(load, rate, seconds)
+    # An open loop goes on until all that was due is written: for about `seconds`.
+    due = "--rate", int(OVERLOAD_TIMES * most["records_per_s"]), "--duration", f"{seconds * 1000 // OVERLOAD_TIMES}ms"
+    for name, wanted in (CLOSED_LOOP, ("--duration", f"{seconds}s", "--producers", 10)), (OPEN_LOOP, (*due, "--producers", 100)):
+        told, topic = json.loads(Api(cluster).get("/admin/v1/events?limit=1"))["events"][0]["number"], load.topic()
+        result = load.bench("produce", topic, *load.creating(12), *wanted, "--in-flight", f"{in_flight}MiB", judged=True)
+        after = [p99(load, rate, 2) for _ in range(5)]
+        # A topic was created for each load; everything else would be an alarm: somebody suspected, fenced, elected, out of sync.
+        events = json.loads(Api(cluster).get(f"/admin/v1/events?limit=1000&after={told}"))["events"]
+        alarms = [event["what"] for event in events if event["kind"] != "topics_created"]
+        for alarm in alarms[:10]:
+            print(f"bench: meanwhile {alarm}", file=sys.stderr)
+        produced, read = result["produced"], load.bench("consume", topic, "--verify")["consumed"]["read"]
+        yield f"{name}: throughput, of the most", produced["mb_per_s"] / most["mb_per_s"], ""
+        # In the open loop from when a record was due: most of it in the producers' own queues.
+        yield f"{name}: longest acknowledgement", produced["ack_ms"]["max"] / 1000, "s"
+        yield f"{name}: batches sent again", produced["retried_batches"], ""
+        yield f"{name}: memory of a node", result["brokers"]["anonymous_mb_max"], "MB"
+        yield f"{name}: records not acknowledged in the end", produced["unacknowledged"] + produced["unsent"], ""
+        yield f"{name}: records more or fewer than acknowledged", abs(read - produced["acknowledged"]), ""
+        yield f"{name}: suspicions, elections and other alarms", len(alarms), ""
+        yield f"{name}: until the p99 is no more than twice that before", next((2 * (n + 1) for n, now in enumerate(after) if now <= 2 * before), 1000), "s"

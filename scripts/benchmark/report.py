@@ -2,6 +2,9 @@
 
 import statistics
 
+from operations import CLOSED_LOOP, OPEN_LOOP
+from retention import LIVE_MAX
+
 
 class Figures:
     """(figure, column) to the values of all runs, in order."""
@@ -57,14 +60,17 @@ def goals(sizes, partitions, codecs):
     yield "throughput while retention deletes, of that without", None, AT_LEAST, 0.95
     for by in "time", "size":
         yield f"disk is back after retention by {by}", None, AT_MOST, 60.0
-    yield "disk against live records, in one retention class", None, AT_MOST, 1.3
+    yield "disk against live records, in one retention class", None, AT_MOST, LIVE_MAX
     yield "disk against live records, in two retention classes", None, AT_MOST, 2.0
     yield "1,000 topics of 3 partitions created", "peer", AT_MOST, 0.5
     yield "a page of the list of 10,000 topics over HTTP", None, AT_MOST, 50.0
     yield "metrics looked at every 15 s, 10,000 topics", None, AT_MOST, 1.0
     yield "p99 meanwhile against before and after", None, AT_MOST, 1.5
-    for what, most in ("memory of a node", 1074.0), ("records not acknowledged in the end", 0.0), ("suspicions, elections and other alarms", 0.0), ("until the p99 is no more than twice that before", 10.0):
-        yield f"512 MiB under way: {what}", None, ALWAYS_AT_MOST, most
+    for loop in CLOSED_LOOP, OPEN_LOOP:
+        yield f"{loop}: memory of a node", None, ALWAYS_AT_MOST, 1074.0
+        for what in "records not acknowledged in the end", "records more or fewer than acknowledged", "suspicions, elections and other alarms":
+            yield f"{loop}: {what}", None, ALWAYS_AT_MOST, 0.0
+        yield f"{loop}: until the p99 is no more than twice that before", None, ALWAYS_AT_MOST, 10.0
     yield "10,000 partitions created, and led", None, AT_MOST, 5.0
     yield "CPU of an idle node with 10,000 partitions", None, AT_MOST, 5.0
     yield "memory of an idle partition, of 10,000", None, AT_MOST, 8.0
