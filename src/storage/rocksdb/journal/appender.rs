@@ -4,6 +4,10 @@
 //! through it, and one of 1 MB four times the CPU (ext4). So it is written with O_DIRECT, where the file system can. That takes whole blocks: the last one is
 //! filled up with zeros, and written again with what follows, as the page cache would do it. What is not to be synced goes through the page cache, and waits
 //! for no disk; the kernel keeps the two ways in order, since they are taken one after the other.
+//!
+//! A sync of a file that has grown has to write its inode too, and commit the file system's journal where there is one. So where commits are small, one that makes the file longer
+//! writes zeros ahead, into which the next ones go: a quarter less CPU and time for each (ext4). Blocks that are only allocated (`fallocate`) gain nothing, as
+//! their first write changes the inode as well. For large commits it would double what is written.
 
 use super::super::super::log_store::Durability;
 use super::buffer::{BLOCK, Buffer};
@@ -13,6 +17,12 @@ use std::os::unix::fs::FileExt;
 
 /// Written at once.
 const BUFFER: usize = 2 << 20;
+/// A synced write of no more than this is a small one.
+const SMALL: usize = 3 * BLOCK;
+/// After so many of them in a row, more are expected ...
+const SMALL_IN_A_ROW: usize = 16;
+/// ... and so many zeros are written ahead.
+const AHEAD: usize = 64 << 10;
 
 /// The end of a file. Of no use after an error.
 pub struct Appender {
@@ -22,12 +32,15 @@ pub struct Appender {
     buffer: Buffer,
     filled: usize,
     block: u64,
+    /// Of the file, with the zeros at its end.
+    size: u64,
+    small_in_a_row: usize,
 }
 
 impl Appender {
     /// Of an empty file, opened in both ways.
     pub fn new(cached: File, direct: Option<File>) -> Self {
-        Self { cached, direct, buffer: Buffer::new(BUFFER), filled: 0, block: 0 }
+        Self { cached, direct, buffer: Buffer::new(BUFFER), filled: 0, block: 0, size: 0, small_in_a_row: 0 }
     }
 
     /// Bytes appended.
@@ -62,7 +75,14 @@ impl Appender {
 
     /// Leaves in the buffer the block that is not full.
     fn write(&mut self, durability: Durability) -> io::Result<()> {
-        let blocks = &mut self.buffer[..self.filled.next_multiple_of(BLOCK)];
+        let mut length = self.filled.next_multiple_of(BLOCK);
+        let is_small = durability == Durability::Fsync && length <= SMALL;
+        self.small_in_a_row = if is_small { self.small_in_a_row + 1 } else { 0 };
+        if self.small_in_a_row > SMALL_IN_A_ROW && self.block + length as u64 > self.size {
+            length += AHEAD;
+        }
+        self.size = self.size.max(self.block + length as u64);
+        let blocks = &mut self.buffer[..length];
         blocks[self.filled..].fill(0);
         let direct = self.direct.as_ref().filter(|_| durability == Durability::Fsync);
         direct.unwrap_or(&self.cached).write_all_at(blocks, self.block)?;

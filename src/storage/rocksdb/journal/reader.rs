@@ -1,15 +1,18 @@
 //! Reads batches out of segments: those that lie near each other at once, into memory that is handed on as it is.
 //!
 //! A file is opened for each read, so their number is bound by no limit of descriptors. The active one is read past the page cache, as it is written; the
-//! others never change, and are read through it: the kernel reads ahead, and readers of logs that were written side by side share what it has read. (Reading all past it cost as much CPU, and was slower.)
+//! others never change, and are read through it. The kernel reads ahead of a log that lies in one piece. Where it lies between others, the kernel is told all the pieces of
+//! a read first, so that the disk fetches them side by side. None of it goes through the tail cache. (Reading all past the page cache cost as much CPU, and was slower.)
 
 use super::buffer::{BLOCK, Buffer};
 use super::location::Location;
 use super::segment::{SegmentId, Segments};
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
+use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
@@ -33,16 +36,15 @@ impl<'a> Reader<'a> {
     pub fn read(&self, locations: &[Location]) -> io::Result<Vec<Bytes>> {
         let mut found =
             Found { batches: Vec::with_capacity(locations.len()), buffer: None, filled: 0, in_buffer: Vec::new() };
-        for mut rest in locations.chunk_by(|one, other| one.segment == other.segment) {
-            let Some(segment) = self.open(rest[0].segment)? else {
-                found.in_buffer.extend(rest.iter().map(|_| 0..0));
+        for of_one in locations.chunk_by(|one, other| one.segment == other.segment) {
+            let Some(segment) = self.open(of_one[0].segment)? else {
+                found.in_buffer.extend(of_one.iter().map(|_| 0..0));
                 continue;
             };
-            while !rest.is_empty() {
-                let (run, later) = rest.split_at(run_length(rest));
-                found.read(&segment, run)?;
-                rest = later;
+            if run_length(of_one) < of_one.len() {
+                runs(of_one).for_each(|run| segment.announce(run));
             }
+            runs(of_one).try_for_each(|run| found.read(&segment, run))?;
         }
         found.cut();
         Ok(found.batches)
@@ -61,6 +63,11 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Those that are read at once.
+fn runs(mut rest: &[Location]) -> impl Iterator<Item = &[Location]> {
+    std::iter::from_fn(move || if rest.is_empty() { None } else { rest.split_off(..run_length(rest)) })
+}
+
 /// How many of them are read at once: at least one.
 fn run_length(locations: &[Location]) -> usize {
     let begin = locations[0].range().start;
@@ -76,6 +83,17 @@ struct OpenSegment {
     bytes: u64,
     /// Reads begin and end at multiples of it.
     block: u64,
+}
+
+impl OpenSegment {
+    /// It is going to be read.
+    fn announce(&self, run: &[Location]) {
+        let (begin, end) = (run[0].range().start, run[run.len() - 1].range().end);
+        if let (1, Some(length)) = (self.block, NonZeroU64::new(end - begin)) {
+            // Only advice: the read tells what is wrong.
+            let _ = fadvise(&self.file, begin, Some(length), Advice::WillNeed);
+        }
+    }
 }
 
 /// The batches of one read: those that are done, then those in the buffer.

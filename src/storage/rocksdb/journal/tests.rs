@@ -64,6 +64,22 @@ fn batches_of_every_size_come_back_however_they_were_written() {
 }
 
 #[test]
+fn small_commits_seldom_make_the_file_longer_and_all_are_replayed() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, partition) = (open(temp.path()), new_partition());
+    let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
+    let mut sizes = Vec::new();
+    // The large one lies partly in zeros that were written ahead, partly behind them.
+    for bytes in [[3000; 100].as_slice(), &[100_000], &[3000; 100]].concat() {
+        put(&log, vec![7; bytes]);
+        sizes.push(newest_journal(temp.path()).metadata().unwrap().len());
+    }
+    sizes.dedup();
+    assert!(sizes.len() < 50, "{sizes:?}");
+    assert_eq!(recovered(image_of(temp.path()).path(), partition), (false, 201));
+}
+
+#[test]
 fn a_block_that_is_missing_anywhere_leaves_a_prefix_and_is_loss_unless_it_is_the_last_commit() {
     let temp = tempfile::tempdir().unwrap();
     let (store, partition) = (open(temp.path()), new_partition());

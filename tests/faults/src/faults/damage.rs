@@ -178,22 +178,29 @@ fn named(file: &Path) -> String {
     parts.into_iter().rev().collect::<Vec<_>>().join("/")
 }
 
+/// Its length without the zeros that a journal has ahead. A few stay: a record may end with some.
+fn written(file: &Path) -> Result<u64> {
+    let content = fs::read(file)?;
+    let zeros = content.iter().rev().take_while(|byte| **byte == 0).count();
+    Ok((content.len() - zeros.saturating_sub(64)) as u64)
+}
+
 fn tear(file: &Path, random: &mut StdRng) -> Result<String> {
     let garbage: Vec<u8> = (0..random.random_range(1..5000)).map(|_| random.random()).collect();
-    let length = fs::metadata(file)?.len();
+    let length = written(file)?;
     OpenOptions::new().write(true).open(file)?.write_all_at(&garbage, length)?;
     Ok(format!("{} bytes behind the {length} of {}", garbage.len(), named(file)))
 }
 
 fn cut(file: &Path) -> Result<String> {
-    let length = fs::metadata(file)?.len();
+    let length = written(file)?;
     OpenOptions::new().write(true).open(file)?.set_len(length / 2)?;
     Ok(format!("{} cut from {length} bytes to {}", named(file), length / 2))
 }
 
 /// Not in the first bytes nor in the last ones: something follows.
 fn flip(file: &Path, random: &mut StdRng) -> Result<String> {
-    let length = fs::metadata(file)?.len();
+    let length = written(file)?;
     let (at, bit) = (random.random_range(length / 4..=length / 2), random.random_range(0..8));
     flip_bit(&OpenOptions::new().read(true).write(true).open(file)?, at, bit)?;
     Ok(format!("bit {bit} of byte {at} of {length} in {} flipped", named(file)))
