@@ -180,7 +180,12 @@ fn difference(key: ApiKey) -> &'static str {
             "with `require_stable`, a broker that is not the coordinator also calls each partition unstable: only so does librdkafka ask again"
         }
         ApiKey::Produce => {
-            "for ten minutes after an election, a producer that the partition does not know, and that does not begin at sequence 0, hears NOT_LEADER_OR_FOLLOWER once: its first batch may be under way"
+            "for ten minutes after an election, a producer that the partition does not know, and that does not begin at sequence 0, hears NOT_LEADER_OR_FOLLOWER once: its first batch may be under way. \
+             A batch's checksum and header are checked, its single records only for a compacted topic: elsewhere malformed records under a right checksum are stored, \
+             and of the times only the first and the largest have to be within bounds. What has to be unpacked may have a fifteenth of `memory.budget` (64 MiB)"
+        }
+        ApiKey::IncrementalAlterConfigs => {
+            "an unknown operation is INVALID_REQUEST, where Kafka says UNKNOWN_SERVER_ERROR"
         }
         ApiKey::FindCoordinator => "6 is for share groups",
         ApiKey::ApiVersions => "5 lets a client name the node it means (KIP-1242)",

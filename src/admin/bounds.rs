@@ -8,11 +8,13 @@
 //! | time in which a client takes nothing of an answer | the connection is closed |
 
 use super::Problem;
-use axum::body::{Body, to_bytes};
+use super::memory::{BODY_COST, Held, Memory};
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use futures_util::StreamExt;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -43,22 +45,36 @@ impl Default for Bounds {
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Wait for all of a body, before anything is done about it. Only a stream of records is worked on while it comes.
-pub async fn whole_body(State(bounds): State<Bounds>, request: Request, next: Next) -> Response {
+pub async fn whole_body(
+    State((bounds, memory)): State<(Bounds, Memory)>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
     if request.uri().path().ends_with("/records") {
-        return next.run(request).await;
+        return Ok(next.run(request).await);
     }
-    let (head, body) = request.into_parts();
-    match timeout(bounds.body_time, to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(body)) => next.run(Request::from_parts(head, Body::from(body))).await,
-        Ok(Err(_)) => {
+    let ((head, body), mut held) = (request.into_parts(), memory.hold());
+    let whole = timeout(bounds.body_time, gather(body, &mut held)).await.map_err(|_| {
+        let detail = format!("the body of the request has not come within {:?}", bounds.body_time);
+        Problem::new(StatusCode::REQUEST_TIMEOUT, detail)
+    })??;
+    Ok(next.run(Request::from_parts(head, Body::from(whole))).await)
+}
+
+/// Memory is taken for what has come, not for what is announced.
+async fn gather(body: Body, held: &mut Held) -> Result<Vec<u8>, Problem> {
+    let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
+    while let Some(piece) = pieces.next().await {
+        whole.extend_from_slice(
+            &piece.map_err(|error| Problem::bad_request(format!("the body of the request is broken: {error}")))?,
+        );
+        if whole.len() > BODY_BYTES_MAX {
             let detail = format!("the body of the request has more than {BODY_BYTES_MAX} bytes");
-            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail).into_response()
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
         }
-        Err(_) => {
-            let detail = format!("the body of the request has not come within {:?}", bounds.body_time);
-            Problem::new(StatusCode::REQUEST_TIMEOUT, detail).into_response()
-        }
+        held.grow_to(whole.len() * BODY_COST)?;
     }
+    Ok(whole)
 }
 
 /// What is answered on a connection for probes.

@@ -81,11 +81,10 @@ impl Drop for Open {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{Fake, get_of, post_of};
-    use super::super::{AdminConfig, HostNames, router, scenario::Scenario};
+    use super::super::{router, scenario::Scenario, tests::config};
     use super::*;
     use axum::routing::post;
     use futures_util::FutureExt;
-    use rookery_raft::ids::NodeId;
     use std::net::SocketAddr;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::sleep;
@@ -103,8 +102,7 @@ mod tests {
         scenario.create("orders", &[1]);
         let topic = format!("/v3/clusters/{}/topics/orders", scenario.image.cluster.cluster_id().unwrap());
         let fake = Arc::new(Fake { image: scenario.image, ..Fake::default() });
-        let config = AdminConfig { node_id: NodeId(1), names: HostNames::from_iter(["n"]) };
-        let (app, stop) = (router(config, bounds, fake.clone(), fake), CancellationToken::new());
+        let (app, stop) = (router(config(1), bounds, fake.clone(), fake), CancellationToken::new());
         tokio::spawn(serve(TcpListener::from_std(listener).unwrap(), app, bounds, stop.clone()));
         (address, topic, stop.drop_guard())
     }

@@ -15,7 +15,7 @@
 //! What a node has in its metadata it answers from there. For the rest this room is a Kafka client of the cluster ([`kafka`]): so any
 //! node answers any request, and what is checked is checked in one place, by the handlers of Kafka's requests.
 //!
-//! There are neither users nor encryption. What keeps web pages out is in [`guard`], what one client can take from others in [`bounds`].
+//! There are neither users nor encryption. What keeps web pages out is in [`guard`], what one client can take from others in [`bounds`] and [`memory`].
 
 mod bounds;
 mod cluster;
@@ -24,6 +24,7 @@ mod elections;
 pub mod events;
 mod guard;
 mod kafka;
+mod memory;
 mod moves;
 mod named;
 mod openapi;
@@ -49,11 +50,13 @@ pub use segment::segment;
 pub use time::parse_rfc3339;
 
 use crate::broker::VoterChange;
+use crate::replica::Unpackers;
 use axum::http::StatusCode;
 use axum::{Router, middleware};
 use bounds::Bounds;
 use futures_util::future::BoxFuture;
 use kafka::Kafka;
+use memory::Memory;
 use producers::Producers;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
@@ -93,13 +96,17 @@ pub trait NodeActions: Send + Sync + 'static {
     fn scrub_now(&self) -> Result<bool, Problem>;
 }
 
-/// Who this node is to those who ask.
+/// Who this node is to those who ask, and what it may spend on them.
 #[derive(Debug, Clone)]
 pub struct AdminConfig {
     /// `node.id`.
     pub node_id: NodeId,
     /// By which names it may be called.
     pub names: HostNames,
+    /// Its part of `memory.budget`.
+    pub memory_bytes: usize,
+    /// Where records that are read are unpacked.
+    pub unpackers: Unpackers,
 }
 
 #[derive(Clone)]
@@ -111,6 +118,8 @@ struct Api {
     /// Places for streams of records that are written.
     streams: Arc<Semaphore>,
     bounds: Bounds,
+    memory: Memory,
+    unpackers: Unpackers,
 }
 
 /// Each may hold some records at a time.
@@ -131,10 +140,13 @@ pub async fn serve(
 
 /// The routes.
 fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions: Arc<dyn NodeActions>) -> Router {
+    let memory = Memory::new(config.memory_bytes);
     let api = Api {
         kafka: Arc::new(Kafka::new(config.node_id, view.clone())),
         producers: Arc::default(),
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+        memory: memory.clone(),
+        unpackers: config.unpackers,
         bounds,
         view,
         actions,
@@ -144,7 +156,8 @@ fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions:
         .method_not_allowed_fallback(|| async {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the resource does not know this method")
         })
-        .layer(middleware::from_fn_with_state(bounds, bounds::whole_body))
+        .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
+        .layer(middleware::from_fn_with_state(memory, memory::count_answer))
         .layer(middleware::from_fn_with_state(config.names, guard::check))
         .with_state(api)
 }

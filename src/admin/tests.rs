@@ -57,6 +57,11 @@ impl NodeActions for Fake {
     }
 }
 
+pub(super) fn config(node: i32) -> AdminConfig {
+    let names = HostNames::from_iter(["n"]);
+    AdminConfig { node_id: NodeId(node), names, memory_bytes: 64 << 20, unpackers: Unpackers::default() }
+}
+
 async fn ask(reasons: &[&str], request: &str) -> String {
     let reasons = reasons.iter().map(|r| (*r).to_owned()).collect();
     ask_of(Fake { reasons, ..Fake::default() }, request).await
@@ -65,7 +70,7 @@ async fn ask(reasons: &[&str], request: &str) -> String {
 pub(super) async fn ask_of(fake: Fake, request: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (fake, config) = (Arc::new(fake), AdminConfig { node_id: NodeId(7), names: HostNames::from_iter(["n"]) });
+    let (fake, config) = (Arc::new(fake), config(7));
     let stop = CancellationToken::new();
     let served = tokio::spawn(serve(listener, config, fake.clone(), fake, stop.clone()));
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -144,9 +149,8 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
 #[test]
 fn every_route_is_documented_and_every_documented_path_is_routed() {
     let fake = Arc::new(Fake::default());
-    let config = AdminConfig { node_id: NodeId(7), names: HostNames::default() };
     // The only place where a router tells its routes.
-    let told = format!("{:?}", router(config, Bounds::default(), fake.clone(), fake));
+    let told = format!("{:?}", router(config(7), Bounds::default(), fake.clone(), fake));
     let (told, _fallbacks) = told.split_once("fallback_router").unwrap();
     let routed: BTreeSet<&str> = told.split('"').filter(|text| text.starts_with('/')).collect();
     let mut document = openapi::document();

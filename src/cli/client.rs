@@ -29,12 +29,16 @@ pub struct KafkaClient {
 impl KafkaClient {
     /// A client of the nodes at these addresses.
     pub fn new(bootstrap: Bootstrap) -> KafkaClient {
-        let config = ClientConfig {
-            client_id: CLIENT_ID,
-            answer_max: PATIENCE,
-            connections_max: 1,
-            silence: Some(tell_for_whom_it_waits()),
-        };
+        Self::with(bootstrap, Some(tell_for_whom_it_waits()))
+    }
+
+    /// One of many: it does not say for whom it waits.
+    pub fn quiet(bootstrap: Bootstrap) -> KafkaClient {
+        Self::with(bootstrap, None)
+    }
+
+    fn with(bootstrap: Bootstrap, silence: Option<Silence>) -> KafkaClient {
+        let config = ClientConfig { client_id: CLIENT_ID, answer_max: PATIENCE, connections_max: 1, silence };
         KafkaClient { cluster: Cluster::new(bootstrap, config) }
     }
 

@@ -5,13 +5,16 @@
 //! | what | part | when it is used up |
 //! |---|---|---|
 //! | requests that are read or worked on (`queued.max.request.bytes`) | 4/15 | sockets are not read |
-//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 4/15 | fetches wait |
-//! | the index and small batches, until they are flushed | 4/15, at most 256 MiB | appends wait |
+//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 3/15 | fetches wait |
+//! | the index and small batches, until they are flushed | 2/15, at most 256 MiB | appends wait |
 //! | writes that wait for the disk | 2/15 | appends are refused, to be tried again |
 //! | recent batches for readers at the tail (`log.cache.bytes`) | 1/15 | the oldest go |
+//! | batches that are unpacked; one may unpack to half of it | 2/15 | they wait |
+//! | large requests and answers of the HTTP API | 1/15 | 503, to be tried again |
 //!
-//! So no kind of client can take another one's memory, and nobody waits for a part while holding another. What has a name of its own and is set by it is what it is
-//! set to; the others keep their parts. Nothing is refused for want of the node's own part: many connections (12 KiB each), partitions (2 KiB) and groups come on top of it.
+//! So no kind of client can take another one's memory; and who holds what others wait for does not wait for them. What has a name of its own and is set by it is what it is
+//! set to; the others keep their parts. Nothing is refused for want of the node's own part: many connections (12 KiB each), partitions (2 KiB) and groups come on top of it, as do the messages
+//! between nodes, which must never wait for clients: with each other broker one fetch either way (`replica.fetch.response.max.bytes`, by default a thirtieth at most).
 
 use super::ConfigError;
 use super::sources::{Settings, Source};
@@ -41,6 +44,10 @@ pub struct MemoryShares {
     pub commit_queue: usize,
     /// `log.cache.bytes`.
     pub log_cache: usize,
+    /// Batches that are unpacked.
+    pub unpacking: usize,
+    /// Large requests and answers of the HTTP API.
+    pub http: usize,
 }
 
 impl MemoryShares {
@@ -49,7 +56,7 @@ impl MemoryShares {
         Self::of_machine(s, machine_bytes())
     }
 
-    /// Bytes of requests that may wait for their answers before connections are muted: far from filling the disk's queue, and by default half of the tail cache.
+    /// Bytes of requests that may wait for their answers before connections are muted: twice as much does not fill the disk's queue, and is by default the tail cache.
     pub fn backlog(&self) -> usize {
         self.commit_queue / 4
     }
@@ -67,18 +74,20 @@ impl MemoryShares {
         };
         let shares = Self {
             requests: or_set("queued.max.request.bytes", 4)?,
-            answers: or_set("queued.max.response.bytes", 4)?,
-            write_buffers: part(4).min(WRITE_BUFFERS_MAX),
+            answers: or_set("queued.max.response.bytes", 3)?,
+            write_buffers: part(2).min(WRITE_BUFFERS_MAX),
             commit_queue: part(2),
             log_cache: or_set("log.cache.bytes", 1)?,
+            unpacking: part(2),
+            http: part(1),
         };
-        let Self { requests, answers, write_buffers, commit_queue, log_cache } = shares;
-        let all = [requests, answers, write_buffers, commit_queue, log_cache]
+        let Self { requests, answers, write_buffers, commit_queue, log_cache, unpacking, http } = shares;
+        let all = [requests, answers, write_buffers, commit_queue, log_cache, unpacking, http]
             .into_iter()
             .fold(OWN as usize, usize::saturating_add);
         if s.number::<u64>(NAME)? != 0 && all as u64 > budget {
             return Err(ConfigError::Conflict(format!(
-                "{NAME} ({budget}) is less than what its parts would take ({all}): requests {requests}, answers {answers}, log.cache.bytes {log_cache}, {} to write, and {OWN} for the node itself: \
+                "{NAME} ({budget}) is less than what its parts would take ({all}): requests {requests}, answers {answers}, log.cache.bytes {log_cache}, {} to write, {unpacking} to unpack, {http} for HTTP, and {OWN} for the node itself: \
                  raise it, or lower what is set by name",
                 write_buffers.saturating_add(commit_queue)
             )));
@@ -111,18 +120,21 @@ mod tests {
         MemoryShares::of_machine(&settings, Some(machine * MIB)).map_err(|error| error.to_string())
     }
 
-    fn mib(shares: MemoryShares) -> [usize; 5] {
-        let MemoryShares { requests, answers, write_buffers, commit_queue, log_cache } = shares;
-        [requests, answers, write_buffers, commit_queue, log_cache].map(|bytes| bytes >> 20)
+    fn mib(shares: MemoryShares) -> [usize; 7] {
+        let MemoryShares { requests, answers, write_buffers, commit_queue, log_cache, unpacking, http } = shares;
+        [requests, answers, write_buffers, commit_queue, log_cache, unpacking, http].map(|bytes| bytes >> 20)
     }
 
     #[test]
     fn a_budget_is_shared_out_and_fits_the_machine() {
-        assert_eq!(mib(shares(&[], 64_000).unwrap()), [256, 256, 256, 128, 64]);
-        assert_eq!(mib(shares(&[], 1024).unwrap()), [119, 119, 119, 59, 29], "half of what there is");
-        assert_eq!(mib(shares(&[("memory.budget", "4294967296")], 1024).unwrap()), [1075, 1075, 256, 537, 268]);
+        assert_eq!(mib(shares(&[], 64_000).unwrap()), [256, 192, 128, 128, 64, 128, 64]);
+        assert_eq!(mib(shares(&[], 1024).unwrap()), [119, 89, 59, 59, 29, 59, 29], "half of what there is");
+        assert_eq!(
+            mib(shares(&[("memory.budget", "4294967296")], 1024).unwrap()),
+            [1075, 806, 256, 537, 268, 537, 268]
+        );
         let named = [("log.cache.bytes", "1048576"), ("queued.max.request.bytes", "2097152")];
-        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 256, 256, 128, 1]);
+        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 192, 128, 128, 1, 128, 64]);
     }
 
     #[test]

@@ -513,9 +513,13 @@ fn the_load_of_a_node_stays_flat_with_a_hundred_nodes() {
 #[test]
 #[ignore = "a measurement"]
 fn growth() {
-    eprintln!("| nodes | sent by each, a second | a death is known to somebody, to everybody |\n|---|---|---|");
+    eprintln!("| nodes | sent by each, a second | somebody knows of a death, s | everybody, s |\n|---|---|---|---|");
     for size in [3, 10, 100, 1000] {
         let Cost { bytes, datagrams, first, all } = cost_of(World::acquainted(14, size));
-        eprintln!("| {size} | {bytes} bytes in {datagrams} datagrams | {first:.2?}, {all:.2?} |");
+        eprintln!(
+            "| {size} | {bytes} bytes in {datagrams} datagrams | {:.2} | {:.2} |",
+            first.as_secs_f64(),
+            all.as_secs_f64()
+        );
     }
 }

@@ -73,7 +73,6 @@ pub struct Handlers {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub(crate) fetch_sessions: Arc<fetch::FetchSessions>,
-    pub(crate) packers: packing::Packers,
 }
 
 /// One request's surroundings.
@@ -108,7 +107,7 @@ impl Handlers {
     /// Handlers over the rooms below.
     pub fn new(broker: Arc<Broker>, replicas: Arc<ReplicaManager>, groups: Arc<GroupCoordinator<ReplicaLog>>) -> Self {
         let fetch_sessions = Arc::new(fetch::FetchSessions::new(broker.config.limits.fetch_sessions));
-        Self { broker, replicas, groups, fetch_sessions, packers: packing::Packers::default() }
+        Self { broker, replicas, groups, fetch_sessions }
     }
 
     fn read(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Result<(RequestContext, RequestKind), Handled> {

@@ -1,16 +1,16 @@
-//! Packs batches by the codec that their topic asks for (`compression.type`), where their producer used another.
+//! What a produce may have to unpack a batch for: the keys that a compacted topic requires, and the codec that a topic asks for (`compression.type`).
 //!
-//! That takes a core for milliseconds and as much memory as the records unpack to, so it is done on threads for such work, for as many batches at once as
-//! there are cores. The connection waits meanwhile: its appends must keep their order.
+//! That is left to the node's [`Unpackers`]. The connection waits meanwhile: its appends must keep their order. `None` always means that the process is ending.
 
-use crate::storage::blocking;
+use crate::replica::Unpackers;
+use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, ProduceRules, RecordBatch};
 use rookery_protocol::compression::Compression;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
-use std::sync::Arc;
-use std::thread::available_parallelism;
-use tokio::sync::Semaphore;
+
+/// A batch that unpacks to no more is checked on the spot: that is quicker than to hand it over.
+const PLAIN_BYTES_AT_ONCE: usize = 256 << 10;
 
 /// How a topic's batches are packed.
 #[derive(Clone, Copy, Debug)]
@@ -37,39 +37,36 @@ impl Packing {
     }
 }
 
-/// Room for what is packed now.
-#[derive(Clone)]
-pub struct Packers(Arc<Semaphore>);
-
-impl Default for Packers {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from))))
+/// The batch of a produce, if it keeps the rules.
+pub async fn check(
+    unpackers: &Unpackers,
+    records: Bytes,
+    rules: ProduceRules,
+) -> Option<Result<RecordBatch, BatchError>> {
+    let within = |records, rules, plain_bytes_max| {
+        RecordBatch::from_produce(records, &ProduceRules { plain_bytes_max, ..rules })
+    };
+    match within(records.clone(), rules.clone(), PLAIN_BYTES_AT_ONCE) {
+        Err(error) if error.is_beyond_limit() => {
+            unpackers.run(move |limit| within(records, rules, limit), BatchError::is_beyond_limit).await
+        }
+        checked => Some(checked),
     }
 }
 
-impl Packers {
-    /// The batch in the topic's codec. `None`: this process is ending.
-    pub async fn pack(
-        &self,
-        batch: RecordBatch,
-        Packing { codec, level }: Packing,
-        rules: &ProduceRules,
-    ) -> Option<Result<RecordBatch, BatchError>> {
-        if matches!(batch.header().compression(), Ok(present) if present == codec) {
-            return Some(Ok(batch));
-        }
-        let room = self.0.clone().acquire_owned().await.ok()?;
-        let (limit, max) = (rules.plain_bytes_max, rules.batch_bytes_max);
-        let packed = blocking(move || {
-            // Whoever has asked may have gone: the work goes on, and takes its room until it is done.
-            let _room = room;
-            batch.repack(codec, level, limit)
-        });
-        let packed = packed.await?;
-        // It may have become larger.
-        Some(packed.and_then(|batch| match batch.size() {
-            size if size > max => Err(BatchError::TooLarge { size, max }),
-            _ => Ok(batch),
-        }))
+/// The batch in the topic's codec, in which it may have `max` bytes.
+pub async fn pack(
+    unpackers: &Unpackers,
+    batch: RecordBatch,
+    Packing { codec, level }: Packing,
+    max: usize,
+) -> Option<Result<RecordBatch, BatchError>> {
+    if matches!(batch.header().compression(), Ok(present) if present == codec) {
+        return Some(Ok(batch));
     }
+    let repack = move |limit| match batch.repack(codec, level, limit)? {
+        packed if packed.size() > max => Err(BatchError::TooLarge { size: packed.size(), max }),
+        packed => Ok(packed),
+    };
+    unpackers.run(repack, BatchError::is_beyond_limit).await
 }

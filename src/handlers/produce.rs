@@ -13,14 +13,14 @@
 //! what was refused and only waits for the other partitions of its request, by the budget alone: that is why places are counted.
 
 use super::endpoints::{alive_endpoint, leader_of};
-use super::packing::Packing;
+use super::packing::{self, Packing};
 use super::{Handlers, RequestContext};
 use crate::net::{Handled, RequestBytes};
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, ReplicaError, RequiredAcks};
 use crate::storage::{AppendInfo, AppendOrigin};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use rookery_protocol::batch::{BatchError, ProduceRules, RecordBatch, TimestampType};
+use rookery_protocol::batch::{BatchError, ProduceRules, TimestampType};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
@@ -199,7 +199,9 @@ async fn append(
     };
     let rules = rules(configs, image, topic, timestamp_type);
     let records = data.records.map(|r| r.into_bytes()).unwrap_or_default();
-    let mut batch = RecordBatch::from_produce(records, &rules)?;
+    let (unpackers, bytes_max) = (handlers.replicas.unpackers(), rules.batch_bytes_max);
+    // Nothing comes of it only when this process ends.
+    let mut batch = packing::check(unpackers, records, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
     if batch.header().is_transactional() {
         return Err(Refusal {
             code: ErrorCode::InvalidTxnState.code(),
@@ -210,9 +212,7 @@ async fn append(
         return Err(ErrorCode::UnsupportedCompressionType.into());
     }
     if let Some(packing) = Packing::of(configs, image, &topic.name) {
-        let packed = handlers.packers.pack(batch, packing, &rules).await;
-        // Nothing comes of it only when this process ends.
-        batch = packed.ok_or(ErrorCode::NotLeaderOrFollower)??;
+        batch = packing::pack(unpackers, batch, packing, bytes_max).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
     }
     let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();

@@ -1,18 +1,18 @@
-//! The bytes of all requests that a node works on: a budget of three parts.
+//! The bytes of all requests that a node works on: a budget of four parts.
 //!
 //! | part | for | how long |
 //! |---|---|---|
-//! | half | frames of up to [`FRAME_STEP_BYTES`] | while they arrive, and while a handler works on them |
+//! | a thirty-second | frames of up to [`TINY_BYTES`] that find no room in the next | as those |
+//! | the rest of a half | frames of up to [`FRAME_STEP_BYTES`] | while they arrive, and while a handler works on them |
 //! | an eighth | the first step of larger ones | until there is room for the whole |
 //! | the rest | larger ones | as the small ones |
 //!
 //! Almost everything that keeps a cluster alive is small (heartbeats, fetches, commits, most produces), and nothing that sends large frames, however
-//! slowly, can take it any room. Each part is first come, first served. A frame that is larger than its part counts as all of it.
+//! slowly, can take it any room; nor do heartbeats and metadata stand in line behind producers who wait for the disk. Each part is first come, first served. A frame that is larger than its part counts as all of it.
 //!
 //! Whatever is in memory is counted. Who waits for the whole of a large frame holds its first step, and who has the whole waits for nothing: so nobody
 //! can wait in a circle.
 
-use super::backlog::Backlog;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -20,14 +20,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// A frame of more than this is a large one. Of a large one, so much must have arrived before there is room for the rest of it.
 pub(super) const FRAME_STEP_BYTES: usize = 1 << 20;
 
+/// A frame of no more than this is a tiny one.
+pub(super) const TINY_BYTES: usize = 8 << 10;
+
 /// Bytes that requests may occupy, all connections together. Cloning shares it.
 #[derive(Clone, Debug)]
 pub struct RequestBudget {
+    tiny: Part,
     small: Part,
     first_steps: Part,
     large: Part,
     waiting: Arc<AtomicUsize>,
-    backlog: Arc<Backlog>,
 }
 
 #[derive(Clone, Debug)]
@@ -45,48 +48,36 @@ pub struct RequestBytes {
 impl RequestBudget {
     /// A budget of so many bytes.
     pub fn new(total: usize) -> Self {
-        let total = total.clamp(8, Semaphore::MAX_PERMITS);
-        let (small, first_steps) = (total / 2, total / 8);
-        Self::of_parts([small, first_steps, total - small - first_steps])
+        let total = total.clamp(32, Semaphore::MAX_PERMITS);
+        let (tiny, half, first_steps) = (total / 32, total / 2, total / 8);
+        Self::of_parts([tiny, half - tiny, first_steps, total - half - first_steps])
     }
 
-    pub(super) fn of_parts(parts: [usize; 3]) -> Self {
-        let [small, first_steps, large] = parts.map(Part::new);
-        Self { small, first_steps, large, waiting: Arc::default(), backlog: Arc::new(Backlog::new(usize::MAX)) }
-    }
-
-    /// Connections are muted while requests of more than so many bytes wait for their answers.
-    #[must_use]
-    pub fn with_backlog(self, bytes: usize) -> Self {
-        Self { backlog: Arc::new(Backlog::new(bytes)), ..self }
-    }
-
-    /// Requests that wait for their answers, with or without their bytes.
-    pub(super) fn backlog(&self) -> &Backlog {
-        &self.backlog
+    pub(super) fn of_parts(parts: [usize; 4]) -> Self {
+        let [tiny, small, first_steps, large] = parts.map(Part::new);
+        Self { tiny, small, first_steps, large, waiting: Arc::default() }
     }
 
     /// Waits until there is room for a whole frame of so many bytes, and takes it. First come, first served.
     pub async fn take(&self, bytes: usize) -> RequestBytes {
+        let _waits = Waits::begin(&self.waiting);
         let part = if bytes <= FRAME_STEP_BYTES { &self.small } else { &self.large };
-        self.take_of(part, bytes).await
+        tokio::select! {
+            biased;
+            taken = part.take(bytes) => taken,
+            taken = self.tiny.take(bytes), if bytes <= TINY_BYTES => taken,
+        }
     }
 
     /// Waits until there is room for the first step of a large frame, and takes it.
     pub(super) async fn take_first_step(&self) -> RequestBytes {
-        self.take_of(&self.first_steps, FRAME_STEP_BYTES).await
-    }
-
-    async fn take_of(&self, part: &Part, bytes: usize) -> RequestBytes {
-        let count = u32::try_from(bytes.min(part.total)).unwrap_or(u32::MAX);
         let _waits = Waits::begin(&self.waiting);
-        let permit = Arc::clone(&part.free).acquire_many_owned(count).await.expect("the semaphore is never closed");
-        RequestBytes { permit }
+        self.first_steps.take(FRAME_STEP_BYTES).await
     }
 
     /// Bytes in use now.
     pub fn in_use(&self) -> usize {
-        [&self.small, &self.first_steps, &self.large]
+        [&self.tiny, &self.small, &self.first_steps, &self.large]
             .map(|part| part.total - part.free.available_permits())
             .iter()
             .sum()
@@ -101,6 +92,12 @@ impl RequestBudget {
 impl Part {
     fn new(total: usize) -> Self {
         Self { free: Arc::new(Semaphore::new(total)), total }
+    }
+
+    async fn take(&self, bytes: usize) -> RequestBytes {
+        let count = u32::try_from(bytes.min(self.total)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.free).acquire_many_owned(count).await.expect("the semaphore is never closed");
+        RequestBytes { permit }
     }
 }
 
@@ -145,11 +142,13 @@ mod tests {
         assert_eq!(budget.in_use(), 3 * MIB);
         let mut waits = Box::pin(budget.take(MIB + 1));
         assert!((&mut waits).now_or_never().is_none());
-        let small: Vec<_> = (0..4).map(|_| now(&budget, MIB).unwrap()).collect();
-        assert!(now(&budget, 1).is_none(), "this half is spent as well");
+        let small: Vec<_> = (0..4).map(|_| now(&budget, MIB / 16 * 15).unwrap()).collect();
+        assert!(now(&budget, TINY_BYTES + 1).is_none(), "this half is spent as well");
+        let tiny: Vec<_> = std::iter::from_fn(|| now(&budget, TINY_BYTES)).collect();
+        assert_eq!(tiny.len(), 32, "but for tiny ones");
         drop(larger_than_its_half);
         assert!(waits.now_or_never().is_some() && now(&budget, 1).is_none());
-        drop(small);
+        drop((small, tiny));
         assert_eq!(budget.in_use(), 0);
     }
 
@@ -172,7 +171,7 @@ mod tests {
 
     #[test]
     fn what_is_not_kept_is_free_at_once() {
-        let budget = RequestBudget::new(2 * MIB);
+        let budget = RequestBudget::new(4 * MIB);
         let mut held = now(&budget, MIB).unwrap();
         held.keep(2 * MIB);
         assert_eq!(budget.in_use(), MIB, "no more than it has");

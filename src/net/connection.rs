@@ -1,8 +1,8 @@
 //! One client connection: a reader that runs requests in order, a writer that answers in order.
 
 use super::activity::{Activity, Due};
-use super::backlog::Unanswered;
-use super::budget::{FRAME_STEP_BYTES, RequestBudget, RequestBytes};
+use super::backlog::{Backlog, Unanswered};
+use super::budget::{FRAME_STEP_BYTES, RequestBudget, RequestBytes, TINY_BYTES};
 use super::outgoing::Outgoing;
 use super::request_clock::{RequestClock, waited_for_room};
 use super::{ConnectionInfo, Handled, Reply, RequestHandler};
@@ -24,6 +24,8 @@ pub struct ConnectionLimits {
     pub frame_bytes_max: usize,
     /// Time without a request, and without an answer that is due.
     pub idle_max: Duration,
+    /// When it is muted, or waits.
+    pub backlog: Arc<Backlog>,
 }
 
 /// Requests of one connection that are appended or parked and not yet answered. Clients keep 5 or fewer in flight.
@@ -137,8 +139,8 @@ async fn read_requests<'a>(
     input: &mut (impl AsyncBufRead + Unpin),
     info: &Arc<ConnectionInfo>,
     handler: &dyn RequestHandler,
-    budget: &'a RequestBudget,
-    limits: &ConnectionLimits,
+    budget: &RequestBudget,
+    limits: &'a ConnectionLimits,
     activity: &'a Activity,
     queue: &mpsc::Sender<Answered<'a>>,
 ) -> Result<(), Ended> {
@@ -148,6 +150,8 @@ async fn read_requests<'a>(
         };
         let (due, clock, length) = (activity.due(), RequestClock::start(&frame), frame.len());
         metrics::counter!("rookery_net_request_bytes_total").increment(length as u64 + 4);
+        // Long polls and heartbeats are tiny, and are no load while they wait.
+        let admitted = if length > TINY_BYTES { Some(limits.backlog.admit(length).await) } else { None };
         let handled = match handler.handle(info, frame, held).await {
             Handled::NoReply => continue,
             Handled::Close(reason) => return Err(Ended::Refused(reason)),
@@ -157,9 +161,7 @@ async fn read_requests<'a>(
         if let Handled::Reply(_) = handled {
             clock.stop();
         }
-        // Long polls and heartbeats are small, and are no load while they wait.
-        let counts = matches!(handled, Handled::Later(_)) && length > READ_BUFFER_BYTES;
-        let (unanswered, muted) = counts.then(|| budget.backlog().add(length)).unzip();
+        let (unanswered, muted) = admitted.filter(|_| matches!(handled, Handled::Later(_))).unzip();
         if queue.send((handled, clock, due, unanswered)).await.is_err() {
             return Ok(()); // the writer failed and says so itself
         }
@@ -391,10 +393,11 @@ mod tests {
 
     async fn start_with(idle_max: Duration) -> Fixture {
         let (echo, stop, tracker) = (Arc::new(Echo::default()), CancellationToken::new(), TaskTracker::new());
-        let budget = RequestBudget::of_parts([LARGE_HALF, 4 * FRAME_STEP_BYTES, LARGE_HALF]).with_backlog(1 << 20);
+        let budget = RequestBudget::of_parts([TINY_BYTES, LARGE_HALF, 4 * FRAME_STEP_BYTES, LARGE_HALF]);
         let config = NetConfig {
             admission: Admission::new(ConnectionBounds { connections: 8, ..Default::default() }),
             budget: budget.clone(),
+            backlog: Backlog::new(1 << 20),
             frame_bytes_max: LARGE,
             idle_max,
         };

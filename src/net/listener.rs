@@ -2,7 +2,7 @@
 
 use super::admission::Place;
 use super::connection::{self, ConnectionLimits};
-use super::{Admission, ConnectionInfo, RequestBudget, RequestHandler};
+use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +19,8 @@ pub struct NetConfig {
     pub admission: Arc<Admission>,
     /// Bytes of all requests (`queued.max.request.bytes`).
     pub budget: RequestBudget,
+    /// Bytes of all requests that wait for their answers.
+    pub backlog: Arc<Backlog>,
     /// Bytes of one request (`socket.request.max.bytes`).
     pub frame_bytes_max: usize,
     /// Time without a request (`connections.max.idle.ms`).
@@ -141,7 +143,11 @@ async fn accept_all(
     stop: CancellationToken,
 ) {
     static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-    let limits = ConnectionLimits { frame_bytes_max: config.frame_bytes_max, idle_max: config.idle_max };
+    let limits = ConnectionLimits {
+        frame_bytes_max: config.frame_bytes_max,
+        idle_max: config.idle_max,
+        backlog: config.backlog,
+    };
     loop {
         // Before accept: at the bound, new clients wait in the backlog and nothing is spent on them.
         config.admission.room().await;

@@ -24,7 +24,7 @@
 //! - What a frame has taken goes to the handler with it, which holds it as long as it holds the frame's bytes or what it made of
 //!   them: an append has its own copy when it returns, and then waits for replication at nobody's cost; everything else
 //!   holds it until there is an answer.
-//! - While too much waits for its answer, a connection has one such request at a time (`backlog.rs`).
+//! - While too much waits for its answer, a connection has one request of more than 8 KiB at a time, and then waits for its turn (`backlog.rs`).
 //!
 //! # What one client can take from others
 //!
@@ -46,6 +46,7 @@ mod outgoing;
 mod request_clock;
 
 pub use admission::{Admission, ConnectionBounds};
+pub use backlog::Backlog;
 pub use budget::{RequestBudget, RequestBytes};
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
 #[cfg(feature = "rocksdb")] // for the command line

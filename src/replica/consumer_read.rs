@@ -8,7 +8,7 @@ use super::partition_leader::diverges;
 use super::readers::Seen;
 use crate::storage::{EpochEndOffset, PartitionLog, ReadLimit};
 use bytes::Bytes;
-use rookery_protocol::batch::{BatchError, Record, RecordBatch};
+use rookery_protocol::batch::{BatchError, RecordBatch};
 use rookery_raft::ids::LeaderEpoch;
 use std::ops::Range;
 use std::sync::Arc;
@@ -75,9 +75,6 @@ impl FoundOffset {
     pub const NONE: FoundOffset = FoundOffset { offset: -1, timestamp_ms: -1, leader_epoch: LeaderEpoch::NONE };
 }
 
-/// A batch that is looked into may unpack to this much.
-const PLAIN_BYTES_MAX: usize = 128 << 20;
-
 impl Partition {
     /// Records for a consumer; `Ok(None)` if they must come from disk and `may_block` is false. With `may_block`:
     /// **blocks.**
@@ -126,11 +123,12 @@ impl Partition {
         }
     }
 
-    /// ListOffsets. **Blocks** for searches by time.
+    /// ListOffsets. **Blocks** for searches by time, in which a batch may unpack to `limit` bytes.
     pub fn find_offset(
         &self,
         current_leader_epoch: LeaderEpoch,
         spec: OffsetSpec,
+        limit: usize,
     ) -> Result<FoundOffset, ReplicaError> {
         let now = self.context.clock.now();
         let (log, leader_epoch) = {
@@ -138,7 +136,7 @@ impl Partition {
             self.check_leads(&role, current_leader_epoch, now)?;
             (Arc::clone(&role.log), role.leader_epoch)
         };
-        let found = self.find_offset_in(&log, spec)?;
+        let found = self.find_offset_in(&log, spec, limit)?;
         // The high watermark, or what was read, may have been a follower's by then, and less than was told before.
         match self.role() {
             (Role::Leader, epoch) if epoch == leader_epoch => Ok(found),
@@ -146,7 +144,7 @@ impl Partition {
         }
     }
 
-    fn find_offset_in(&self, log: &PartitionLog, spec: OffsetSpec) -> Result<FoundOffset, ReplicaError> {
+    fn find_offset_in(&self, log: &PartitionLog, spec: OffsetSpec, limit: usize) -> Result<FoundOffset, ReplicaError> {
         let epoch_start = self.with_leader(|term| term.epoch_start_offset());
         let (epoch_start, high_watermark) =
             (epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?, self.high_watermark());
@@ -170,9 +168,9 @@ impl Partition {
         }
         match spec {
             OffsetSpec::Latest => Ok(at(high_watermark)),
-            OffsetSpec::Timestamp(ms) => first_record_reaching(log, ms, offsets.log_start..high_watermark),
+            OffsetSpec::Timestamp(ms) => first_record_reaching(log, ms, offsets.log_start..high_watermark, limit),
             _ => match log.find_batch_of_max_timestamp(high_watermark)? {
-                Some(batch) => record_in(log, parsed(batch)?, spec, offsets.log_start),
+                Some(batch) => record_in(log, parsed(batch)?, spec, offsets.log_start, limit),
                 None => Ok(FoundOffset::NONE),
             },
         }
@@ -192,11 +190,16 @@ impl Partition {
 }
 
 /// The first record with a timestamp at or after the given one. A batch that the log start lies in may have had it below.
-fn first_record_reaching(log: &PartitionLog, ms: i64, mut offsets: Range<i64>) -> Result<FoundOffset, ReplicaError> {
+fn first_record_reaching(
+    log: &PartitionLog,
+    ms: i64,
+    mut offsets: Range<i64>,
+    limit: usize,
+) -> Result<FoundOffset, ReplicaError> {
     while let Some(batch) = log.find_batch_by_timestamp(ms, offsets.clone())? {
         let batch = parsed(batch)?;
         let last_offset = batch.last_offset();
-        let found = record_in(log, batch, OffsetSpec::Timestamp(ms), offsets.start)?;
+        let found = record_in(log, batch, OffsetSpec::Timestamp(ms), offsets.start, limit)?;
         if found != FoundOffset::NONE {
             return Ok(found);
         }
@@ -219,30 +222,23 @@ fn record_in(
     batch: RecordBatch,
     spec: OffsetSpec,
     log_start: i64,
+    limit: usize,
 ) -> Result<FoundOffset, ReplicaError> {
-    let epoch = log.epoch_of(batch.last_offset()).unwrap_or(LeaderEpoch::NONE);
-    let mut best: Option<Record> = None;
-    for record in batch.records(PLAIN_BYTES_MAX).map_err(|e| corrupt(&e))? {
+    let leader_epoch = log.epoch_of(batch.last_offset()).unwrap_or(LeaderEpoch::NONE);
+    let unreadable = |e: BatchError| if e.is_beyond_limit() { ReplicaError::UnpacksToMore(limit) } else { corrupt(&e) };
+    let (plain, mut best) = (batch.plain_records(limit).map_err(unreadable)?, None::<FoundOffset>);
+    for record in batch.walk(&plain) {
         let record = record.map_err(|e| corrupt(&e))?;
-        if record.offset < log_start {
-            continue;
-        }
-        let better = match spec {
-            OffsetSpec::Timestamp(ms) => record.timestamp >= ms,
-            _ => best.as_ref().is_none_or(|b| record.timestamp > b.timestamp),
-        };
-        if better {
-            best = Some(record);
-            if matches!(spec, OffsetSpec::Timestamp(_)) {
-                break;
-            }
+        let (offset, timestamp_ms) = (record.offset(batch.header()), record.timestamp(batch.header()));
+        let this = FoundOffset { offset, timestamp_ms, leader_epoch };
+        match spec {
+            _ if offset < log_start => {}
+            OffsetSpec::Timestamp(ms) if timestamp_ms >= ms => return Ok(this),
+            OffsetSpec::MaxTimestamp if best.is_none_or(|best| timestamp_ms > best.timestamp_ms) => best = Some(this),
+            _ => {}
         }
     }
-    Ok(best.map_or(FoundOffset::NONE, |r| FoundOffset {
-        offset: r.offset,
-        timestamp_ms: r.timestamp,
-        leader_epoch: epoch,
-    }))
+    Ok(best.unwrap_or(FoundOffset::NONE))
 }
 
 #[cfg(test)]

@@ -75,6 +75,9 @@ pub enum ReplicaError {
     /// A fetch of a session came out of turn.
     #[error("the fetch session is at another epoch")]
     InvalidFetchSessionEpoch,
+    /// A search has met a batch that unpacks to more than so many bytes.
+    #[error("a batch unpacks to more than the {0} bytes that this node's memory.budget allows: raise it")]
+    UnpacksToMore(usize),
     /// The batches were refused; nothing was appended.
     #[error(transparent)]
     Append(AppendError),
@@ -121,7 +124,9 @@ impl ReplicaError {
             Self::Append(AppendError::InvalidBatch(_)) => 87,
             Self::UnknownTopicId => 100,
             Self::InconsistentClusterId => 104,
-            Self::ShortOfSpace | Self::Storage(_) | Self::Append(AppendError::Storage(_)) => KAFKA_STORAGE_ERROR,
+            Self::ShortOfSpace | Self::UnpacksToMore(_) | Self::Storage(_) | Self::Append(AppendError::Storage(_)) => {
+                KAFKA_STORAGE_ERROR
+            }
         }
     }
 }

@@ -18,6 +18,7 @@
 //! | [`replica_manager::consumer_fetch`] | consumers' fetches, which wait for records |
 //! | [`fetch_session`], [`readers`] | consumers' incremental fetch sessions (KIP-227); how a partition calls who reads it |
 //! | [`purgatory`], [`answer_budget`] | produces that wait; what answers to consumers may hold |
+//! | `unpackers` | threads and memory for looking into compressed batches |
 //! | [`named_topic`] | topics as clients name them |
 //! | [`message`] | the bytes between brokers |
 //!
@@ -53,6 +54,7 @@ mod strays;
 pub(crate) mod testing;
 mod throttle;
 mod unknown_producers;
+mod unpackers;
 
 #[cfg(test)]
 pub(crate) use simulation::{newcomers::run as simulate_newcomers, run_lives as simulate_lives};
@@ -77,3 +79,4 @@ pub use replica_manager::delete_records::RecordsDeleted;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};
 pub use replica_manager::{ReplicaCounts, ReplicaManager, ReplicaManagerConfig};
+pub use unpackers::Unpackers;

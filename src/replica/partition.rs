@@ -46,6 +46,7 @@ use super::purgatory::{ProduceWaiter, Purgatory, PurgatoryLimit};
 use super::readers::Readers;
 use super::refused::RefusedProducers;
 use super::unknown_producers::UnknownProducers;
+use super::unpackers::Unpackers;
 use crate::planted::planted;
 use crate::storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
 use bytes::Bytes;
@@ -95,6 +96,8 @@ pub struct ReplicaConfig {
     pub fetch_purgatory: PurgatoryLimit,
     /// How many bytes answers to consumers may hold.
     pub answer_budget: AnswerBudget,
+    /// Where searches by time look into batches.
+    pub unpackers: Unpackers,
 }
 
 impl Default for ReplicaConfig {
@@ -105,6 +108,7 @@ impl Default for ReplicaConfig {
             produce_purgatory: PurgatoryLimit::new("produce", 100_000),
             fetch_purgatory: PurgatoryLimit::new("fetch", 100_000),
             answer_budget: AnswerBudget::new(256 << 20),
+            unpackers: Unpackers::default(),
         }
     }
 }

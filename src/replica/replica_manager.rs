@@ -56,6 +56,7 @@ use super::refused::{EarlyRefusals, ProducerBatch};
 use super::replica_service::{ReplicaService, Replicas};
 use super::strays::stray;
 use super::throttle::Throttle;
+use super::unpackers::Unpackers;
 use crate::peer::PeerPool;
 use crate::planted::planted;
 use crate::storage::{self, Durability, LogClass, LogDirectory, PartitionLog, StorageError, StoreHealth};
@@ -119,9 +120,9 @@ pub struct ReplicaCounts {
     pub offline: usize,
 }
 
-/// Searches by time that run at once.
-const SEARCHES_MAX: usize = 4;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+/// Searches by time that run at once.
+const SEARCHES_MAX: usize = 3;
 /// A leader without confirmation stands for so long at most.
 const LAG_CHECKS: u32 = 5;
 /// Space of deleted records is given back at once when it is so much, or the disk is short of it; else after the next retention.
@@ -163,12 +164,12 @@ pub struct ReplicaManager {
     publishing: Mutex<Arc<MetadataImage>>,
     /// Written while `publishing` is held.
     unfinished: Mutex<Unfinished>,
-    /// Searches by time unpack batches: a few at once, however many are asked for.
-    searches: Arc<Semaphore>,
     /// Marked when a log notes damage, or was given up.
     damage_found: Notify,
     /// Marked while logs that were given up are not replaced.
     given_up: watch::Sender<()>,
+    /// One request may ask for thousands: only a few stand in line with others for the unpackers.
+    searches: Semaphore,
     /// Batches read for other replicas: a few at once.
     batches: Arc<Semaphore>,
     scrub: Scrub,
@@ -212,9 +213,9 @@ impl ReplicaManager {
                 strays: true,
                 garbage: false,
             }),
-            searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             damage_found: Notify::new(),
             given_up: watch::Sender::new(()),
+            searches: Semaphore::new(SEARCHES_MAX),
             batches: repair::batches(),
             scrub,
             throttle: Throttle::default(),
@@ -552,13 +553,24 @@ impl ReplicaManager {
         let partition = self.partition(id).ok_or(ReplicaError::NotLeaderOrFollower)?;
         match spec {
             OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
-                let _permit = self.searches.acquire().await.expect("the semaphore is never closed");
-                let found =
-                    tokio::task::spawn_blocking(move || partition.find_offset(current_leader_epoch, spec)).await;
+                let _turn = self.searches.acquire().await.expect("the semaphore is never closed");
+                let search = move |limit| partition.find_offset(current_leader_epoch, spec, limit);
+                let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::UnpacksToMore(_));
+                let found = self.unpackers().run(search, needs_more).await;
+                if let Some(Err(error @ ReplicaError::UnpacksToMore(_))) = &found {
+                    // Clients try again and again.
+                    static TOLD: std::sync::Once = std::sync::Once::new();
+                    TOLD.call_once(|| tracing::warn!(partition = %id, %error, "a search by time cannot be answered; this is said once"));
+                }
                 found.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
             }
-            _ => partition.find_offset(current_leader_epoch, spec),
+            _ => partition.find_offset(current_leader_epoch, spec, 0),
         }
+    }
+
+    /// Where this node looks into compressed batches.
+    pub fn unpackers(&self) -> &Unpackers {
+        &self.context.config.unpackers
     }
 
     /// Bring everything from the last image that was acted on to this one. Caller holds `publishing`.

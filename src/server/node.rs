@@ -24,11 +24,11 @@ use crate::coordinator::group::{GroupConfig, GroupCoordinator};
 use crate::coordinator::{GroupElections, ReplicaLog};
 use crate::gossip::{Gossip, GossipConfig, GossipEvent, GossipIdentity, GossipProfile};
 use crate::handlers::Handlers;
-use crate::net::{Admission, BoundListener, ConnectionBounds, ListenerError, NetConfig, RequestBudget};
+use crate::net::{Admission, Backlog, BoundListener, ConnectionBounds, ListenerError, NetConfig, RequestBudget};
 use crate::peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerServer};
 use crate::replica::fetcher::FetcherConfig;
 use crate::replica::{
-    AnswerBudget, Clock, ReplicaConfig, ReplicaLane, ReplicaManager, ReplicaManagerConfig, ScrubConfig,
+    AnswerBudget, Clock, ReplicaConfig, ReplicaLane, ReplicaManager, ReplicaManagerConfig, ScrubConfig, Unpackers,
 };
 use crate::storage::disk_space::Watermarks;
 use crate::storage::tail_cache::TailCache;
@@ -116,6 +116,8 @@ pub struct Node {
     space: Arc<SpaceWatch>,
     /// Why a store is not open yet.
     obstacle: watch::Sender<Option<String>>,
+    /// The broker and the HTTP API share them.
+    unpackers: Unpackers,
     /// The data directory and its lock, where no store of partition logs holds them.
     held: OnceLock<DataDirectory>,
     /// Ends what serves clients and what works in the background.
@@ -235,12 +237,18 @@ impl Node {
             prometheus,
         });
         let (stop, stop_http, tracker) = (CancellationToken::new(), CancellationToken::new(), TaskTracker::new());
+        let unpackers = Unpackers::new(config.limits.memory.unpacking);
         let http = match &config.http {
             None => None,
             Some(address) => {
                 let listener = crate::net::listen(address.bind_address()).await?;
                 tracing::info!(%address, "HTTP admin API");
-                let admin = AdminConfig { node_id: me.node_id, names: names(&config) };
+                let admin = AdminConfig {
+                    node_id: me.node_id,
+                    names: names(&config),
+                    memory_bytes: config.limits.memory.http,
+                    unpackers: unpackers.clone(),
+                };
                 let serving = crate::admin::serve(listener, admin, view.clone(), view.clone(), stop_http.clone());
                 Some(tokio::spawn(vital.task("the HTTP admin API", async move {
                     if let Err(error) = serving.await {
@@ -329,6 +337,7 @@ impl Node {
             view,
             space,
             obstacle,
+            unpackers,
             held: OnceLock::new(),
             stop,
             stop_http,
@@ -440,7 +449,8 @@ impl Node {
         let limits = &self.config.limits;
         let net = NetConfig {
             admission,
-            budget: RequestBudget::new(limits.memory.requests).with_backlog(limits.memory.backlog()),
+            budget: RequestBudget::new(limits.memory.requests),
+            backlog: Backlog::new(limits.memory.backlog()),
             frame_bytes_max: limits.request_bytes,
             idle_max: limits.connection_idle,
         };
@@ -568,6 +578,7 @@ impl Node {
         let mut replica = ReplicaConfig::default();
         (replica.lag_max, replica.lease) = (timing.replica_lag_max, timing.broker_session);
         replica.answer_budget = AnswerBudget::new(limits.memory.answers);
+        replica.unpackers = self.unpackers.clone();
         ReplicaManagerConfig {
             node: self.config.node_id,
             replica,

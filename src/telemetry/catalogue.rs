@@ -47,7 +47,7 @@ const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'st
 #[rustfmt::skip]
 pub const METRICS: &[Metric] = &[
     metric("rookery_admin_connections", Gauge, "", "connections to the HTTP API"),
-    metric("rookery_admin_requests_refused_total", Counter, "", "HTTP requests that were refused because there were too many connections"),
+    metric("rookery_admin_requests_refused_total", Counter, "", "HTTP requests that were refused because there were too many connections, or no memory for large ones"),
     metric("rookery_broker_answers_held_total", Counter, "", "answers about leaders that were held, because one had just gone"),
     metric("rookery_broker_failure_findings_total", Counter, "finding", "signs that a broker may have failed, as this controller saw them"),
     metric("rookery_broker_failure_pings_total", Counter, "", "brokers that were asked whether they live"),

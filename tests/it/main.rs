@@ -16,7 +16,7 @@
 //! | `refusals` | starts that are refused in one line, and change nothing |
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
-//! | `memory` | a thousand clients that do not read, or stall, take no more than `memory.budget` |
+//! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
 //! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
 //! | `scrub` | flipped bits, in segments and in tables, are found, and mended or copied anew from another replica |

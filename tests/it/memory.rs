@@ -1,13 +1,19 @@
 //! `memory.budget`: what a node holds for its clients is bounded, whatever they do.
 
-use crate::harness::{Cluster, Role};
+use crate::harness::{Cluster, Role, ask};
 use rookery::storage::open_files;
+use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::codec::Records;
+use rookery_protocol::compression::Compression;
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use rookery_protocol::messages::{FetchRequest, request_frame};
+use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
+use rookery_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest, request_frame};
 use socket2::{Domain, Socket, Type};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const MIB: usize = 1 << 20;
 const BUDGET: usize = 128 * MIB;
@@ -46,12 +52,101 @@ fn stalled_producer(port: u16) -> TcpStream {
     stream
 }
 
-#[test]
-fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
+fn node_with_the_least_budget() -> Cluster {
     open_files::allow_most().unwrap();
     let mut cluster = Cluster::planned(&[Role::Both]);
     cluster.launch_with(0, &["--set", &format!("memory.budget={BUDGET}")]);
     cluster.wait_ready(0);
+    cluster
+}
+
+/// The most memory that the node has for a while.
+fn most_within(cluster: &Cluster, time: Duration) -> usize {
+    let (began, mut most) = (Instant::now(), 0);
+    while began.elapsed() < time {
+        most = most.max(cluster.anonymous_bytes(0));
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    most
+}
+
+/// Writes a small batch that unpacks to so many zeros: the name of the error.
+fn produce_zeros(port: u16, topic: &str, bytes: usize) -> &'static str {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let mut batch = RecordBatchBuilder::new().compression(Compression::Zstd);
+    batch.push(i64::try_from(now).unwrap(), Some(b"key"), Some(&vec![0; bytes]), &[]);
+    let records = Some(Records::from(batch.build().unwrap().into_bytes()));
+    let partition_data = vec![PartitionProduceData { index: 0, records }];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
+    let answer = ask(port, 9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
+    ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code).unwrap().name()
+}
+
+/// For the first record there is: the name of the error.
+fn search_by_time(port: u16, topic: &str) -> &'static str {
+    let partitions = vec![ListOffsetsPartition { timestamp: 1, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: topic.into(), partitions }];
+    let answer = ask(port, 7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+    ErrorCode::from_code(answer.topics[0].partitions[0].error_code).unwrap().name()
+}
+
+#[test]
+fn small_batches_were_unpacked_to_many_times_the_budget() {
+    let cluster = node_with_the_least_budget();
+    let port = cluster.nodes[0].kafka;
+    for (topic, config) in [
+        ("compacted", "cleanup.policy=compact"),
+        ("packed", "compression.type=lz4"),
+        ("fits", "retention.ms=-1"),
+        ("bomb", "retention.ms=-1"),
+    ] {
+        cluster.rookery(
+            &["topic", "create", topic, "--partitions", "1", "--replication-factor", "1", "--config", config],
+            "",
+        );
+        cluster.leader(topic, "0");
+        // Only with all seats.
+        let bytes = if topic == "bomb" { 60 * MIB } else { 3 * MIB };
+        cluster.until("it is written", || (produce_zeros(port, topic, bytes) == "NONE").then_some(()));
+    }
+    assert_eq!(search_by_time(port, "fits"), "NONE");
+    let most = std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| assert_eq!(produce_zeros(port, "compacted", 60 * MIB), "INVALID_RECORD"));
+            scope.spawn(|| assert_eq!(produce_zeros(port, "packed", 60 * MIB), "INVALID_RECORD"));
+            scope.spawn(|| assert_eq!(search_by_time(port, "bomb"), "KAFKA_STORAGE_ERROR"));
+        }
+        most_within(&cluster, Duration::from_secs(2))
+    });
+    assert!(most < BUDGET, "{} MiB", most / MIB);
+}
+
+#[test]
+fn readers_over_http_that_do_not_read_stay_within_the_budget() {
+    let cluster = node_with_the_least_budget();
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
+    // Six times as much in JSON: more than the kernel takes for a client.
+    cluster.rookery(&["produce", "t"], &("\u{1}".repeat(900_000) + "\n"));
+    let id = cluster.get(0, "/v3/clusters").unwrap()["data"][0]["cluster_id"].as_str().unwrap().to_owned();
+    let path = format!("/v3/clusters/{id}/topics/t/partitions/0/records");
+    let begin_to_read = |_| {
+        let (mut stream, mut status) = (connect(cluster.nodes[0].http), [0; 12]);
+        stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes()).unwrap();
+        stream.read_exact(&mut status).unwrap();
+        (String::from_utf8(status[9..].to_vec()).unwrap(), stream)
+    };
+    let (statuses, readers): (Vec<String>, Vec<TcpStream>) = (0..40).map(begin_to_read).unzip();
+    assert!(statuses[0] == "200" && statuses[39] == "503", "{statuses:?}");
+    let most = most_within(&cluster, Duration::from_millis(100));
+    assert!(most < BUDGET, "{} MiB", most / MIB);
+    assert!(cluster.get(0, "/v3/clusters").is_some(), "what is small is answered");
+    drop(readers);
+    cluster.until("records are shown again", || (begin_to_read(0).0 == "200").then_some(()));
+}
+
+#[test]
+fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
+    let cluster = node_with_the_least_budget();
     let idle = cluster.anonymous_bytes(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
     let lines: Vec<String> = (0..320).map(|n| format!("{n:06}-{}", "x".repeat(200_000))).collect();
@@ -60,11 +155,7 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
     let port = cluster.nodes[0].kafka;
     let consumers: Vec<TcpStream> = (0..CONSUMERS).map(|_| slow_consumer(port)).collect();
     let producers: Vec<TcpStream> = (0..PRODUCERS).map(|_| stalled_producer(port)).collect();
-    let (began, mut most) = (Instant::now(), 0);
-    while began.elapsed() < Duration::from_secs(5) {
-        most = most.max(cluster.anonymous_bytes(0));
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let most = most_within(&cluster, Duration::from_secs(5));
     eprintln!(
         "{CONSUMERS} slow consumers and {PRODUCERS} stalled producers: {} MiB at most, {} idle",
         most / MIB,

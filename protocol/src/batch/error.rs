@@ -100,6 +100,11 @@ pub enum BatchError {
 }
 
 impl BatchError {
+    /// Whether nothing is known to be wrong but that the records unpack to more than was allowed.
+    pub fn is_beyond_limit(&self) -> bool {
+        matches!(self, Self::Compression(CompressionError::TooLarge { .. }))
+    }
+
     /// What the client is told. Damage on the way is retriable, a batch that was made wrong is not.
     pub fn code(&self) -> ErrorCode {
         match self {

@@ -20,6 +20,21 @@ pub struct RecordRef<'a> {
     pub headers: RecordHeaders<'a>,
 }
 
+impl RecordRef<'_> {
+    /// Its offset, in the batch that it is of.
+    pub fn offset(&self, batch: &RecordBatchHeader) -> i64 {
+        batch.base_offset.wrapping_add(i64::from(self.offset_delta))
+    }
+
+    /// Its time there, in milliseconds since 1970.
+    pub fn timestamp(&self, batch: &RecordBatchHeader) -> i64 {
+        match batch.timestamp_type() {
+            TimestampType::CreateTime => batch.base_timestamp.wrapping_add(self.timestamp_delta),
+            TimestampType::LogAppendTime => batch.max_timestamp,
+        }
+    }
+}
+
 /// The headers of a record, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeaders<'a> {
@@ -138,7 +153,10 @@ impl<'a> Iterator for RecordRefs<'a> {
     }
 }
 
-/// The records of a batch, one by one. Ends after the first error.
+/// A header of two bytes takes 56 when it is taken out.
+const OWNED_HEADERS_MAX: usize = 1 << 14;
+
+/// The records of a batch, one by one. Ends after the first error, which more than 16,384 headers are, too.
 #[derive(Clone, Debug)]
 pub struct RecordIter {
     header: RecordBatchHeader,
@@ -167,18 +185,24 @@ impl Iterator for RecordIter {
         let next = walk.next();
         self.read = self.plain.len() - walk.bytes.0.len();
         (self.index, self.done) = (walk.index, walk.done);
-        Some(next?.map(|record| own(&self.header, &self.plain, record)))
+        Some(next?.and_then(|record| {
+            if record.headers.left > OWNED_HEADERS_MAX {
+                self.done = true;
+                return Err(BatchError::MalformedRecord {
+                    index: self.index - 1,
+                    what: "it has too many headers to be taken out",
+                });
+            }
+            Ok(own(&self.header, &self.plain, record))
+        }))
     }
 }
 
 fn own(batch: &RecordBatchHeader, plain: &Bytes, record: RecordRef<'_>) -> Record {
     let slice = |part: Option<&[u8]>| part.map(|part| plain.slice_ref(part));
     Record {
-        offset: batch.base_offset.wrapping_add(i64::from(record.offset_delta)),
-        timestamp: match batch.timestamp_type() {
-            TimestampType::CreateTime => batch.base_timestamp.wrapping_add(record.timestamp_delta),
-            TimestampType::LogAppendTime => batch.max_timestamp,
-        },
+        offset: record.offset(batch),
+        timestamp: record.timestamp(batch),
         key: slice(record.key),
         value: slice(record.value),
         headers: record.headers.map(|(key, value)| RecordHeader { key: key.into(), value: slice(value) }).collect(),

@@ -318,3 +318,15 @@ fn another_codec_changes_nothing_else() {
         assert!(matches!(sent.repack(to, None, 100), Err(BatchError::Compression(_))) || from == Compression::None);
     }
 }
+
+#[test]
+fn a_record_of_nothing_but_headers_took_thirty_times_its_size() {
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(0, None, None, &vec![("", None); 20_000]);
+    let batch = builder.build().unwrap();
+    assert!(matches!(
+        batch.records(usize::MAX).unwrap().collect::<Vec<_>>()[..],
+        [Err(BatchError::MalformedRecord { index: 0, .. })]
+    ));
+    assert!(batch.walk(&batch.plain_records(usize::MAX).unwrap()).all(|record| record.is_ok()));
+}

@@ -29,6 +29,11 @@ impl Objects {
         self.buffer.extend_from_slice(piece);
     }
 
+    /// Of what has come and was not taken.
+    pub fn bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// The length of the next object, once all of it is there.
     pub fn ready(&mut self) -> Result<Option<usize>, Problem> {
         if self.seen == 0 {

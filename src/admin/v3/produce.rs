@@ -3,6 +3,7 @@
 //! What has come is written in rounds: the records of a round go out together, one batch for each partition, and are answered before the
 //! next round begins. So a stream needs no more room than a round, and a fast one makes large batches.
 
+use super::super::memory::{BODY_COST, Held};
 use super::super::{Api, Problem};
 use super::objects::Objects;
 use super::scope::Scope;
@@ -69,6 +70,7 @@ async fn produce_records(State(api): State<Api>, scope: Scope, body: Body) -> Re
     let busy = |_| Problem::unavailable("too many streams of records are open here: try again, or another node");
     let mut writing = Writing {
         _place: api.streams.clone().try_acquire_owned().map_err(busy)?,
+        memory: api.memory.hold(),
         incoming: body.into_data_stream(),
         objects: Objects::new(RECORD_BYTES_MAX),
         writer: Writer::new(&api, scope),
@@ -96,6 +98,8 @@ async fn produce_records(State(api): State<Api>, scope: Scope, body: Body) -> Re
 /// A stream of records on its way to a topic.
 struct Writing {
     _place: OwnedSemaphorePermit,
+    /// For what has come and is not written.
+    memory: Held,
     incoming: BodyDataStream,
     objects: Objects,
     writer: Writer,
@@ -122,6 +126,11 @@ impl Writing {
     async fn gather(&mut self) -> (Vec<Bytes>, Option<Problem>) {
         let (mut records, mut bytes) = (Vec::new(), 0);
         let deadline = Instant::now() + self.record_time;
+        if self.objects.is_at_end() {
+            // Its buffer goes, too.
+            self.objects = Objects::new(RECORD_BYTES_MAX);
+            self.memory.release();
+        }
         while !self.ended {
             match self.objects.ready() {
                 Err(problem) => return (records, Some(problem)),
@@ -136,7 +145,12 @@ impl Writing {
                 Ok(_) => {}
             }
             match timeout_at(deadline, self.incoming.next()).await {
-                Ok(Some(Ok(piece))) => self.objects.push(&piece),
+                Ok(Some(Ok(piece))) => {
+                    self.objects.push(&piece);
+                    if let Err(problem) = self.memory.grow_to(self.objects.bytes() * BODY_COST) {
+                        return (records, Some(problem));
+                    }
+                }
                 // Whoever has gone reads no answer either.
                 Ok(Some(Err(_))) => self.ended = true,
                 Ok(None) if self.objects.is_at_end() => self.ended = true,

@@ -6,13 +6,14 @@ use super::resource::{List, ListMetadata, Metadata};
 use super::scope::Scope;
 use crate::client::{ClientError, EARLIEST, NAMED_TOPICS_VERSION_MAX, Unpacked, check, unpack};
 use axum::Json;
-use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use rookery_protocol::batch::Record;
+use rookery_protocol::batch::{BatchError, Record};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
@@ -31,6 +32,8 @@ const LIMIT_MAX: usize = 1000;
 const FETCH_BYTES: i32 = 1 << 20;
 /// Unpacked, of one answer.
 const RECORD_BYTES_MAX: usize = 16 << 20;
+/// Records are in memory unpacked, as text, and as JSON, in which one byte may become six: so many times what other work on them takes.
+const SHOWN_COST: usize = 4;
 const READ_COMMITTED: i8 = 1;
 
 /// Which records are asked for.
@@ -90,7 +93,7 @@ impl Data {
 
 /// Read records of a partition (not part of Confluent's API)
 ///
-/// The answer ends where a batch, 16 MiB of records or the limit ends: `metadata.next` goes on. It is null at the end of the partition.
+/// The answer ends where a batch, some megabytes of records or the limit ends: `metadata.next` goes on. It is null at the end of the partition.
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/records",
@@ -98,9 +101,10 @@ impl Data {
     responses((status = 200, body = List<RecordData>))
 )]
 async fn list_records(
+    State(api): State<Api>,
     scope: Scope,
     range: Result<Query<Range>, QueryRejection>,
-) -> Result<Json<List<RecordData>>, Problem> {
+) -> Result<Response, Problem> {
     let Query(Range { offset, limit }) = range?;
     let limit = limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
@@ -110,19 +114,26 @@ async fn list_records(
         return Err(Problem::bad_request(format!("offset is 0 or more, not {wrong}")));
     }
     let (topic, number, _) = scope.partition()?;
-    let (offset, fetched) = fetch(&scope, &topic.name, number, offset).await?;
-    let stored = fetched.records.unwrap_or_default().into_bytes();
-    let Unpacked { records, next_offset } = unpack(stored, offset, limit, RECORD_BYTES_MAX).map_err(|error| {
+    let topic = topic.name.clone();
+    let _fetched = api.memory.take(FETCH_BYTES as usize)?;
+    let (offset, fetched) = fetch(&scope, &topic, number, offset).await?;
+    let (stored, end) = (fetched.records.unwrap_or_default().into_bytes(), fetched.last_stable_offset);
+    let show = move |plain_bytes: usize| {
+        let Unpacked { records, next_offset } =
+            unpack(stored, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST))?;
+        let path = format!("topics/{topic}/partitions/{number}/records");
+        let this = scope.url(&path);
+        let is_more = next_offset > offset && next_offset < end;
+        let next = is_more.then(|| format!("{this}?offset={next_offset}&limit={limit}"));
+        let data = records.into_iter().map(|record| shown(&scope, &topic, number, &path, record));
+        let metadata = ListMetadata { this, next };
+        Ok(Json(List { kind: "RookeryRecordList".to_owned(), metadata, data: data.collect() }).into_response())
+    };
+    let shown = api.unpackers.run(show, BatchError::is_beyond_limit).await;
+    shown.ok_or_else(|| Problem::unavailable("this node is stopping: ask another one"))?.map_err(|error| {
         let detail = format!("the batch at offset {offset} cannot be shown: {error}; a Kafka client may read it");
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
-    })?;
-    let path = format!("topics/{}/partitions/{number}/records", topic.name);
-    let this = scope.url(&path);
-    let is_more = next_offset > offset && next_offset < fetched.last_stable_offset;
-    let next = is_more.then(|| format!("{this}?offset={next_offset}&limit={limit}"));
-    let data = records.into_iter().map(|record| shown(&scope, &topic.name, number, &path, record));
-    let metadata = ListMetadata { this, next };
-    Ok(Json(List { kind: "RookeryRecordList".to_owned(), metadata, data: data.collect() }))
+    })
 }
 
 /// What there is from an offset on, without waiting for more; and which offset that is.

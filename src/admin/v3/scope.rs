@@ -12,6 +12,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 /// One request's surroundings. The metadata do not change under it.
+#[derive(Clone)]
 pub struct Scope {
     pub image: Arc<MetadataImage>,
     pub kafka: Arc<Kafka>,

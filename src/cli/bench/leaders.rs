@@ -37,7 +37,7 @@ impl Lookup {
         let mut last = anyhow!("there is nobody to ask");
         for _ in 0..self.addresses.len() {
             let address = self.addresses[self.next % self.addresses.len()].clone();
-            let mut client = KafkaClient::new(Bootstrap::one(address.clone()));
+            let mut client = KafkaClient::quiet(Bootstrap::one(address.clone()));
             match timeout(ANSWER_MAX, client.leaders(&self.topic)).await {
                 Ok(Ok(of)) => {
                     let addresses = client.brokers().clone();

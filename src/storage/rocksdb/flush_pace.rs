@@ -4,8 +4,8 @@
 //! no commit gets through, and where a volume has a budget for bursts, what was overdrawn comes on top. So a flush goes only as fast as it has to, so
 //! that its buffers are free again before they are needed: the more memory waits, the faster.
 //!
-//! `rate = 4 · used² / limit` a second, at least [`RATE_MIN`]. With the usual limit of 256 MiB a writer of 15 MB/s finds one buffer being flushed at some 25 MB/s,
-//! one of 100 MB/s has 80 MiB waiting, and with all buffers in use nothing is held up any more. On a small disk the limit is lower: what waits has to fit
+//! `rate = 4 · used² / limit` a second, at least [`RATE_MIN`]. With the usual limit of 128 MiB a writer of 15 MB/s finds one buffer being flushed at some 25 MB/s,
+//! one of 100 MB/s has 55 MiB waiting, and with all buffers in use nothing is held up any more. On a small disk the limit is lower: what waits has to fit
 //! into its reserve ([`DiskReserve`](crate::storage::disk_reserve::DiskReserve)). Compactions, which share it, get what is left; where they fall behind, they get more.
 #![allow(unsafe_code)]
 
