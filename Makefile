@@ -50,12 +50,13 @@ fix: setup ## Format, apply what clippy can mend, write the docs that are made o
 	@ROOKERY_FIX_DOCS=1 cargo test --locked --package rookery --lib -- compatibility catalogue
 bench: build ## Measure, beside Apache Kafka where there is one, and write a report (PEER_CLUSTER= RUNS= SUITES=)
 	@scripts/bench
-bench-micro: ## Measure what the wire and the log cost on one core: decode, validate, append, fetch, encode
+bench-micro: ## Measure what the wire and the log cost on one core: decode, validate, append, fetch, encode, delta apply
 	@cargo bench --locked --package rookery-protocol --bench wire
 	@cargo bench --locked --package rookery --bench log
+	@cargo bench --locked --package rookery-raft --bench delta
 growth: ## Measure what the metadata cost up to a million partitions, and gossip up to a thousand nodes (simulated: minutes)
-	@cargo bench --locked --package rookery-raft --bench growth
-	@cargo test --locked --package rookery --lib -- --ignored --exact gossip::simulation::growth --nocapture
+	@cargo bench --locked --package rookery-raft --bench growth | scripts/benchmark/table.py "Metadata, by partitions" ms target/bench/metadata.svg
+	@cargo test --locked --package rookery --lib -- --ignored --exact gossip::simulation::growth --nocapture 2>&1 | scripts/benchmark/table.py "Gossip, by nodes" s target/bench/gossip.svg
 soak: build ## A steady load at half of the maximum for an hour, and whether memory, disk and latency stay flat (SECONDS= RETENTION=)
 	@SECONDS="$(or $(SECONDS),3600)" scripts/soak
 clean: ## Delete build results; the cached RocksDB stays

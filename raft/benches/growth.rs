@@ -5,90 +5,19 @@
 
 #![expect(clippy::print_stdout, reason = "the table is all there is to it")]
 
+mod cluster;
+
+use cluster::{EPOCH, Log};
 use rookery_raft::controller::{Controller, ControllerConfig, ControllerRequest};
-use rookery_raft::delta::MetadataDelta;
-use rookery_raft::ids::{
-    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, PartitionEpoch, TopicId,
-};
-use rookery_raft::image::{MetadataImage, read_snapshot, write_snapshot};
-use rookery_raft::record::{
-    Address, Conviction, Formation, METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion, PartitionChange,
-    PartitionRegistration, RegisterBroker,
-};
+use rookery_raft::ids::{NodeId, PartitionEpoch};
+use rookery_raft::image::{read_snapshot, write_snapshot};
+use rookery_raft::record::{Conviction, MetadataRecord, PartitionChange};
 use std::fs;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
-use uuid::Uuid;
 
 const PARTITIONS: [usize; 4] = [1_000, 10_000, 100_000, 1_000_000];
-const BROKERS: i32 = 10;
-/// Of every broker.
-const EPOCH: BrokerEpoch = BrokerEpoch(1);
-const PER_TOPIC: usize = 10;
-const RECORDS_PER_ENTRY: usize = 10_000;
 /// Of each decision that is measured.
 const TIMES: u32 = 5;
-
-struct Log(Arc<MetadataImage>);
-
-impl Log {
-    fn entry(&mut self, records: &[MetadataRecord]) {
-        let index = MetadataOffset(self.0.offset.0 + 1);
-        let mut delta = MetadataDelta::new(self.0.clone());
-        records.iter().for_each(|record| delta.replay(index, record).expect("sound records"));
-        self.0 = Arc::new(delta.apply());
-    }
-}
-
-fn formation() -> Vec<MetadataRecord> {
-    let formation = Formation { cluster_id: ClusterId(Uuid::from_u128(1)), voters: vec![] };
-    let level = MetadataVersion::LATEST.level();
-    let mut records = vec![
-        MetadataRecord::Formation(formation),
-        MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level },
-    ];
-    for id in 1..=BROKERS {
-        let (id, epoch) = (NodeId(id), EPOCH);
-        records.push(MetadataRecord::RegisterBroker(RegisterBroker {
-            id,
-            epoch,
-            incarnation: IncarnationId::NONE,
-            previous_epoch: BrokerEpoch::UNKNOWN,
-            listeners: vec![],
-            peer_address: Address { host: "h".into(), port: 1 },
-            gossip_address: None,
-            rack: None,
-            features: Default::default(),
-            directories: vec![],
-            is_controller: false,
-        }));
-        records.push(MetadataRecord::UnfenceBroker { id, epoch });
-    }
-    records
-}
-
-fn topic(number: usize) -> Vec<MetadataRecord> {
-    let id = TopicId(Uuid::from_u128(number as u128 + 1));
-    let mut records = vec![MetadataRecord::Topic { name: format!("topic-{number:07}").into(), id }];
-    for partition in 0..PER_TOPIC as i32 {
-        let replicas: Vec<NodeId> = (0..3).map(|n| NodeId((number as i32 + partition + n) % BROKERS + 1)).collect();
-        let registration = PartitionRegistration {
-            directories: replicas.iter().map(|_| DirectoryId::NONE).collect(),
-            isr: replicas.iter().copied().collect(),
-            elr: Default::default(),
-            last_known_elr: Default::default(),
-            recovery_state: Default::default(),
-            leader: replicas[0],
-            leader_epoch: LeaderEpoch(0),
-            partition_epoch: PartitionEpoch(0),
-            adding: Default::default(),
-            removing: Default::default(),
-            replicas: replicas.into_iter().collect(),
-        };
-        records.push(MetadataRecord::Partition { topic_id: id, partition, registration });
-    }
-    records
-}
 
 /// Anonymous memory of this process, in bytes.
 fn memory() -> usize {
@@ -115,18 +44,8 @@ fn timed(mut work: impl FnMut(u32)) -> f64 {
 
 fn measure(partitions: usize) {
     let before = memory();
-    let mut log = Log(MetadataImage::empty());
-    log.entry(&formation());
     let began = Instant::now();
-    let mut records = Vec::new();
-    for number in 0..partitions / PER_TOPIC {
-        records.extend(topic(number));
-        if records.len() >= RECORDS_PER_ENTRY {
-            log.entry(&std::mem::take(&mut records));
-        }
-    }
-    log.entry(&records);
-    drop(records);
+    let mut log = Log::with(partitions);
     let replayed = ms(began.elapsed());
     let bytes = memory().saturating_sub(before);
 
@@ -159,7 +78,7 @@ fn measure(partitions: usize) {
         moved = controller.decide(&log.0, &request, Duration::ZERO).records.len();
     });
     println!(
-        "| {partitions} | {:.2} | {:.0} | {replayed:.0} | {written:.0} | {read:.0} | {change:.3} | {balance:.2} | {fence:.1} | {moved} |",
+        "| {partitions} | {:.2} | {:.0} | {replayed:.1} | {written:.1} | {read:.1} | {change:.3} | {balance:.2} | {fence:.1} | {moved} |",
         bytes as f64 / partitions as f64 / 1024.0,
         snapshot.len() as f64 / partitions as f64,
     );

@@ -10,6 +10,10 @@ RESTS_FOR, RESTS_WITHIN_MB = 5, 10  # seconds, in which disk that is used change
 RESTS_AFTER_MAX = 600  # seconds
 
 
+class LoadError(Exception):
+    """A part of the suite cannot go on; others can."""
+
+
 def disk_mb(folder):
     used = 0
     for where, _, files in os.walk(folder):
@@ -66,7 +70,7 @@ class Cluster:
         seen = []
         while len(seen) <= RESTS_FOR or max(seen[-RESTS_FOR - 1 :]) - min(seen[-RESTS_FOR - 1 :]) > RESTS_WITHIN_MB:
             if len(seen) > RESTS_AFTER_MAX:
-                raise SystemExit(f"bench: after {RESTS_AFTER_MAX} s without a load, files in {self.folder} still come or go")
+                raise LoadError(f"after {RESTS_AFTER_MAX} s without a load, files in {self.folder} still come or go")
             seen.append(disk_mb(self.folder))
             time.sleep(1)
 

@@ -3,7 +3,7 @@
 import json
 import time
 
-from loads import LoadError
+from clusters import LoadError
 from operations import Api, cpu_seconds
 
 IDLE = 10  # seconds for which idle nodes are watched

@@ -8,16 +8,12 @@ import subprocess
 import sys
 import time
 
-from clusters import disk_mb
+from clusters import LoadError, disk_mb
 
 REPLICAS = 3
 WARM, ROUNDS_MAX, WARM_UP_MB = 0.9, 12, 200
 # Kafka deletes the files of a topic a minute after the topic.
 DELETION_MAX, LEFT_MB = 120, 500
-
-
-class LoadError(Exception):
-    pass
 
 
 class Loads:

@@ -8,13 +8,15 @@ import sys
 import threading
 import time
 
-from loads import LoadError, REPLICAS
+from clusters import LoadError
+from loads import REPLICAS
 
 LOOKS = 5
 SCRAPES = 100
 SCRAPE_EVERY = 15  # seconds, as Prometheus is often told to
 OVERLOAD_TIMES = 10
 CLOSED_LOOP, OPEN_LOOP = "overload, closed loop", "overload, open loop"
+LARGE, SMALL = "overload, 1,000 producers of large batches", "overload, 1,000 producers of small batches"
 
 
 def create_topics(python, cluster, count, partitions):
@@ -121,9 +123,17 @@ def overload(cluster, load, megabytes, in_flight, rate, seconds):
     most, before = found["produced"], p99(load, rate, seconds)
     # An open loop goes on until all that was due is written: for about `seconds`.
     due = "--rate", int(OVERLOAD_TIMES * most["records_per_s"]), "--duration", f"{seconds * 1000 // OVERLOAD_TIMES}ms"
-    for name, wanted in (CLOSED_LOOP, ("--duration", f"{seconds}s", "--producers", 10)), (OPEN_LOOP, (*due, "--producers", 100)):
+    closed, under_way = ("--duration", f"{seconds}s", "--producers"), ("--in-flight", f"{in_flight}MiB")
+    overloads = {
+        CLOSED_LOOP: (*closed, 10, *under_way),
+        OPEN_LOOP: (*due, "--producers", 100, *under_way),
+        LARGE: (*closed, 1000, "--batch-bytes", 1_000_000, "--linger", "1s", "--in-flight", "1000MiB"),
+        # Too small for their connections to be muted.
+        SMALL: (*closed, 1000, "--batch-bytes", "6KiB", "--request-bytes", "6KiB", *under_way),
+    }
+    for name, wanted in overloads.items():
         told, topic = json.loads(Api(cluster).get("/admin/v1/events?limit=1"))["events"][0]["number"], load.topic()
-        result = load.bench("produce", topic, *load.creating(12), *wanted, "--in-flight", f"{in_flight}MiB", judged=True)
+        result = load.bench("produce", topic, *load.creating(12), *wanted, judged=True)
         after = [p99(load, rate, 2) for _ in range(5)]
         # A topic was created for each load; everything else would be an alarm: somebody suspected, fenced, elected, out of sync.
         events = json.loads(Api(cluster).get(f"/admin/v1/events?limit=1000&after={told}"))["events"]

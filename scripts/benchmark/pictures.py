@@ -4,7 +4,7 @@ import math
 from html import escape
 
 WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM = 900, 380, 70, 20, 50, 50
-COLOURS = ["#1b6ca8", "#d1495b", "#e0a030", "#3a7d44", "#6a4c93"]
+COLOURS = ["#1b6ca8", "#d1495b", "#e0a030", "#3a7d44", "#6a4c93", "#555555"]
 
 
 class Plot:
@@ -41,9 +41,9 @@ class Plot:
         drawn = " ".join(f"{self.x(x):.1f},{self.y(y):.1f}" for x, y in points)
         self.parts.append(f"<polyline fill='none' stroke='{colour}' stroke-width='1.5' points='{drawn}'/>")
         if first_of_name:
-            at = LEFT + 230 * self.legend
+            at = LEFT + self.legend
             self.parts.append(f"<rect x='{at}' y='30' width='12' height='8' fill='{colour}'/><text x='{at + 17}' y='38'>{escape(name)}</text>")
-            self.legend += 1
+            self.legend += 40 + 6 * len(name)
 
     def svg(self):
         return "\n".join([*self.parts, "</svg>", ""])
@@ -102,3 +102,15 @@ def growth(title, x_label, y_label, curves):
     x_marks = [(10**n, f"{10**n:,}") for n in range(decades + 1)]
     y_marks = [(high * n / 4, f"{high * n / 4:.3g}") for n in range(5)]
     return draw(Plot(title, x_label, y_label, lambda x: math.log10(max(x, 1)) / decades, lambda y: y / high, x_marks, y_marks), curves)
+
+
+def orders(title, x_label, y_label, curves):
+    """As `growth`, with both scales logarithmic: what grows in proportion rises by a decade with each."""
+
+    def axis(values):
+        low = math.floor(math.log10(min(values)))
+        high = max(math.ceil(math.log10(max(values))), low + 1)
+        return (lambda value: (math.log10(value) - low) / (high - low)), [(10**n, f"{10**n:,}") for n in range(low, high + 1)]
+
+    (x_scale, x_marks), (y_scale, y_marks) = (axis([point[n] for _, points in curves for point in points]) for n in (0, 1))
+    return draw(Plot(title, x_label, y_label, x_scale, y_scale, x_marks, y_marks), curves)

@@ -2,7 +2,7 @@
 
 import statistics
 
-from operations import CLOSED_LOOP, OPEN_LOOP
+from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
 from retention import LIVE_MAX
 
 
@@ -66,7 +66,10 @@ def goals(sizes, partitions, codecs):
     yield "a page of the list of 10,000 topics over HTTP", None, AT_MOST, 50.0
     yield "metrics looked at every 15 s, 10,000 topics", None, AT_MOST, 1.0
     yield "p99 meanwhile against before and after", None, AT_MOST, 1.5
-    for loop in CLOSED_LOOP, OPEN_LOOP:
+    for loop in CLOSED_LOOP, LARGE, SMALL:
+        # Then clients give a request up.
+        yield f"{loop}: longest acknowledgement", None, ALWAYS_AT_MOST, 30.0
+    for loop in CLOSED_LOOP, OPEN_LOOP, LARGE, SMALL:
         yield f"{loop}: memory of a node", None, ALWAYS_AT_MOST, 1074.0
         for what in "records not acknowledged in the end", "records more or fewer than acknowledged", "suspicions, elections and other alarms":
             yield f"{loop}: {what}", None, ALWAYS_AT_MOST, 0.0
