@@ -159,6 +159,7 @@ fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions:
         .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))
         .layer(middleware::from_fn_with_state(config.names, guard::check))
+        .layer(middleware::from_fn(problem::as_accepted))
         .with_state(api)
 }
 

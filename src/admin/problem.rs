@@ -4,12 +4,17 @@
 //! API read them: the first is the HTTP status, or a longer number that begins with it.
 
 use crate::client::ClientError;
+use axum::extract::Request;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::http::StatusCode;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use rookery_protocol::error::ErrorCode;
 use serde::Serialize;
 use utoipa::ToSchema;
+
+const PROBLEM_JSON: &str = "application/problem+json";
+const JSON: &str = "application/json";
 
 /// What went wrong, as `application/problem+json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
@@ -122,8 +127,20 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let body = serde_json::to_vec(&self).expect("a problem holds only text and numbers");
-        (status, [("content-type", "application/problem+json")], body).into_response()
+        (status, [("content-type", PROBLEM_JSON)], body).into_response()
     }
+}
+
+/// Calls a problem plain JSON where nothing else is accepted: Confluent's clients decode no other.
+pub(super) async fn as_accepted(request: Request, next: Next) -> Response {
+    let only_json = request.headers().get(header::ACCEPT).is_some_and(|accepted| accepted == JSON);
+    let mut response = next.run(request).await;
+    if let Some(kind) =
+        response.headers_mut().get_mut(header::CONTENT_TYPE).filter(|kind| only_json && **kind == PROBLEM_JSON)
+    {
+        *kind = HeaderValue::from_static(JSON);
+    }
+    response
 }
 
 impl From<JsonRejection> for Problem {

@@ -102,6 +102,12 @@ async fn a_node_that_is_not_ready_says_why() {
 }
 
 #[tokio::test]
+async fn a_client_that_accepts_only_json_could_not_read_errors() {
+    let answer = ask(&[], &get_of("/nothing").replace("host:", "accept: application/json\r\nhost:")).await;
+    assert!(answer.contains("content-type: application/json\r\n") && answer.contains("no such resource"), "{answer}");
+}
+
+#[tokio::test]
 async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
     const JSON: &str = "content-type: application/json\r\n";
     let path = "/admin/v1/quorum/remove";

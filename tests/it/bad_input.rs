@@ -195,6 +195,8 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
         json!({ "-1": [1] }),
         json!({ "7": [1] }),
         json!({ "0": [1], "00": [2] }),
+        json!([{ "partition_id": 0, "broker_ids": [1] }, { "partition_id": 0, "broker_ids": [2] }]),
+        json!([{ "partition_id": 0 }]),
     ] {
         all.push(("POST", "/topics", json!({ "topic_name": "t", "replicas_assignments": replicas })));
     }

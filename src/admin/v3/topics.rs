@@ -18,7 +18,9 @@ use rookery_protocol::messages::create_topics::{
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use rookery_protocol::topics::is_internal;
-use serde::{Deserialize, Serialize};
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -69,11 +71,49 @@ struct CreateTopicRequestData {
     topic_name: String,
     partitions_count: Option<i32>,
     replication_factor: Option<i16>,
-    /// The brokers of each partition, by its number, instead of the two counts.
-    replicas_assignments: Option<BTreeMap<String, Vec<i32>>>,
+    replicas_assignments: Option<ReplicasAssignments>,
     configs: Option<Vec<TopicConfig>>,
     /// Only tell whether it could be created.
     validate_only: Option<bool>,
+}
+
+/// The brokers of each partition, instead of the two counts: by its number, or as the list that Confluent's Go client sends.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum ReplicasAssignments {
+    ByNumber(BTreeMap<String, Vec<i32>>),
+    List(Vec<ReplicasAssignment>),
+}
+
+// The derived one would not name the field within that is wrong.
+impl<'de> Deserialize<'de> for ReplicasAssignments {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Either;
+        impl<'de> Visitor<'de> for Either {
+            type Value = ReplicasAssignments;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("a map of partitions to their brokers, or a list of partition_id and broker_ids")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+                BTreeMap::deserialize(MapAccessDeserializer::new(map)).map(ReplicasAssignments::ByNumber)
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Self::Value, A::Error> {
+                Vec::deserialize(SeqAccessDeserializer::new(list)).map(ReplicasAssignments::List)
+            }
+        }
+        deserializer.deserialize_any(Either)
+    }
+}
+
+/// The brokers of a partition.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ReplicasAssignment {
+    partition_id: i32,
+    broker_ids: Vec<i32>,
 }
 
 /// What can be changed of a topic itself.
@@ -181,12 +221,20 @@ fn creatable(asked: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
         }
     };
     let config = |c: TopicConfig| CreatableTopicConfig { name: c.name.into(), value: c.value.map(SmolStr::from) };
-    let assignments = asked.replicas_assignments.into_iter().flatten().map(assignment);
+    let listed = |one: ReplicasAssignment| CreatableReplicaAssignment {
+        partition_index: one.partition_id,
+        broker_ids: one.broker_ids,
+    };
+    let assignments = match asked.replicas_assignments {
+        None => Vec::new(),
+        Some(ReplicasAssignments::ByNumber(all)) => all.into_iter().map(assignment).collect::<Result<_, _>>()?,
+        Some(ReplicasAssignments::List(all)) => all.into_iter().map(listed).collect(),
+    };
     Ok(CreatableTopic {
         name: asked.topic_name.into(),
         num_partitions: asked.partitions_count.unwrap_or(-1),
         replication_factor: asked.replication_factor.unwrap_or(-1),
-        assignments: assignments.collect::<Result<_, _>>()?,
+        assignments,
         configs: asked.configs.into_iter().flatten().map(config).collect(),
     })
 }
@@ -230,4 +278,21 @@ async fn delete_topic(scope: Scope) -> Result<StatusCode, Problem> {
     let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
     check(answer.error_code, answer.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_assignments_of_confluents_go_client_were_refused() {
+        let [by_number, listed] =
+            [json!({ "1": [3, 2] }), json!([{ "partition_id": 1, "broker_ids": [3, 2] }])].map(|replicas| {
+                let asked = serde_json::from_value(json!({ "topic_name": "t", "replicas_assignments": replicas }));
+                creatable(asked.unwrap()).unwrap().assignments
+            });
+        assert_eq!(listed, [CreatableReplicaAssignment { partition_index: 1, broker_ids: vec![3, 2] }]);
+        assert_eq!(by_number, listed);
+    }
 }
