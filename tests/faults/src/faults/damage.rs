@@ -181,7 +181,8 @@ fn named(file: &Path) -> String {
 /// Its length without the zeros that a journal has ahead. A few stay: a record may end with some.
 fn written(file: &Path) -> Result<u64> {
     let content = fs::read(file)?;
-    let zeros = content.iter().rev().take_while(|byte| **byte == 0).count();
+    let is_journal = file.extension().is_some_and(|end| end == "journal");
+    let zeros = content.iter().rev().take_while(|byte| is_journal && **byte == 0).count();
     Ok((content.len() - zeros.saturating_sub(64)) as u64)
 }
 
@@ -334,6 +335,9 @@ mod tests {
         fs::write(&wal, [0; 100]).unwrap();
         assert!(cut(&wal).unwrap().contains("from 100 bytes to 50"));
         assert_eq!(fs::read(&wal).unwrap(), [0; 50]);
+        let journal = temp.path().join("0000000002.journal");
+        fs::write(&journal, [[1; 136].as_slice(), &[0; 1000]].concat()).unwrap();
+        assert!(cut(&journal).unwrap().contains("from 200 bytes to 100"), "not in the zeros ahead");
         let table = largest_table(temp.path()).unwrap();
         assert!(table.ends_with("000008.sst"));
         fs::write(&table, vec![0; 100_000]).unwrap();
