@@ -157,6 +157,10 @@ impl PartitionLog {
                     return Ok(read);
                 }
             }
+            // The store has stopped before its range's end, as a rule at the limit: another pass would read a batch only to drop it.
+            if read.next_offset < pass.to && pass.extents.iter().all(|extent| extent.from_offset != read.next_offset) {
+                return Ok(read);
+            }
         }
     }
 

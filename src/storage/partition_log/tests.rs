@@ -240,6 +240,8 @@ fn the_tail_keeps_to_its_budget_and_never_drops_what_is_not_synced() {
     assert!(rig.log.try_read_cached(0, i64::MAX, EVERYTHING).unwrap().is_none());
     assert!(rig.log.try_read_cached(10, i64::MAX, EVERYTHING).unwrap().is_some());
     assert_eq!(rig.log.read(0, i64::MAX, EVERYTHING).unwrap().next_offset, 11, "disk and tail together");
+    let is_cached = |offset| rig.log.try_read_cached(offset, i64::MAX, EVERYTHING).unwrap().is_some();
+    assert_eq!([0, 10].map(is_cached), [false, true], "a reader who catches up leaves the tail as it is");
 }
 
 #[test]

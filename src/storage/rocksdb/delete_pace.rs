@@ -5,20 +5,16 @@
 //!
 //! So RocksDB renames a file to `*.trash`, cuts off one piece after the other on a thread of its own, and syncs each, so that the file system frees it by
 //! itself. What is left after a crash goes at the next open. A file system without a journal may bring the old name back for a log that was cut: the manifest says that it is done with,
-//! so that it is neither replayed nor taken for a hole (`wal_scan`). Segments of the journal go in the same way, under their own names.
+//! so that it is neither replayed nor taken for a hole (`wal_scan`). Segments of the journal go in the same way, on a thread of ours (`journal/trash`).
 #![allow(unsafe_code)]
 
 use ::rocksdb::{AsRawPtr, Options};
-use std::fs::{self, File};
-use std::io;
-use std::path::Path;
-use std::time::{Duration, Instant};
 
 const MIB: u64 = 1 << 20;
 /// What a sync may have to wait for.
-const PIECE: u64 = MIB;
-/// Bytes a second: more than a node writes, so that nothing piles up.
-const RATE: i64 = 256 * MIB as i64;
+pub const PIECE: u64 = MIB;
+/// Bytes a second: a fifth of the time of such a disk.
+pub const RATE: i64 = 256 * MIB as i64;
 /// If more than that waits to be deleted all the same, files go whole.
 const DELETED_PER_LIVE: f64 = 1.0;
 
@@ -38,24 +34,14 @@ pub fn delete_in_pieces(options: &mut Options) {
     unsafe { rookery_options_delete_in_pieces(options.as_raw_ptr(), PIECE, RATE, DELETED_PER_LIVE) }
 }
 
-/// Deletes a file of ours so. **Blocks.**
-pub fn delete(path: &Path) -> io::Result<()> {
-    let file = File::options().write(true).open(path)?;
-    let (whole, begin) = (file.metadata()?.len(), Instant::now());
-    for gone in (PIECE..whole).step_by(PIECE as usize) {
-        file.set_len(whole - gone)?;
-        file.sync_all()?;
-        std::thread::sleep(Duration::from_secs_f64(gone as f64 / RATE as f64).saturating_sub(begin.elapsed()));
-    }
-    fs::remove_file(path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::options;
     use super::*;
     use ::rocksdb::{DB, WriteBufferManager};
+    use std::fs::{self, File};
     use std::path::PathBuf;
+    use std::time::{Duration, Instant};
 
     #[test]
     fn a_log_that_was_deleted_whole_held_up_every_sync() {

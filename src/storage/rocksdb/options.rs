@@ -1,7 +1,7 @@
 //! RocksDB's options. The figures were measured; a change needs a measurement.
 
 use super::flush_pace::FlushPace;
-use ::rocksdb::{DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager};
+use ::rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager};
 use rustix::fs::{Mode, OFlags};
 use std::path::Path;
 
@@ -47,17 +47,25 @@ pub fn index(path: &Path, pace: &FlushPace) -> Options {
     options
 }
 
+/// One for all column families of a database: left alone, each has its own, of 32 MiB. Reads of batches go past it, and the kernel has the files.
+pub fn block_cache() -> Cache {
+    Cache::new_lru_cache(2 * MIB)
+}
+
 /// Options of a column family of that index.
-pub fn index_family() -> Options {
-    let mut options = column_family();
+pub fn index_family(cache: &Cache) -> Options {
+    let mut options = column_family(cache);
     // Never reached.
     options.set_write_buffer_size(1024 * MIB);
     options
 }
 
 /// Options of every column family.
-pub fn column_family() -> Options {
+pub fn column_family(cache: &Cache) -> Options {
+    let mut tables = BlockBasedOptions::default();
+    tables.set_block_cache(cache);
     let mut options = Options::default();
+    options.set_block_based_table_factory(&tables);
     options.set_max_write_buffer_number(WRITE_BUFFERS as i32);
     // Producers compress.
     options.set_compression_type(DBCompressionType::None);

@@ -158,7 +158,7 @@ fn index_of(key: &[u8]) -> Result<u64, QuorumStorageError> {
 
 fn open_database(path: &Path) -> Result<Database, StorageError> {
     let write_buffers = WriteBufferManager::new_write_buffer_manager(WRITE_BUFFER_BYTES, false);
-    let mut family = options::column_family();
+    let mut family = options::column_family(&options::block_cache());
     family.set_write_buffer_size(WRITE_BUFFER_BYTES / 2);
     let families = [ColumnFamilyDescriptor::new(super::keys::DEFAULT, family)];
     Database::open_cf_descriptors(&options::database(path, &write_buffers), path, families).map_err(store_error)

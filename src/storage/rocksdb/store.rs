@@ -238,7 +238,7 @@ impl RocksDbStore {
         self.damaged.lock().extend(known.iter().flat_map(|text| text.lines()).map(str::to_owned));
         let damaged_families = self.damaged.lock().clone();
         let pace = Arc::new(FlushPace::new(self.config.write_buffer_bytes));
-        let segments = Arc::new(Segments::new(&path));
+        let segments = Arc::new(Segments::new(&path).map_err(io_error)?);
         let mut synced_by_journal = 0;
         let open = || {
             let db = open_database(&path, &pace, &damaged_families)?;
@@ -392,8 +392,9 @@ fn open_database(
             ));
         }
     }
+    let cache = options::block_cache();
     let families = family_names().map(|name| {
-        let mut options = options::index_family();
+        let mut options = options::index_family(&cache);
         options.set_disable_auto_compactions(damaged_families.contains(name));
         ColumnFamilyDescriptor::new(name, options)
     });

@@ -72,7 +72,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
             copy(&entry.path(), &target);
-        } else {
+        } else if target.extension().is_none_or(|ending| ending != "deleted") {
             fs::copy(entry.path(), target).unwrap();
         }
     }
@@ -255,6 +255,11 @@ fn retention_frees_the_disk() {
     let left = stored(temp.path());
     assert!(left < full / 10, "{left} of {full} bytes left");
     assert_eq!(log.offsets().log_start, start);
+    let begin = std::time::Instant::now();
+    while !files_ending(temp.path(), "deleted").is_empty() {
+        assert!(begin.elapsed().as_secs() < 60, "the trash is not emptied");
+        std::thread::sleep(std::time::Duration::from_millis(5));
+    }
 }
 
 struct RealDisk(Arc<RocksDbStore>);

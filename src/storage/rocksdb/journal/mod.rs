@@ -8,7 +8,9 @@
 //! |---|---|
 //! | `record` | a commit on disk, and how commits are found again |
 //! | `segment` | the files: their names, how they are made and removed |
+//! | `trash` | how fast those go that are removed |
 //! | `reader` | batches out of them |
+//! | `doorkeeper`, `scattered` | which reads go past the page cache, and how they go side by side |
 //! | `location` | what the index holds in place of a batch |
 //! | `appender` | writing a file past the page cache |
 //! | `buffer` | memory for both |
@@ -22,10 +24,13 @@
 
 mod appender;
 mod buffer;
+mod doorkeeper;
 mod location;
 mod reader;
 mod record;
+mod scattered;
 mod segment;
+mod trash;
 
 pub use appender::Appender;
 pub use location::Location;

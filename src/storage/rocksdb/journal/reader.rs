@@ -1,15 +1,15 @@
 //! Reads batches out of segments: those that lie near each other at once, into memory that is handed on as it is.
 //!
-//! A file is opened for each read, so their number is bound by no limit of descriptors. The active one is read past the page cache, as it is written; the
-//! others never change, and are read through it. The kernel reads ahead of a log that lies in one piece. Where it lies between others, the kernel is told all the pieces of
-//! a read first, so that the disk fetches them side by side. None of it goes through the tail cache. (Reading all past the page cache cost as much CPU, and was slower.)
+//! A file is opened for each read, so their number is bound by no limit of descriptors. The active one is read past the page cache, as it is written; so are the others,
+//! unless the `doorkeeper` admits the batches. A log lies between others, in pieces: either way the disk is asked for all pieces of a read at once. None of it goes through the tail cache.
 
 use super::buffer::{BLOCK, Buffer};
 use super::location::Location;
-use super::segment::{SegmentId, Segments};
+use super::scattered::{self, Piece};
+use super::segment::Segments;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
@@ -37,25 +37,26 @@ impl<'a> Reader<'a> {
         let mut found =
             Found { batches: Vec::with_capacity(locations.len()), buffer: None, filled: 0, in_buffer: Vec::new() };
         for of_one in locations.chunk_by(|one, other| one.segment == other.segment) {
-            let Some(segment) = self.open(of_one[0].segment)? else {
+            let Some(segment) = self.open(of_one)? else {
                 found.in_buffer.extend(of_one.iter().map(|_| 0..0));
                 continue;
             };
-            if run_length(of_one) < of_one.len() {
-                runs(of_one).for_each(|run| segment.announce(run));
-            }
-            runs(of_one).try_for_each(|run| found.read(&segment, run))?;
+            found.read(&segment, of_one)?;
         }
         found.cut();
         Ok(found.batches)
     }
 
-    fn open(&self, id: SegmentId) -> io::Result<Option<OpenSegment>> {
-        match self.segments.open(id) {
+    fn open(&self, of_one: &[Location]) -> io::Result<Option<OpenSegment>> {
+        match self.segments.open(of_one[0].segment, of_one) {
             Ok((file, is_direct)) => {
-                let block = if is_direct { BLOCK as u64 } else { 1 };
-                // Of a file that was cut, the last block may be beyond a direct read.
-                Ok(Some(OpenSegment { bytes: file.metadata()?.len() / block * block, file, block }))
+                let bytes = file.metadata()?.len();
+                // Of a file that was cut, the last block is beyond a direct read.
+                let is_cut = !bytes.is_multiple_of(BLOCK as u64);
+                if is_direct && is_cut {
+                    fcntl_setfl(&file, OFlags::empty())?;
+                }
+                Ok(Some(OpenSegment { file, bytes, block: if is_direct && !is_cut { BLOCK as u64 } else { 1 } }))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -86,13 +87,23 @@ struct OpenSegment {
 }
 
 impl OpenSegment {
-    /// It is going to be read.
-    fn announce(&self, run: &[Location]) {
-        let (begin, end) = (run[0].range().start, run[run.len() - 1].range().end);
-        if let (1, Some(length)) = (self.block, NonZeroU64::new(end - begin)) {
-            // Only advice: the read tells what is wrong.
-            let _ = fadvise(&self.file, begin, Some(length), Advice::WillNeed);
+    /// What has to be read for a run: from where, and how much.
+    fn extent(&self, run: &[Location]) -> (u64, usize) {
+        let begin = run[0].range().start / self.block * self.block;
+        let end = run[run.len() - 1].range().end.next_multiple_of(self.block).min(self.bytes);
+        (begin, end.saturating_sub(begin) as usize)
+    }
+
+    fn read(&self, buffer: &mut [u8], pieces: &[Piece]) -> io::Result<()> {
+        if self.block > 1 {
+            return scattered::read(&self.file, buffer, pieces);
         }
+        // Of one piece the kernel reads ahead by itself.
+        for piece in pieces.iter().filter(|piece| pieces.len() > 1 && !piece.place.is_empty()) {
+            // Only advice: the read tells what is wrong.
+            let _ = fadvise(&self.file, piece.offset, NonZeroU64::new(piece.place.len() as u64), Advice::WillNeed);
+        }
+        pieces.iter().try_for_each(|piece| self.file.read_exact_at(&mut buffer[piece.place.clone()], piece.offset))
     }
 }
 
@@ -105,22 +116,30 @@ struct Found {
 }
 
 impl Found {
-    fn read(&mut self, segment: &OpenSegment, run: &[Location]) -> io::Result<()> {
-        let begin = run[0].range().start / segment.block * segment.block;
-        let end = run[run.len() - 1].range().end.next_multiple_of(segment.block).min(segment.bytes);
-        let length = end.saturating_sub(begin) as usize;
-        self.filled = self.filled.next_multiple_of(segment.block as usize);
-        if self.buffer.as_ref().is_some_and(|buffer| self.filled + length > buffer.len()) {
-            self.cut();
+    fn read(&mut self, segment: &OpenSegment, locations: &[Location]) -> io::Result<()> {
+        let mut left = runs(locations).peekable();
+        while let Some(first) = left.peek() {
+            let buffer = self.buffer.get_or_insert_with(|| Buffer::new(segment.extent(first).1));
+            let (mut taken, mut pieces) = (Vec::new(), Vec::new());
+            self.filled = self.filled.next_multiple_of(segment.block as usize);
+            while let Some(run) = left.next_if(|run| self.filled + segment.extent(run).1 <= buffer.len()) {
+                let (offset, length) = segment.extent(run);
+                taken.push(run);
+                pieces.push(Piece { offset, place: self.filled..self.filled + length });
+                self.filled += length;
+            }
+            segment.read(buffer, &pieces)?;
+            for (run, Piece { offset, place }) in taken.into_iter().zip(pieces) {
+                self.in_buffer.extend(run.iter().map(|location| {
+                    let start = place.start + (location.range().start - offset) as usize;
+                    let batch = start..start + location.length as usize;
+                    if batch.end <= place.end && location.means(&buffer[batch.clone()]) { batch } else { 0..0 }
+                }));
+            }
+            if left.peek().is_some() {
+                self.cut();
+            }
         }
-        let content = &mut self.buffer.get_or_insert_with(|| Buffer::new(length))[self.filled..][..length];
-        segment.file.read_exact_at(content, begin)?;
-        self.in_buffer.extend(run.iter().map(|location| {
-            let start = (location.range().start - begin) as usize;
-            let batch = content.get(start..start + location.length as usize).filter(|batch| location.means(batch));
-            batch.map_or(0..0, |batch| self.filled + start..self.filled + start + batch.len())
-        }));
-        self.filled += length;
         Ok(())
     }
 

@@ -4,10 +4,12 @@
 //! where nothing points to them.
 
 use super::super::data_directory::sync_parent;
-use super::super::delete_pace;
 use super::super::options::takes_direct_io;
 use super::appender::Appender;
+use super::doorkeeper::Doorkeeper;
+use super::location::Location;
 use super::reader::Reader;
+use super::trash::Trash;
 use parking_lot::RwLock;
 use rustix::fs::{Advice, OFlags};
 use std::fs::{self, File, OpenOptions};
@@ -63,13 +65,21 @@ pub struct Segments {
     active: AtomicU32,
     /// Shared by each [`Reader`].
     reading: RwLock<()>,
+    doorkeeper: Doorkeeper,
+    trash: Trash,
 }
 
 impl Segments {
     /// In a directory whose parent exists.
-    pub fn new(directory: &Path) -> Self {
-        let takes_direct_io = directory.parent().is_some_and(takes_direct_io);
-        Self { directory: directory.to_owned(), takes_direct_io, active: AtomicU32::new(0), reading: RwLock::new(()) }
+    pub fn new(directory: &Path) -> io::Result<Self> {
+        Ok(Self {
+            directory: directory.to_owned(),
+            takes_direct_io: directory.parent().is_some_and(takes_direct_io),
+            active: AtomicU32::new(0),
+            reading: RwLock::new(()),
+            doorkeeper: Doorkeeper::new(),
+            trash: Trash::of(directory)?,
+        })
     }
 
     fn path(&self, id: SegmentId) -> PathBuf {
@@ -120,17 +130,18 @@ impl Segments {
         Reader::new(self, self.reading.read())
     }
 
-    /// For reading, and whether that goes past the page cache.
-    pub(super) fn open(&self, id: SegmentId) -> io::Result<(File, bool)> {
-        let is_direct = self.takes_direct_io && id.0 == self.active.load(Ordering::Acquire);
+    /// For reading these batches of it, and whether that goes past the page cache.
+    pub(super) fn open(&self, id: SegmentId, batches: &[Location]) -> io::Result<(File, bool)> {
+        let is_admitted = self.doorkeeper.admits(batches);
+        let is_direct = self.takes_direct_io && (id.0 == self.active.load(Ordering::Acquire) || !is_admitted);
         let mut options = if is_direct { direct() } else { File::options() };
         Ok((options.read(true).open(self.path(id))?, is_direct))
     }
 
-    /// Removes one that the index does not point into any more, once those are done who have asked it before.
+    /// Removes one that the index does not point into any more, once those are done who have asked it before. Its space comes back some seconds later.
     pub fn remove(&self, id: SegmentId) -> io::Result<()> {
         drop(self.reading.write());
-        delete_pace::delete(&self.path(id))
+        self.trash.put(&self.path(id))
     }
 }
 

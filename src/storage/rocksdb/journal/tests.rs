@@ -213,3 +213,25 @@ fn batches_whose_segment_is_gone_or_cut_or_holds_another_logs_are_damaged_and_me
         assert!(log.read(0, 10, EVERYTHING).unwrap().batches == written);
     }
 }
+
+#[test]
+fn logs_that_lie_mixed_are_read_alike_past_the_page_cache_and_through_it() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let both = [(); 2].map(|()| directory.get_or_create(new_partition(), LogClass::Hours1).unwrap());
+    // More pieces than go at once, and more bytes than a buffer takes; in two segments.
+    let payload = |n: usize| vec![n as u8; 17_001 + n * 7];
+    for n in 0..200 {
+        put(&both[n % 2], payload(n));
+        if n % 170 == 169 {
+            seal(&store);
+        }
+    }
+    both.iter().for_each(|log| append(log, 1, 10));
+    for _reader in 0..3 {
+        let read = both[1].read(0, 100, EVERYTHING).unwrap().batches;
+        assert_eq!(read.len(), 100);
+        assert!(read.iter().enumerate().all(|(n, batch)| batch.ends_with(&payload(2 * n + 1))));
+    }
+}

@@ -136,9 +136,9 @@ fn files(database: &Path, extensions: &[&str]) -> Result<Vec<(PathBuf, u64)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(database).with_context(|| database.display().to_string())? {
         let path = entry?.path();
-        let length = fs::metadata(&path)?.len();
-        if length > 0 && path.extension().is_some_and(|e| extensions.iter().any(|x| e == *x)) {
-            found.push((path, length));
+        if path.extension().is_some_and(|e| extensions.iter().any(|x| e == *x)) {
+            let length = fs::metadata(&path)?.len();
+            found.extend((length > 0).then_some((path, length)));
         }
     }
     // Their names are numbers of one width.
