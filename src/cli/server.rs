@@ -107,10 +107,16 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         tracing::warn!(variable, "this environment variable begins like a setting and is none");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // Two, so that gossip goes on while a large change of the metadata is applied.
+    let control =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("control").enable_all().build()?;
     runtime.spawn(telemetry::keep_metrics(prometheus.clone()));
-    let ended = runtime.block_on(async { Node::run(config, prometheus, told_to_stop()).await });
+    let ended =
+        runtime.block_on(async { Node::run(config, control.handle().clone(), prometheus, told_to_stop()).await });
     // A commit that hangs in the kernel must not hold the process.
-    runtime.shutdown_timeout(Duration::from_secs(2));
+    for runtime in [control, runtime] {
+        runtime.shutdown_timeout(Duration::from_secs(1));
+    }
     Ok(ended?)
 }
 

@@ -1,20 +1,22 @@
 //! One number for memory: `memory.budget`, and what has which part of it.
 //!
-//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), and the state of a thousand or two connections. Of the rest:
+//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), RocksDB's caches (4 MiB), and the state of a thousand or two connections. Of the rest:
 //!
 //! | what | part | when it is used up |
 //! |---|---|---|
-//! | requests that are read or worked on (`queued.max.request.bytes`) | 4/15 | sockets are not read |
-//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 3/15 | fetches wait |
-//! | the index and small batches, until they are flushed | 2/15, at most 256 MiB | appends wait |
-//! | writes that wait for the disk | 2/15 | appends are refused, to be tried again |
-//! | recent batches for readers at the tail (`log.cache.bytes`) | 1/15 | the oldest go |
-//! | batches that are unpacked; one may unpack to half of it | 2/15 | they wait |
-//! | large requests and answers of the HTTP API | 1/15 | 503, to be tried again |
+//! | requests that are read or worked on (`queued.max.request.bytes`) | 7/30 | sockets are not read |
+//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 4/30 | fetches wait |
+//! | consumers' fetch sessions | 1/30 | further ones fetch without |
+//! | records between leaders and followers: an equal part for each other broker and direction | 2/30 | never: the more brokers, the smaller their fetches, down to one batch |
+//! | the index and small batches, until they are flushed | 4/30, at most 256 MiB | appends wait |
+//! | writes that wait for the disk | 4/30 | appends are refused, to be tried again |
+//! | recent batches for readers at the tail (`log.cache.bytes`) | 2/30 | the oldest go |
+//! | batches that are unpacked; one may unpack to half of it | 4/30 | they wait |
+//! | large requests and answers of the HTTP API | 2/30 | 503, to be tried again |
 //!
 //! So no kind of client can take another one's memory; and who holds what others wait for does not wait for them. What has a name of its own and is set by it is what it is
-//! set to; the others keep their parts. Nothing is refused for want of the node's own part: many connections (12 KiB each), partitions (2 KiB) and groups come on top of it, as do the messages
-//! between nodes, which must never wait for clients: with each other broker one fetch either way (`replica.fetch.response.max.bytes`, by default a thirtieth at most).
+//! set to; the others keep their parts. Nothing is refused for want of the node's own part: many connections (12 KiB each), partitions (2 KiB) and groups come on top of it, as do the metadata
+//! and their messages.
 
 use super::ConfigError;
 use super::sources::{Settings, Source};
@@ -38,6 +40,10 @@ pub struct MemoryShares {
     pub requests: usize,
     /// `queued.max.response.bytes`.
     pub answers: usize,
+    /// What is remembered of consumers' fetches.
+    pub fetch_sessions: usize,
+    /// Answers to followers, and of leaders.
+    pub replication: usize,
     /// Of the partition store.
     pub write_buffers: usize,
     /// Writes that wait for the disk.
@@ -67,27 +73,40 @@ impl MemoryShares {
             set if set < LEAST => return Err(s.invalid(NAME, format!("0, or at least {LEAST} bytes"))),
             set => set,
         };
-        let part = |fifteenths: u64| usize::try_from((budget - OWN) / 15 * fifteenths).unwrap_or(usize::MAX);
-        let or_set = |name: &str, fifteenths: u64| match s.source(name) {
-            Source::Default => Ok(part(fifteenths)),
+        let part = |thirtieths: u64| usize::try_from((budget - OWN) / 30 * thirtieths).unwrap_or(usize::MAX);
+        let or_set = |name: &str, thirtieths: u64| match s.source(name) {
+            Source::Default => Ok(part(thirtieths)),
             _ => s.number(name),
         };
         let shares = Self {
-            requests: or_set("queued.max.request.bytes", 4)?,
-            answers: or_set("queued.max.response.bytes", 3)?,
-            write_buffers: part(2).min(WRITE_BUFFERS_MAX),
-            commit_queue: part(2),
-            log_cache: or_set("log.cache.bytes", 1)?,
-            unpacking: part(2),
-            http: part(1),
+            requests: or_set("queued.max.request.bytes", 7)?,
+            answers: or_set("queued.max.response.bytes", 4)?,
+            fetch_sessions: part(1),
+            replication: part(2),
+            write_buffers: part(4).min(WRITE_BUFFERS_MAX),
+            commit_queue: part(4),
+            log_cache: or_set("log.cache.bytes", 2)?,
+            unpacking: part(4),
+            http: part(2),
         };
-        let Self { requests, answers, write_buffers, commit_queue, log_cache, unpacking, http } = shares;
-        let all = [requests, answers, write_buffers, commit_queue, log_cache, unpacking, http]
-            .into_iter()
-            .fold(OWN as usize, usize::saturating_add);
+        let Self {
+            requests,
+            answers,
+            fetch_sessions,
+            replication,
+            write_buffers,
+            commit_queue,
+            log_cache,
+            unpacking,
+            http,
+        } = shares;
+        let all =
+            [requests, answers, fetch_sessions, replication, write_buffers, commit_queue, log_cache, unpacking, http]
+                .into_iter()
+                .fold(OWN as usize, usize::saturating_add);
         if s.number::<u64>(NAME)? != 0 && all as u64 > budget {
             return Err(ConfigError::Conflict(format!(
-                "{NAME} ({budget}) is less than what its parts would take ({all}): requests {requests}, answers {answers}, log.cache.bytes {log_cache}, {} to write, {unpacking} to unpack, {http} for HTTP, and {OWN} for the node itself: \
+                "{NAME} ({budget}) is less than what its parts would take ({all}): requests {requests}, answers {answers}, log.cache.bytes {log_cache}, {fetch_sessions} for fetch sessions, {replication} to replicate, {} to write, {unpacking} to unpack, {http} for HTTP, and {OWN} for the node itself: \
                  raise it, or lower what is set by name",
                 write_buffers.saturating_add(commit_queue)
             )));
@@ -120,21 +139,32 @@ mod tests {
         MemoryShares::of_machine(&settings, Some(machine * MIB)).map_err(|error| error.to_string())
     }
 
-    fn mib(shares: MemoryShares) -> [usize; 7] {
-        let MemoryShares { requests, answers, write_buffers, commit_queue, log_cache, unpacking, http } = shares;
-        [requests, answers, write_buffers, commit_queue, log_cache, unpacking, http].map(|bytes| bytes >> 20)
+    fn mib(shares: MemoryShares) -> [usize; 9] {
+        let MemoryShares {
+            requests,
+            answers,
+            fetch_sessions,
+            replication,
+            write_buffers,
+            commit_queue,
+            log_cache,
+            unpacking,
+            http,
+        } = shares;
+        [requests, answers, fetch_sessions, replication, write_buffers, commit_queue, log_cache, unpacking, http]
+            .map(|bytes| bytes >> 20)
     }
 
     #[test]
     fn a_budget_is_shared_out_and_fits_the_machine() {
-        assert_eq!(mib(shares(&[], 64_000).unwrap()), [256, 192, 128, 128, 64, 128, 64]);
-        assert_eq!(mib(shares(&[], 1024).unwrap()), [119, 89, 59, 59, 29, 59, 29], "half of what there is");
+        assert_eq!(mib(shares(&[], 64_000).unwrap()), [224, 128, 32, 64, 128, 128, 64, 128, 64]);
+        assert_eq!(mib(shares(&[], 1024).unwrap()), [104, 59, 14, 29, 59, 59, 29, 59, 29], "half of what there is");
         assert_eq!(
             mib(shares(&[("memory.budget", "4294967296")], 1024).unwrap()),
-            [1075, 806, 256, 537, 268, 537, 268]
+            [940, 537, 134, 268, 256, 537, 268, 537, 268]
         );
         let named = [("log.cache.bytes", "1048576"), ("queued.max.request.bytes", "2097152")];
-        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 192, 128, 128, 1, 128, 64]);
+        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 128, 32, 64, 128, 128, 1, 128, 64]);
     }
 
     #[test]

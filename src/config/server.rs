@@ -442,11 +442,6 @@ fn limits(s: &Settings) -> Result<Limits, ConfigError> {
         Source::Default => memory.requests.div_ceil(2).min(request_bytes),
         _ => request_bytes,
     };
-    let replica_fetch_bytes: usize = s.number("replica.fetch.response.max.bytes")?;
-    let replica_fetch_bytes = match s.source("replica.fetch.response.max.bytes") {
-        Source::Default => replica_fetch_bytes.min(memory.commit_queue / 4),
-        _ => replica_fetch_bytes,
-    };
     let limits = Limits {
         request_bytes,
         memory,
@@ -455,7 +450,7 @@ fn limits(s: &Settings) -> Result<Limits, ConfigError> {
         described_partitions: s.number("max.request.partition.size.limit")?,
         fetch_sessions: s.number("max.incremental.fetch.session.cache.slots")?,
         replica_fetch_partition_bytes: s.number("replica.fetch.max.bytes")?,
-        replica_fetch_bytes,
+        replica_fetch_bytes: s.number("replica.fetch.response.max.bytes")?,
         free_bytes_soft: s.number("log.dirs.free.bytes.soft")?,
         free_bytes_hard: s.number("log.dirs.free.bytes.hard")?,
         reserve_bytes: s.number("log.dirs.reserve.bytes")?,

@@ -29,9 +29,9 @@ pub struct FetchSessions {
 const SESSION_IDLE_MIN: Duration = Duration::from_secs(120);
 
 impl FetchSessions {
-    /// So many at most.
-    pub fn new(slots: usize) -> Self {
-        Self { cache: Mutex::new(FetchSessionCache::new(slots, SESSION_IDLE_MIN)), began: Instant::now() }
+    /// So many at most, in so many bytes.
+    pub fn new(slots: usize, bytes: usize) -> Self {
+        Self { cache: Mutex::new(FetchSessionCache::new(slots, bytes, SESSION_IDLE_MIN)), began: Instant::now() }
     }
 }
 

@@ -106,7 +106,8 @@ impl RequestContext {
 impl Handlers {
     /// Handlers over the rooms below.
     pub fn new(broker: Arc<Broker>, replicas: Arc<ReplicaManager>, groups: Arc<GroupCoordinator<ReplicaLog>>) -> Self {
-        let fetch_sessions = Arc::new(fetch::FetchSessions::new(broker.config.limits.fetch_sessions));
+        let limits = &broker.config.limits;
+        let fetch_sessions = Arc::new(fetch::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
         Self { broker, replicas, groups, fetch_sessions }
     }
 

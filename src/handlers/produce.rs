@@ -30,7 +30,7 @@ use rookery_protocol::messages::produce::{
 use rookery_protocol::messages::{ProduceRequest, ProduceResponse};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
-use rookery_raft::image::config_def::{DURABILITY_FSYNC, DURABILITY_OS};
+use rookery_raft::image::config_def::DURABILITY_OS;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::image::{MetadataImage, TopicImage};
 use std::collections::BTreeSet;
@@ -79,6 +79,17 @@ impl From<ReplicaError> for Refusal {
     }
 }
 
+/// A histogram with the label `durability`. Only literals make a key that is not allocated each time.
+macro_rules! by_durability {
+    ($name:literal, $fsync:expr) => {
+        if $fsync {
+            metrics::histogram!($name, "durability" => "fsync")
+        } else {
+            metrics::histogram!($name, "durability" => "os")
+        }
+    };
+}
+
 pub async fn handle(
     handlers: &Handlers,
     context: RequestContext,
@@ -92,13 +103,11 @@ pub async fn handle(
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let mut topics = Vec::with_capacity(request.topic_data.len());
     // That of the slowest topic.
-    let mut durability = DURABILITY_OS;
+    let mut fsync = false;
     for topic in request.topic_data {
         let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
         let found = named.find(&image).cloned();
-        if found.as_ref().is_ok_and(|topic| image.durability(&topic.name) != DURABILITY_OS) {
-            durability = DURABILITY_FSYNC;
-        }
+        fsync |= found.as_ref().is_ok_and(|topic| image.durability(&topic.name) != DURABILITY_OS);
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let index = data.index;
@@ -114,8 +123,7 @@ pub async fn handle(
         }
         topics.push((topic.name, topic.topic_id, found.ok().map(|t| t.id), partitions));
     }
-    metrics::histogram!("rookery_produce_append_seconds", "durability" => durability)
-        .record(began.elapsed().as_secs_f64());
+    by_durability!("rookery_produce_append_seconds", fsync).record(began.elapsed().as_secs_f64());
     if request.acks == 0 {
         return without_answer(topics.into_iter().flat_map(|(.., partitions)| partitions));
     }
@@ -147,8 +155,7 @@ pub async fn handle(
                 }
             }))
             .await;
-            metrics::histogram!("rookery_produce_acknowledge_seconds", "durability" => durability)
-                .record(appended.elapsed().as_secs_f64());
+            by_durability!("rookery_produce_acknowledge_seconds", fsync).record(appended.elapsed().as_secs_f64());
             if began.elapsed() > SLOW {
                 tracing::debug!(took = ?began.elapsed(), appended = ?(appended - began), "a slow produce");
             }

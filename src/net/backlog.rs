@@ -9,6 +9,8 @@
 //! | beyond it | is worked on, and its connection is **muted** until it is answered, as Kafka's always are |
 //! | twice the bound: there are many connections | **waits** for its turn, with its part of the budget; once that is spent, sockets are not read |
 //!
+//! Requests count by their size, before they are decoded: a large one that is no produce takes its turn as well.
+//!
 //! Nobody waits long for a partition that cannot commit, or a client that does not read. A full backlog becomes the *older* one, and later requests are counted
 //! beside it. When all of it is answered, those take its place; so they do when nothing of it was for [`STANDS_STILL`]: then its rest is **written off**.
 //!

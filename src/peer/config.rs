@@ -3,6 +3,7 @@
 use super::Lane;
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 const MIB: usize = 1 << 20;
 /// A replication frame takes the largest batch there may be, or as much of smaller ones, and what is said of each partition: some 60
@@ -47,9 +48,29 @@ pub struct PeerConfig {
     pub shutdown_grace: Duration,
     /// Bounds by lane, in the order of [`Lane::ALL`].
     pub lanes: [LaneLimits; Lane::ALL.len()],
+    /// Where connections run; without, where they were asked for.
+    pub runtimes: Option<Runtimes>,
+}
+
+/// The two runtimes of a node: however long the queue of one is, the tasks of the other do not stand in it.
+#[derive(Clone, Debug)]
+pub struct Runtimes {
+    /// Of what is small and must be on time: all lanes but one.
+    pub control: Handle,
+    /// Of records: [`Lane::Replication`].
+    pub data: Handle,
 }
 
 impl PeerConfig {
+    /// Where the connections of a lane run. Must be called inside a tokio runtime.
+    pub(super) fn runtime(&self, lane: Lane) -> Handle {
+        match &self.runtimes {
+            None => Handle::current(),
+            Some(runtimes) if lane == Lane::Replication => runtimes.data.clone(),
+            Some(runtimes) => runtimes.control.clone(),
+        }
+    }
+
     /// The bounds of one lane; a frame never exceeds 1 GiB, whatever is set.
     pub fn lane(&self, lane: Lane) -> LaneLimits {
         let limits = self.lanes[lane as usize];
@@ -87,6 +108,7 @@ impl Default for PeerConfig {
                 lane(REPLICATION_FRAME_BYTES, 64, 128 * MIB),
                 lane(4 * KIB, 4, MIB), // Probe
             ],
+            runtimes: None,
         }
     }
 }

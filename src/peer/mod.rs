@@ -60,7 +60,7 @@ mod tests;
 mod writer;
 
 pub use address_book::{AddressBook, PeerAddress};
-pub use config::{LaneLimits, PeerConfig};
+pub use config::{LaneLimits, PeerConfig, Runtimes};
 pub use error::{PeerError, Refusal};
 pub use events::{ClosedReason, Direction, PeerEvent, PeerEvents};
 pub use hello::{VERSION_MAX, VERSION_MIN};

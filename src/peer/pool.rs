@@ -270,7 +270,8 @@ impl PeerPool {
         }
         let (over, attempt) = watch::channel(());
         state.link = Link::Connecting(attempt.clone());
-        let (pool, slot) = (self.clone(), slot.clone());
+        let (pool, slot, runtime) = (self.clone(), slot.clone(), inner.config.runtime(lane));
+        let _there = runtime.enter();
         inner.tracker.spawn(async move {
             let around = Surroundings {
                 config: &pool.0.config,

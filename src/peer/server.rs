@@ -1,6 +1,6 @@
 //! The accepting end: listener, handshakes, and the bounds over all connections.
 //!
-//! Tasks: one accepts; one per connection shakes hands and then runs its `Session`; one per request runs the service. All are
+//! Tasks: one accepts; one per connection shakes hands, and another, in the runtime of its lane, runs its `Session`; one per request runs the service. All are
 //! tracked. `stopping` ends accepting and reading; what is being served may finish within the grace; `abort` ends the rest.
 
 use super::hello::{self, Hello, HelloError, HelloReply};
@@ -56,6 +56,8 @@ impl PeerServer {
         config: PeerConfig,
         events: PeerEvents,
     ) -> io::Result<Self> {
+        let runtime = config.runtime(Lane::Control);
+        let _there = runtime.enter();
         let listener = socket::listen(address)?;
         let address = listener.local_addr()?;
         let request_bytes = Lane::ALL.map(|lane| {
@@ -144,7 +146,7 @@ async fn serve(shared: Arc<ServerShared>, mut stream: TcpStream, remote: SocketA
         () = shared.abort.cancelled() => return,
     };
     drop(handshake);
-    let (peer, lane, _connection) = match shaken {
+    let (peer, lane, connection) = match shaken {
         Ok(Ok(Ok(shaken))) => shaken,
         Ok(Ok(Err((peer, refusal)))) => {
             metrics::handshake_failed("server");
@@ -163,6 +165,16 @@ async fn serve(shared: Arc<ServerShared>, mut stream: TcpStream, remote: SocketA
             return tracing::warn!(%remote, "peer connection closed: no handshake in time");
         }
     };
+    // A socket is woken by the runtime that it was made in.
+    let runtime = shared.config.runtime(lane);
+    let _there = runtime.enter();
+    match stream.into_std().and_then(TcpStream::from_std) {
+        Ok(stream) => drop(shared.tracker.spawn(session(shared.clone(), stream, remote, (peer, lane, connection)))),
+        Err(error) => tracing::warn!(%remote, %error, "peer connection closed"),
+    }
+}
+
+async fn session(shared: Arc<ServerShared>, stream: TcpStream, remote: SocketAddr, (peer, lane, _connection): Taken) {
     let direction = Direction::Inbound;
     tracing::debug!(%remote, node = peer.node_id.0, %lane, "peer connected");
     shared.events.send(PeerEvent::Opened { peer, lane, direction });
@@ -172,7 +184,8 @@ async fn serve(shared: Arc<ServerShared>, mut stream: TcpStream, remote: SocketA
     shared.events.send(PeerEvent::Closed { peer, lane, direction, reason, at: Instant::now() });
 }
 
-type Shaken = Result<(PeerIdentity, Lane, OwnedSemaphorePermit), (PeerIdentity, Refusal)>;
+type Taken = (PeerIdentity, Lane, OwnedSemaphorePermit);
+type Shaken = Result<Taken, (PeerIdentity, Refusal)>;
 
 async fn shake_hands(shared: &ServerShared, stream: &mut TcpStream) -> Result<Shaken, HelloError> {
     socket::tune(stream, &shared.config)?;

@@ -485,3 +485,29 @@ async fn a_probe_tells_silence_refusal_and_rejection_apart() {
     assert_eq!(pair.pool.probe(NodeId(1), LONG).await, ProbeOutcome::ConnectionRefused);
     assert_eq!(pair.pool.probe(NodeId(9), LONG).await, ProbeOutcome::Failed(PeerError::NoAddress(NodeId(9))));
 }
+
+#[tokio::test]
+async fn votes_and_probes_waited_behind_a_thousand_clients() {
+    use tokio::runtime::{Builder, Handle};
+    // Nothing runs there until it is driven.
+    let data = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtimes = Some(Runtimes { control: Handle::current(), data: data.handle().clone() });
+    let pair = {
+        let _there = data.enter();
+        pair(PeerConfig { runtimes, ..PeerConfig::default() })
+    };
+    let (done, until_done) = tokio::sync::oneshot::channel::<()>();
+    let (drive, until_driven) = std::sync::mpsc::channel::<()>();
+    std::thread::spawn(move || until_driven.recv().map(|()| data.block_on(until_done)));
+    for lane in [Lane::Control, Lane::Controller, Lane::Heartbeat] {
+        assert_eq!(call(&pair.pool, lane, ECHO, b"vote").await.expect("an answer"), "vote");
+    }
+    // From a pool that has one runtime, so that it is the server which keeps it waiting.
+    let (plain, _events) = pool(&pair.pool_identity, PeerConfig::default());
+    plain.book().set(NodeId(1), pair.server.local_addr().to_string(), None);
+    let mut records = Box::pin(call(&plain, Lane::Replication, ECHO, b"records"));
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut records).await.is_err(), "served by control");
+    drive.send(()).expect("it waits");
+    assert_eq!(records.await.expect("an answer"), "records");
+    drop(done);
+}

@@ -123,12 +123,45 @@ impl Partition {
         }
     }
 
-    /// ListOffsets. **Blocks** for searches by time, in which a batch may unpack to `limit` bytes.
-    pub fn find_offset(
+    /// ListOffsets: the log's start.
+    pub fn earliest_offset(&self, current_leader_epoch: LeaderEpoch) -> Result<FoundOffset, ReplicaError> {
+        self.find_offset(current_leader_epoch, |log, _| Ok(found_at(log, log.offsets().log_start)))
+    }
+
+    /// ListOffsets: the high watermark.
+    pub fn latest_offset(&self, current_leader_epoch: LeaderEpoch) -> Result<FoundOffset, ReplicaError> {
+        self.find_offset(current_leader_epoch, |log, end| Ok(found_at(log, end?)))
+    }
+
+    /// ListOffsets: nothing is in tiered storage, but only a leader says so.
+    pub fn tiered_offset(&self, current_leader_epoch: LeaderEpoch) -> Result<FoundOffset, ReplicaError> {
+        self.find_offset(current_leader_epoch, |_, _| Ok(FoundOffset::NONE))
+    }
+
+    /// ListOffsets for a timestamp, or the largest; a batch may unpack to `limit` bytes. **Blocks.**
+    pub fn search_by_time(
         &self,
         current_leader_epoch: LeaderEpoch,
         spec: OffsetSpec,
         limit: usize,
+    ) -> Result<FoundOffset, ReplicaError> {
+        self.find_offset(current_leader_epoch, |log, end| {
+            let (end, log_start) = (end?, log.offsets().log_start);
+            match spec {
+                OffsetSpec::Timestamp(ms) => first_record_reaching(log, ms, log_start..end, limit),
+                _ => match log.find_batch_of_max_timestamp(end)? {
+                    Some(batch) => record_in(log, parsed(batch)?, spec, log_start, limit),
+                    None => Ok(FoundOffset::NONE),
+                },
+            }
+        })
+    }
+
+    /// What `find` makes of the log and of the high watermark (if that may be told), while this replica leads.
+    fn find_offset(
+        &self,
+        current_leader_epoch: LeaderEpoch,
+        find: impl FnOnce(&PartitionLog, Result<i64, ReplicaError>) -> Result<FoundOffset, ReplicaError>,
     ) -> Result<FoundOffset, ReplicaError> {
         let now = self.context.clock.now();
         let (log, leader_epoch) = {
@@ -136,43 +169,16 @@ impl Partition {
             self.check_leads(&role, current_leader_epoch, now)?;
             (Arc::clone(&role.log), role.leader_epoch)
         };
-        let found = self.find_offset_in(&log, spec, limit)?;
+        let epoch_start = self.with_leader(|term| term.epoch_start_offset());
+        let (epoch_start, high_watermark) =
+            (epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?, self.high_watermark());
+        // A new leader cannot tell yet what is committed: an older answer may have been higher (KIP-207).
+        let end = if high_watermark < epoch_start { Err(ReplicaError::OffsetNotAvailable) } else { Ok(high_watermark) };
+        let found = find(log.as_ref(), end)?;
         // The high watermark, or what was read, may have been a follower's by then, and less than was told before.
         match self.role() {
             (Role::Leader, epoch) if epoch == leader_epoch => Ok(found),
             _ => Err(ReplicaError::NotLeaderOrFollower),
-        }
-    }
-
-    fn find_offset_in(&self, log: &PartitionLog, spec: OffsetSpec, limit: usize) -> Result<FoundOffset, ReplicaError> {
-        let epoch_start = self.with_leader(|term| term.epoch_start_offset());
-        let (epoch_start, high_watermark) =
-            (epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?, self.high_watermark());
-        let offsets = log.offsets();
-        let at = |offset: i64| FoundOffset {
-            offset,
-            timestamp_ms: -1,
-            leader_epoch: log
-                .epoch_of(offset)
-                .or_else(|| log.latest_epoch().map(|e| e.epoch))
-                .unwrap_or(LeaderEpoch::NONE),
-        };
-        match spec {
-            OffsetSpec::Earliest => return Ok(at(offsets.log_start)),
-            OffsetSpec::Tiered => return Ok(FoundOffset::NONE),
-            _ => {}
-        }
-        // A new leader cannot tell yet what is committed: an older answer may have been higher (KIP-207).
-        if high_watermark < epoch_start {
-            return Err(ReplicaError::OffsetNotAvailable);
-        }
-        match spec {
-            OffsetSpec::Latest => Ok(at(high_watermark)),
-            OffsetSpec::Timestamp(ms) => first_record_reaching(log, ms, offsets.log_start..high_watermark, limit),
-            _ => match log.find_batch_of_max_timestamp(high_watermark)? {
-                Some(batch) => record_in(log, parsed(batch)?, spec, offsets.log_start, limit),
-                None => Ok(FoundOffset::NONE),
-            },
         }
     }
 
@@ -187,6 +193,11 @@ impl Partition {
         self.check_leads(&role, current_leader_epoch, now)?;
         Ok(role.log.end_offset_for_epoch(epoch))
     }
+}
+
+fn found_at(log: &PartitionLog, offset: i64) -> FoundOffset {
+    let epoch = log.epoch_of(offset).or_else(|| log.latest_epoch().map(|e| e.epoch));
+    FoundOffset { offset, timestamp_ms: -1, leader_epoch: epoch.unwrap_or(LeaderEpoch::NONE) }
 }
 
 /// The first record with a timestamp at or after the given one. A batch that the log start lies in may have had it below.

@@ -32,7 +32,7 @@
 //!
 //! # Bounds
 //!
-//! All sessions together remember [`PARTITIONS_MAX`] partitions. One that would go beyond is closed, or not opened unless those that are idle make room;
+//! All sessions together remember as many partitions as their part of the memory holds. One that would go beyond is closed, or not opened unless those that are idle make room;
 //! its client fetches without.
 
 use super::error::ReplicaError;
@@ -48,8 +48,8 @@ pub const FINAL_EPOCH: i32 = -1;
 /// The epoch of a fetch that opens a session.
 pub const INITIAL_EPOCH: i32 = 0;
 
-/// Some 300 MB.
-const PARTITIONS_MAX: usize = 1_000_000;
+/// What it costs to remember a partition.
+const PARTITION_BYTES: usize = 300;
 
 /// What a consumer asks of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -279,14 +279,15 @@ struct Slot {
 pub struct FetchSessionCache {
     sessions: BTreeMap<i32, Slot>,
     slots: usize,
+    partitions_max: usize,
     idle_min: Duration,
 }
 
 impl FetchSessionCache {
-    /// At most `slots` sessions (`max.incremental.fetch.session.cache.slots`, 1000); one used within `idle_min` (120 s)
+    /// At most `slots` sessions (`max.incremental.fetch.session.cache.slots`, 1000) in so many `bytes`; one used within `idle_min` (120 s)
     /// is safe from eviction by another.
-    pub fn new(slots: usize, idle_min: Duration) -> Self {
-        Self { sessions: BTreeMap::new(), slots, idle_min }
+    pub fn new(slots: usize, bytes: usize, idle_min: Duration) -> Self {
+        Self { sessions: BTreeMap::new(), slots, partitions_max: bytes / PARTITION_BYTES, idle_min }
     }
 
     /// How many sessions are open.
@@ -330,7 +331,7 @@ impl FetchSessionCache {
             // Nothing is left to remember: the client is told so by session id 0.
             self.sessions.remove(&session_id);
             (context.session_id, context.incremental) = (0, false);
-        } else if self.partitions() > PARTITIONS_MAX {
+        } else if self.partitions() > self.partitions_max {
             self.sessions.remove(&session_id);
             return Err(ReplicaError::FetchSessionNotFound);
         }
@@ -354,7 +355,7 @@ impl FetchSessionCache {
     fn make_room(&mut self, size: usize, now: Duration) -> bool {
         let idle_min = self.idle_min;
         let idle = |slot: &Slot| now.saturating_sub(slot.last_used) > idle_min;
-        while self.partitions() + size > PARTITIONS_MAX {
+        while self.partitions() + size > self.partitions_max {
             let oldest = self.sessions.iter().min_by_key(|(_, slot)| slot.last_used);
             let Some(id) = oldest.filter(|(_, slot)| idle(slot)).map(|(id, _)| *id) else { return false };
             self.sessions.remove(&id);
@@ -380,6 +381,8 @@ mod tests {
     use super::super::readers::Readers;
     use super::*;
 
+    const PARTITIONS_MAX: usize = 20_000;
+
     fn fetch(offset: i64) -> ConsumerFetch {
         ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: 100 }
     }
@@ -393,7 +396,7 @@ mod tests {
     }
 
     fn cache(slots: usize) -> FetchSessionCache {
-        FetchSessionCache::new(slots, Duration::from_secs(120))
+        FetchSessionCache::new(slots, PARTITIONS_MAX * PARTITION_BYTES, Duration::from_secs(120))
     }
 
     fn open_at(cache: &mut FetchSessionCache, id: i32, names: &[&str], at: u64) -> FetchContext {

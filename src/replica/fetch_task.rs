@@ -184,7 +184,9 @@ impl Stream {
         }
     }
 
-    async fn fetch(&self, request: ReplicaFetchRequest) -> Option<ReplicaFetchResponse> {
+    async fn fetch(&self, mut request: ReplicaFetchRequest) -> Option<ReplicaFetchResponse> {
+        let room = self.surroundings.replicas.answer_bytes_max();
+        request.max_bytes = request.max_bytes.min(u32::try_from(room).unwrap_or(u32::MAX));
         let patience = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
         let body = vec![request.encode()];
         match self.surroundings.pool.call(self.source, Lane::Replication, KIND_FETCH, body, patience).await {

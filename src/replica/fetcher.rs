@@ -39,6 +39,8 @@ pub struct FetcherConfig {
     pub max_wait: Duration,
     /// For one answer (`replica.fetch.response.max.bytes`).
     pub max_bytes: u32,
+    /// For all answers that are under way, to this broker and from it: its part of `memory.budget`.
+    pub memory_bytes: usize,
     /// For one partition in one answer (`replica.fetch.max.bytes`).
     pub partition_max_bytes: u32,
     /// The pause after a failure (`replica.fetch.backoff.ms`); doubled up to `backoff_max` while the source is away.
@@ -52,6 +54,7 @@ impl Default for FetcherConfig {
         Self {
             max_wait: Duration::from_millis(500),
             max_bytes: 10 << 20,
+            memory_bytes: 64 << 20,
             partition_max_bytes: 1 << 20,
             backoff: Duration::from_millis(20),
             backoff_max: Duration::from_secs(1),

@@ -56,7 +56,7 @@ use super::refused::{EarlyRefusals, ProducerBatch};
 use super::replica_service::{ReplicaService, Replicas};
 use super::strays::stray;
 use super::throttle::Throttle;
-use super::unpackers::Unpackers;
+use super::unpackers::{SEATS_MIN, Unpackers};
 use crate::peer::PeerPool;
 use crate::planted::planted;
 use crate::storage::{self, Durability, LogClass, LogDirectory, PartitionLog, StorageError, StoreHealth};
@@ -121,8 +121,8 @@ pub struct ReplicaCounts {
 }
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
-/// Searches by time that run at once.
-const SEARCHES_MAX: usize = 3;
+/// Searches by time that run at once: they leave producers a seat of the [`Unpackers`], unless a batch needs all.
+const SEARCHES_MAX: usize = SEATS_MIN - 1;
 /// A leader without confirmation stands for so long at most.
 const LAG_CHECKS: u32 = 5;
 /// Space of deleted records is given back at once when it is so much, or the disk is short of it; else after the next retention.
@@ -554,7 +554,7 @@ impl ReplicaManager {
         match spec {
             OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
                 let _turn = self.searches.acquire().await.expect("the semaphore is never closed");
-                let search = move |limit| partition.find_offset(current_leader_epoch, spec, limit);
+                let search = move |limit| partition.search_by_time(current_leader_epoch, spec, limit);
                 let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::UnpacksToMore(_));
                 let found = self.unpackers().run(search, needs_more).await;
                 if let Some(Err(error @ ReplicaError::UnpacksToMore(_))) = &found {
@@ -564,7 +564,9 @@ impl ReplicaManager {
                 }
                 found.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
             }
-            _ => partition.find_offset(current_leader_epoch, spec, 0),
+            OffsetSpec::Earliest => partition.earliest_offset(current_leader_epoch),
+            OffsetSpec::Latest => partition.latest_offset(current_leader_epoch),
+            OffsetSpec::Tiered => partition.tiered_offset(current_leader_epoch),
         }
     }
 
@@ -865,6 +867,12 @@ impl Replicas for ReplicaManager {
             return Duration::ZERO;
         }
         self.throttle.pause_after(bytes, now)
+    }
+
+    /// With each other broker one answer is under way in either direction. Equal parts, so that none ever waits for memory.
+    fn answer_bytes_max(&self) -> usize {
+        let others = self.image.load().cluster.len().saturating_sub(1).max(1);
+        (self.config.fetcher.memory_bytes / (2 * others)).max(1)
     }
 }
 

@@ -35,6 +35,10 @@ pub trait Replicas: Send + Sync {
     fn pause_after_copying(&self, _id: TopicIdPartition, _bytes: usize, _now: Duration) -> Duration {
         Duration::ZERO
     }
+    /// Bytes that there is memory for in each answer, to this broker or from it; never 0. One batch goes through however large it is.
+    fn answer_bytes_max(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// One follower broker's session with this broker.
@@ -150,7 +154,7 @@ impl ReplicaService {
     /// Reads the partitions with news. With `force` (the time is up), or if the follower waits for it, an answer goes out even if
     /// it is empty.
     pub fn collect(&self, slot: &SessionSlot, max_bytes: usize, may_block: bool, force: bool) -> Collected {
-        let max_bytes = max_bytes.min(self.max_bytes);
+        let max_bytes = max_bytes.min(self.max_bytes).min(self.replicas.answer_bytes_max());
         let (ready, force) = {
             let mut session = slot.session.lock();
             (session.take_ready(), force || session.is_called_back())

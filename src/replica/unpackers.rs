@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 /// Bytes of memory for each that is unpacked: itself, and the codec's window or what is made of it.
 const COST: usize = 2;
-const SEATS_MIN: usize = 4;
+pub(super) const SEATS_MIN: usize = 4;
 const SEATS_MAX: usize = 16;
 
 /// Of one node; cloning shares it.

@@ -12,6 +12,7 @@ use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use rookery_raft::record::{Directory, DirectoryState};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -121,6 +122,8 @@ pub struct Hooks {
     pub space: watch::Receiver<SpaceReading>,
     /// The metadata log lies on the same disk, if this node has one.
     pub metadata: MetadataCell,
+    /// Of the replicas: the tasks that they start when they have an epoch run there.
+    pub runtime: Handle,
 }
 
 impl BrokerHooks for Hooks {
@@ -144,6 +147,7 @@ impl BrokerHooks for Hooks {
     }
 
     fn registered(&self, epoch: BrokerEpoch, reported: &[Directory]) {
+        let _there = self.runtime.enter();
         self.replicas.registered(epoch);
         for directory in reported {
             self.reports.registered(*directory);

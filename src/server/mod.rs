@@ -12,6 +12,18 @@
 //!    early is refused and goes elsewhere, and none is told of a cluster older than this start.
 //! 6. The broker has caught up and is unfenced.
 //!
+//! # Two runtimes
+//!
+//! A thousand busy connections make a task wait for its turn longer than gossip waits for an answer. So whatever says who is there has threads of its own.
+//!
+//! | runtime | tasks |
+//! |---|---|
+//! | control | gossip, the metadata log with its controller, the failure watch, the broker's heartbeats, connections between nodes but those of replication |
+//! | data | clients, HTTP, replicas and their connections, groups |
+//!
+//! No record passes from one to the other. A broker whose data runtime stands still answers gossip and probes all the same; so it holds its heartbeats
+//! back (`pulse`), and is fenced when its session is over.
+//!
 //! # What must not end
 //!
 //! The tasks without which a node would be half alive are watched (`vital`): one that ends before the node stops ends the
@@ -34,6 +46,8 @@ mod node;
 mod node_metrics;
 mod peer_services;
 mod publishers;
+#[cfg(feature = "rocksdb")]
+mod pulse;
 #[cfg(feature = "rocksdb")]
 mod quorum_keeper;
 mod room;

@@ -5,6 +5,7 @@ use super::hooks::{DirectoryReports, Hooks};
 use super::identity_check::IdentityCheck;
 use super::peer_services::peer_services;
 use super::publishers::Addresses;
+use super::pulse::while_it_beats;
 use super::quorum_keeper::QuorumKeeper;
 use super::room::{Room, Steps, until_there_is_room};
 use super::space_watch::SpaceWatch;
@@ -25,7 +26,7 @@ use crate::coordinator::{GroupElections, ReplicaLog};
 use crate::gossip::{Gossip, GossipConfig, GossipEvent, GossipIdentity, GossipProfile};
 use crate::handlers::Handlers;
 use crate::net::{Admission, Backlog, BoundListener, ConnectionBounds, ListenerError, NetConfig, RequestBudget};
-use crate::peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerServer};
+use crate::peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerServer, Runtimes};
 use crate::replica::fetcher::FetcherConfig;
 use crate::replica::{
     AnswerBudget, Clock, ReplicaConfig, ReplicaLane, ReplicaManager, ReplicaManagerConfig, ScrubConfig, Unpackers,
@@ -51,8 +52,10 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::lookup_host;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use tokio_util::context::TokioContext;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -101,6 +104,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(5);
 /// A running node.
 pub struct Node {
     config: Arc<ServerConfig>,
+    control: Handle,
     metadata: MetadataCell,
     publishers: Arc<LatePublishers>,
     seeds: watch::Receiver<BTreeMap<NodeId, String>>,
@@ -139,9 +143,11 @@ struct BrokerHalf {
 }
 
 impl Node {
-    /// Run a node until `stop` resolves; returns when it has left in order, or with what ended it.
+    /// Run a node until `stop` resolves; returns when it has left in order, or with what ended it. Records go through the caller's runtime; `control` is
+    /// another one, for gossip and the metadata quorum.
     pub async fn run(
         config: ServerConfig,
+        control: Handle,
         prometheus: PrometheusHandle,
         stop: impl Future<Output = ()>,
     ) -> Result<(), StartError> {
@@ -153,7 +159,7 @@ impl Node {
         let mut directory = directory.map_err(|e| StartError::Directory(e.to_string()))?;
         tokio::pin!(stop);
         let node = tokio::select! {
-            started = Node::start(config.clone(), &mut directory, prometheus) => started?,
+            started = Node::start(config.clone(), control, &mut directory, prometheus) => started?,
             // It waits for room on the disk.
             () = &mut stop => return Ok(()),
         };
@@ -180,6 +186,7 @@ impl Node {
     /// Everything that is there before the cluster is known.
     async fn start(
         config: Arc<ServerConfig>,
+        control: Handle,
         directory: &mut DataDirectory,
         prometheus: PrometheusHandle,
     ) -> Result<Node, StartError> {
@@ -196,7 +203,8 @@ impl Node {
         });
         let book = AddressBook::new();
         let events = PeerEvents::new();
-        let peer_config = PeerConfig::default();
+        let runtimes = Some(Runtimes { control: control.clone(), data: Handle::current() });
+        let peer_config = PeerConfig { runtimes, ..PeerConfig::default() };
         let jitter = Arc::new(rand::random::<f64>);
         let pool = PeerPool::new(identity.clone(), book.clone(), peer_config.clone(), events.clone(), jitter);
 
@@ -259,7 +267,8 @@ impl Node {
         };
 
         tracker.spawn(vital.task("the watch over the disk's space", space.clone().run(stop.clone())));
-        tracker.spawn(vital.task("the watch over departures", departures.clone().follow(followed, stop.clone())));
+        let following = departures.clone().follow(followed, stop.clone());
+        tracker.spawn_on(vital.task("the watch over departures", following), &control);
         let publishers = Arc::new(LatePublishers::default());
         let others = config.voters.iter().filter(|v| v.node_id != me.node_id);
         let voters = others.map(|v| (v.node_id, v.address.to_string())).collect();
@@ -277,7 +286,7 @@ impl Node {
         match log {
             Some(log) => {
                 let synced = log.synced_commit();
-                let quorum = opening.voter(log).await?;
+                let quorum = TokioContext::new(opening.voter(log), control.clone()).await?;
                 let keeper = QuorumKeeper {
                     quorum: quorum.clone(),
                     path: config.data_dir.clone(),
@@ -286,15 +295,15 @@ impl Node {
                     controller: opening.controller(),
                     space: space.clone(),
                 };
-                tokio::spawn(vital.failure("the metadata quorum", keeper.run(stop.clone())));
+                control.spawn(vital.failure("the metadata quorum", keeper.run(stop.clone())));
                 let watch =
                     FailureWatch::new(me.node_id, config.timing.broker_heartbeat, pool.clone(), departures.clone());
                 let watching = watch.clone().run(quorum.clone(), connections, gossip_receiver, stop.clone());
-                tracker.spawn(vital.task("the failure watch", watching));
+                tracker.spawn_on(vital.task("the failure watch", watching), &control);
                 metadata.open(LocalMetadata::Voter { quorum, watch, candidates });
             }
             None => {
-                let observer = opening.observer()?;
+                let observer = opening.observer(&control)?;
                 let mut status = observer.status();
                 tokio::spawn(vital.failure("the metadata observer", async move {
                     let failed = status.wait_for(|s| s.failure.is_some()).await;
@@ -323,6 +332,7 @@ impl Node {
         });
         Ok(Node {
             config,
+            control,
             metadata,
             publishers,
             seeds,
@@ -400,6 +410,7 @@ impl Node {
             reports: reports.clone(),
             space: self.space.reading(),
             metadata: self.metadata.clone(),
+            runtime: Handle::current(),
         });
         let life = Lifecycle::new(
             LifecycleConfig {
@@ -455,8 +466,8 @@ impl Node {
             idle_max: limits.connection_idle,
         };
         let leave = CancellationToken::new();
-        let (life, refusing) = (life.run(leave.clone()), vital.clone());
-        let life = tokio::spawn(vital.task("the broker's lifecycle", async move {
+        let (life, refusing) = (while_it_beats(Handle::current(), life.run(leave.clone())), vital.clone());
+        let life = self.control.spawn(vital.task("the broker's lifecycle", async move {
             if let Err(error) = life.await {
                 refusing.end(StartError::Refused(error.to_string()));
             }
@@ -565,6 +576,7 @@ impl Node {
             address,
         };
         let config = GossipConfig { socket, identity, cluster_id, profile, seed: rand::random() };
+        let _there = self.control.enter();
         let gossip = Gossip::start(config, self.seeds.clone(), self.gossip_events.clone())
             .map_err(|e| ListenerError { address: address.to_string(), reason: e.to_string() })?;
         tokio::spawn(self.vital.task("the gossip", gossip.ended()));
@@ -585,6 +597,7 @@ impl Node {
             fetcher: FetcherConfig {
                 max_wait: timing.replica_fetch_wait,
                 max_bytes: bytes(limits.replica_fetch_bytes),
+                memory_bytes: limits.memory.replication,
                 partition_max_bytes: bytes(limits.replica_fetch_partition_bytes),
                 ..FetcherConfig::default()
             },
@@ -760,7 +773,8 @@ impl OpenMetadata<'_> {
         })
     }
 
-    fn observer(&self) -> Result<MetadataObserver, StartError> {
+    fn observer(&self, runtime: &Handle) -> Result<MetadataObserver, StartError> {
+        let _there = runtime.enter();
         let config = ObserverConfig::new(self.me, listed_voters(self.config), self.directory.cluster_id());
         let transport = Arc::new(QuorumLane::new(self.pool.clone()));
         let (snapshots, publishers) = (self.snapshots()?, self.all_publishers());

@@ -102,7 +102,8 @@ fn add_partitions(view: &View, lines: &mut Lines) {
             continue;
         }
         let log = partition.log();
-        let (offsets, labels) = (log.offsets(), of_partition(&topic.name, partition.id().partition));
+        let (offsets, which) = (log.offsets(), of_partition(&topic.name, partition.id().partition));
+        let labels = format!("{which},durability=\"{}\"", image.durability(&topic.name));
         lines.add("rookery_partition_log_start_offset", &labels, offsets.log_start);
         lines.add("rookery_partition_log_end_offset", &labels, offsets.log_end);
         lines.add("rookery_partition_high_watermark", &labels, partition.high_watermark());

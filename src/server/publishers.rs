@@ -7,6 +7,7 @@ use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// Publishers that come later than the metadata log: replicas need a store, and a store needs to know its cluster.
@@ -21,23 +22,24 @@ pub struct LatePublishers {
 struct Late {
     image: Arc<MetadataImage>,
     publishers: Vec<Arc<dyn MetadataPublisher>>,
+    runtime: Option<Handle>,
 }
 
 impl Default for Late {
     fn default() -> Self {
-        Self { image: MetadataImage::empty(), publishers: Vec::new() }
+        Self { image: MetadataImage::empty(), publishers: Vec::new(), runtime: None }
     }
 }
 
 impl LatePublishers {
-    /// These act from now on, in this order.
+    /// These act from now on, in this order. The tasks that they start run in the runtime that calls this, whoever publishes.
     pub fn begin(&self, publishers: Vec<Arc<dyn MetadataPublisher>>) {
         let mut state = self.state.lock();
         let delta = MetadataDelta::between(MetadataImage::empty(), &state.image);
         for publisher in &publishers {
             publisher.on_metadata_update(&delta, &state.image);
         }
-        state.publishers = publishers;
+        (state.publishers, state.runtime) = (publishers, Some(Handle::current()));
     }
 }
 
@@ -49,6 +51,7 @@ impl MetadataPublisher for LatePublishers {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let mut state = self.state.lock();
         state.image = image.clone();
+        let _there = state.runtime.as_ref().map(Handle::enter);
         for publisher in &state.publishers {
             publisher.on_metadata_update(delta, image);
         }

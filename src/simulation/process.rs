@@ -31,7 +31,7 @@ use rookery_raft::record::{Address, Listener, SecurityProtocol};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -365,6 +365,7 @@ impl Life {
             reports: reports.clone(),
             space: space.reading(),
             metadata: self.metadata.clone(),
+            runtime: Handle::current(),
         });
         let life = Lifecycle::new(
             LifecycleConfig { heartbeat: HEARTBEAT, session: SESSION, leave_max: Duration::from_secs(5) },

@@ -145,10 +145,10 @@ pub const METRICS: &[Metric] = &[
 #[rustfmt::skip]
 pub const ON_REQUEST: &[Metric] = &[
     metric("rookery_group_committed_offset", Gauge, "topic,partition,group", "the next record that a group will read; told by the group's coordinator"),
-    metric("rookery_partition_high_watermark", Gauge, "topic,partition", "the next record that consumers will see; told by the partition's leader, like all that follows of partitions"),
-    metric("rookery_partition_log_end_offset", Gauge, "topic,partition", "the next record that will be written"),
-    metric("rookery_partition_log_start_offset", Gauge, "topic,partition", "the first record that is still there"),
-    metric("rookery_partition_size_bytes", Gauge, "topic,partition", "bytes of the records that are there, on one replica"),
+    metric("rookery_partition_high_watermark", Gauge, "topic,partition,durability", "the next record that consumers will see; told by the partition's leader, like all that follows of partitions"),
+    metric("rookery_partition_log_end_offset", Gauge, "topic,partition,durability", "the next record that will be written"),
+    metric("rookery_partition_log_start_offset", Gauge, "topic,partition,durability", "the first record that is still there"),
+    metric("rookery_partition_size_bytes", Gauge, "topic,partition,durability", "bytes of the records that are there, on one replica"),
     metric("rookery_topic_received_bytes_total", Counter, "topic,durability", "bytes that producers wrote at this broker, as they are stored"),
     metric("rookery_topic_received_records_total", Counter, "topic,durability", "records that producers wrote at this broker"),
     metric("rookery_topic_sent_bytes_total", Counter, "topic,durability", "bytes that consumers read at this broker"),

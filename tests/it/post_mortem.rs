@@ -155,7 +155,10 @@ fn the_lag_of_a_group_was_known_only_where_its_coordinator_had_a_replica() {
     };
     for topic in topics {
         for (series, least) in [
-            (format!("rookery_partition_high_watermark{{topic=\"{topic}\",partition=\"0\"}}"), 10.0),
+            (
+                format!("rookery_partition_high_watermark{{topic=\"{topic}\",partition=\"0\",durability=\"fsync\"}}"),
+                10.0,
+            ),
             (format!("rookery_group_committed_offset{{topic=\"{topic}\",partition=\"0\",group=\"g\"}}"), 4.0),
             (format!("rookery_topic_received_records_total{{topic=\"{topic}\",durability=\"fsync\"}}"), 10.0),
             (format!("rookery_topic_sent_records_total{{topic=\"{topic}\",durability=\"fsync\"}}"), 10.0),

@@ -33,6 +33,7 @@ async fn resources_look_as_confluents_clients_expect_them() {
         "is_internal": false,
         "replication_factor": 2,
         "partitions_count": 1,
+        "durability": "fsync",
         "partitions": { "related": format!("{url}/topics/orders/partitions") },
         "configs": { "related": format!("{url}/topics/orders/configs") },
         "partition_reassignments": { "related": format!("{url}/topics/orders/partitions/-/reassignment") },

@@ -47,6 +47,9 @@ struct TopicData {
     is_internal: bool,
     replication_factor: usize,
     partitions_count: usize,
+    /// Rookery's own: `fsync`, or `os` where records are acknowledged before they are on a disk. Not in the answer to a creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    durability: Option<&'static str>,
     partitions: Link,
     configs: Link,
     partition_reassignments: Link,
@@ -141,6 +144,7 @@ fn topic(scope: &Scope, name: &str, partitions_count: usize, replication_factor:
         is_internal: is_internal(name),
         replication_factor,
         partitions_count,
+        durability: None,
         partitions: scope.link(format_args!("topics/{name}/partitions")),
         configs: scope.link(format_args!("topics/{name}/configs")),
         partition_reassignments: scope.link(format_args!("topics/{name}/partitions/-/reassignment")),
@@ -150,7 +154,8 @@ fn topic(scope: &Scope, name: &str, partitions_count: usize, replication_factor:
 
 fn known(scope: &Scope, found: &rookery_raft::image::TopicImage) -> TopicData {
     let replicas = found.partitions.first().map_or(0, |partition| partition.replication_factor());
-    topic(scope, &found.name, found.partitions.len(), replicas)
+    let durability = Some(scope.image.durability(&found.name));
+    TopicData { durability, ..topic(scope, &found.name, found.partitions.len(), replicas) }
 }
 
 /// List topics, in the order of their names

@@ -33,7 +33,7 @@ fn begin(cache: &mut FetchSessionCache, turn: (i32, i32), asked: &[(&str, i64)])
 }
 
 fn sessions() -> FetchSessionCache {
-    FetchSessionCache::new(1, Duration::ZERO)
+    FetchSessionCache::new(1, usize::MAX, Duration::ZERO)
 }
 
 /// A fetch without a session.

@@ -384,15 +384,27 @@ async fn a_copy_with_batches_above_its_portion_waited_until_nobody_produced() {
     assert_eq!(two_answers(1 << 20, 1), [vec![Q, P], vec![]]);
 }
 
-/// Of which partitions they bring records to a follower that copies `P` and is in sync for `Q`.
+#[tokio::test]
+async fn each_further_broker_added_its_fetches_to_the_memory_budget() {
+    assert_eq!(two_answers_among(2, 1 << 20, 1 << 20), [vec![Q, P], vec![]]);
+    // 64 MiB for 1,000 answers: two batches of 50 kB do not fit into one.
+    assert_eq!(two_answers_among(501, 1 << 20, 1 << 20), [vec![Q], vec![P]]);
+}
+
 fn two_answers(max_bytes: u32, of_partition: u32) -> [Vec<TopicIdPartition>; 2] {
+    two_answers_among(2, max_bytes, of_partition)
+}
+
+/// Of which partitions they bring records to a follower that copies `P` and is in sync for `Q`.
+fn two_answers_among(brokers: i32, max_bytes: u32, of_partition: u32) -> [Vec<TopicIdPartition>; 2] {
     let (store, mut log) = (store(), Log::new());
     let manager = start(&store);
     log.register(&manager, 1);
     log.tell(&manager, &alone_of_two("copied", TOPIC));
     log.tell(&manager, &topic("in-sync", OTHER_TOPIC, ME));
+    log.tell(&manager, &(2..brokers).map(|n| registration(NodeId(100 + n), 2)).collect::<Vec<_>>());
     for id in [P, Q] {
-        append(&manager, id, 0).unwrap();
+        manager.partition(id).unwrap().append_as_leader(batch(&[1000; 5_500]), acks_of_leader(LeaderEpoch(0))).unwrap();
     }
     store.commit();
     let from_the_start = |id| FetchPartition {
