@@ -8,7 +8,7 @@ from clusters import NODES
 PARTITIONS = 12
 # Disk against live records. Beside them there may be a write-ahead log, and a file that is partly dead.
 LIVE_MAX, BESIDE_MB = 1.3, 64
-PASS_EVERY, PATIENCE = 30, 300  # seconds
+DELETED_WITHIN, PATIENCE = 20, 300  # seconds
 
 
 def until_disk_is_back(cluster, live_mb):
@@ -28,15 +28,18 @@ def write(load, topic, configs, *how_much):
     return load.bench("produce", topic, *load.creating(PARTITIONS), *more, *how_much)["produced"]
 
 
-def turning_over(cluster, load, seconds):
-    """A closed loop while all that is a second old is deleted, and while nothing is. Retention looks every 30 s: for at least so long."""
-    # What is written first is there to be deleted meanwhile.
-    span = "--warm-up", f"{PASS_EVERY / 3}s", "--duration", f"{max(seconds, PASS_EVERY)}s"
-    turning = write(load, load.topic(), ["retention.ms=1000"], *span)
-    yield "disk is back after retention by time", until_disk_is_back(cluster, 0), "s"
-    topic = load.topic()
+def turning_over(cluster, load):
+    """A closed loop while nothing is deleted, and another while retention deletes all that the first one wrote: for as long as that takes."""
+    span, first, topic = ("--duration", f"{DELETED_WITHIN}s"), load.topic(), load.topic()
+    alone = write(load, first, [], *span)
+    stored, begin = most_mb(cluster), time.monotonic()
+    load.command("config", "set", "topic", first, "retention.ms=1000")
+    while most_mb(cluster) > stored - BESIDE_MB and time.monotonic() - begin < PATIENCE:
+        time.sleep(0.2)
     kept = write(load, topic, [], *span)
-    yield "throughput while retention deletes, of that without", turning["mb_per_s"] / kept["mb_per_s"], ""
+    yield "throughput while retention deletes, of that without", kept["mb_per_s"] / alone["mb_per_s"], ""
+    until_disk_is_back(cluster, kept["bytes"] / 1e6)
+    yield "disk is back after retention by time", time.monotonic() - begin, "s"
     quarter = kept["bytes"] // 4
     load.command("config", "set", "topic", topic, f"retention.bytes={quarter // PARTITIONS}")
     yield "disk is back after retention by size", until_disk_is_back(cluster, quarter / 1e6), "s"
