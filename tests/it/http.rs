@@ -76,6 +76,9 @@ fn any_node_answers_for_the_whole_cluster() {
         api.ask("POST", "/topics", &json!({ "topic_name": "orders", "validate_only": true }).to_string()).0,
         200
     );
+    let quick =
+        json!({ "topic_name": "q", "validate_only": true, "configs": [{ "name": "durability", "value": "os" }] });
+    assert_eq!(api.ask("POST", "/topics", &quick.to_string()).1[0]["durability"], "os");
     let (status, created) = api.ask("POST", "/topics", &topic.to_string());
     assert_eq!(
         (status, &created[0]["partitions_count"], &created[0]["replication_factor"]),

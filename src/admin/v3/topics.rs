@@ -18,6 +18,7 @@ use rookery_protocol::messages::create_topics::{
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use rookery_protocol::topics::is_internal;
+use rookery_raft::image::config_def::DURABILITY;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -47,9 +48,8 @@ struct TopicData {
     is_internal: bool,
     replication_factor: usize,
     partitions_count: usize,
-    /// Rookery's own: `fsync`, or `os` where records are acknowledged before they are on a disk. Not in the answer to a creation.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    durability: Option<&'static str>,
+    /// Rookery's own: `fsync`, or `os` where records are acknowledged before they are on a disk.
+    durability: String,
     partitions: Link,
     configs: Link,
     partition_reassignments: Link,
@@ -144,7 +144,7 @@ fn topic(scope: &Scope, name: &str, partitions_count: usize, replication_factor:
         is_internal: is_internal(name),
         replication_factor,
         partitions_count,
-        durability: None,
+        durability: scope.image.durability(name).to_owned(),
         partitions: scope.link(format_args!("topics/{name}/partitions")),
         configs: scope.link(format_args!("topics/{name}/configs")),
         partition_reassignments: scope.link(format_args!("topics/{name}/partitions/-/reassignment")),
@@ -154,8 +154,7 @@ fn topic(scope: &Scope, name: &str, partitions_count: usize, replication_factor:
 
 fn known(scope: &Scope, found: &rookery_raft::image::TopicImage) -> TopicData {
     let replicas = found.partitions.first().map_or(0, |partition| partition.replication_factor());
-    let durability = Some(scope.image.durability(&found.name));
-    TopicData { durability, ..topic(scope, &found.name, found.partitions.len(), replicas) }
+    topic(scope, &found.name, found.partitions.len(), replicas)
 }
 
 /// List topics, in the order of their names
@@ -203,6 +202,7 @@ async fn create_topic(
 ) -> Result<Response, Problem> {
     let Json(asked) = body?;
     let validate_only = asked.validate_only.unwrap_or_default();
+    let durability = asked.configs.iter().flatten().rfind(|c| c.name == DURABILITY).and_then(|c| c.value.clone());
     let topics = vec![creatable(asked)?];
     let request = CreateTopicsRequest { topics, timeout_ms: CHANGE_MAX_MS, validate_only };
     let answer = scope.kafka.ask_any(&request).await?.topics.into_iter().next();
@@ -210,7 +210,9 @@ async fn create_topic(
     let CreatableTopicResult { name, error_code, error_message, num_partitions, replication_factor, .. } = answer;
     check(error_code, error_message.as_ref())?;
     let count = |count: i32| usize::try_from(count).unwrap_or(0);
-    let created = topic(&scope, &name, count(num_partitions), count(replication_factor.into()));
+    // The image here is of before.
+    let by_default = topic(&scope, &name, count(num_partitions), count(replication_factor.into()));
+    let created = TopicData { durability: durability.unwrap_or(by_default.durability), ..by_default };
     if validate_only {
         return Ok(Json(created).into_response());
     }
