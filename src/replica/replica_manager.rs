@@ -501,14 +501,18 @@ impl ReplicaManager {
         self.traffic.forget_deleted(&image);
         let now_ms = self.clock.wall_ms();
         let expiration_ms = self.config.broker_configs.number(&image, "producer.id.expiration.ms");
+        let retention_of = |topic_id| {
+            let topic = image.topics.by_id(topic_id).filter(|topic| image.is_retention_bound(&topic.name))?;
+            let number = |name| self.config.topic_configs.number(&image, &topic.name, name);
+            Some((number("retention.ms"), number("retention.bytes")))
+        };
+        // The table is in order of topics.
+        let mut last = None;
         for (id, partition) in self.table.load().iter() {
             partition.log().expire_producers(now_ms, expiration_ms);
-            let Some(topic) = image.topics.by_id(id.topic_id) else { continue };
-            if !image.is_retention_bound(&topic.name) || partition.role().0 != Role::Leader {
-                continue;
-            }
-            let number = |name| self.config.topic_configs.number(&image, &topic.name, name);
-            let (ms, bytes) = (number("retention.ms"), number("retention.bytes"));
+            last.take_if(|(topic_id, _)| *topic_id != id.topic_id);
+            let (_, retention) = *last.get_or_insert_with(|| (id.topic_id, retention_of(id.topic_id)));
+            let Some((ms, bytes)) = retention.filter(|_| partition.role().0 == Role::Leader) else { continue };
             let high_watermark = partition.high_watermark();
             let candidate = partition.log().retention_candidate(now_ms, ms, bytes, high_watermark);
             let result = match candidate {

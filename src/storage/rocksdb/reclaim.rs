@@ -26,7 +26,7 @@ use super::super::log_store::Durability;
 use super::commit::{CommitQueue, store_error};
 use super::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
 use super::witness::io_error;
-use super::writer::{Engine, Move};
+use super::writer::{Engine, Move, Writer};
 use super::{keys, properties};
 use ::rocksdb::{BoundColumnFamily, ReadOptions};
 use parking_lot::Mutex;
@@ -54,8 +54,8 @@ const RATE_MIN: f64 = 16.0 * MIB as f64;
 const PIECE: u64 = MIB;
 /// Locations changed in one commit.
 const MOVES: usize = 512;
-/// Younger files are left alone. Leaders cut their logs one after the other: what is half dead now may be all dead in a moment.
-const AGE_MIN: Duration = Duration::from_secs(60);
+/// Younger files are left alone: two looks of retention. Leaders cut their logs one after the other: what is half dead now may be all dead in a moment.
+const AGE_MIN: Duration = Duration::from_secs(20);
 /// After a segment could not be read.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// After a walk of more than a second the next one waits so many times as long.
@@ -133,7 +133,12 @@ impl Reclaimer {
     /// How soon there is more to do.
     fn give_back(&self, rests: &mut Rests, damaged: &impl DamagedTables) -> Result<Option<Duration>, StorageError> {
         let stored: u64 = self.engine.segments.list().map_err(io_error)?.iter().map(|segment| segment.bytes).sum();
-        let active = self.queue.run(move |writer| writer.seal_above(stored / SEALED_PER_ACTIVE))?;
+        let seal =
+            move |writer: &mut Writer| Ok((writer.seal_above(stored / SEALED_PER_ACTIVE)?, writer.end().segment));
+        let (sealed, active) = self.queue.run(seal)?;
+        if let Some(Err(error)) = sealed.map(|end| self.engine.segments.trim(end)) {
+            tracing::warn!(%error, "the unused end of a segment stays, as garbage");
+        }
         let begin = Instant::now();
         let (mut files, keys) = self.count(active, damaged)?;
         let walked = begin.elapsed();

@@ -16,7 +16,7 @@ use super::super::log_class::LogClass;
 use super::super::log_store::{Durability, StoreWrite};
 use super::commit::store_error;
 use super::flush_pace::FlushPace;
-use super::journal::{self, Journal, Location, Position, Record, SEGMENT_BYTES, SegmentId, Segments};
+use super::journal::{self, Journal, Location, Position, Record, Segments};
 use super::keys::{COMMIT, JOURNAL_END, NEXT_PARTITION};
 use super::options::WRITE_BUFFERS;
 use super::sync_mark::SyncMarkHandle;
@@ -221,21 +221,30 @@ impl Writer {
         self.sync()
     }
 
-    /// Seals the active segment if it has more than so many bytes. Tells which one is active: after the next checkpoint no earlier one is replayed.
-    pub fn seal_above(&mut self, bytes: u64) -> Result<SegmentId, StorageError> {
-        if self.journal.end().offset > bytes {
-            self.sync()?;
-            self.journal.seal().map_err(io_error)?;
-            apply(&self.engine.db, WriteBatch::default(), self.numbers, self.journal.end())?;
-        }
-        Ok(self.journal.end().segment)
+    /// Where the next commit begins: after the next checkpoint no earlier segment is replayed.
+    pub fn end(&self) -> Position {
+        self.journal.end()
+    }
+
+    /// Seals the active segment if it takes more than so many bytes. Tells where its last record ends then.
+    pub fn seal_above(&mut self, bytes: u64) -> Result<Option<Position>, StorageError> {
+        let end = self.journal.end();
+        (self.journal.active_bytes() > bytes).then(|| self.seal().map(|()| end)).transpose()
+    }
+
+    fn seal(&mut self) -> Result<(), StorageError> {
+        self.sync()?;
+        self.journal.seal().map_err(io_error)?;
+        apply(&self.engine.db, WriteBatch::default(), self.numbers, self.journal.end())
     }
 
     /// Between two commits: the sync, the new segment or the checkpoint that is due.
     pub fn do_what_is_due(&mut self) -> Result<(), StorageError> {
-        let before = self.journal.end().segment;
-        let has_sealed = self.seal_above(SEGMENT_BYTES)? != before;
-        if has_sealed || self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS) {
+        let is_full = self.journal.is_full();
+        if is_full {
+            self.seal()?;
+        }
+        if is_full || self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS) {
             self.sync()?;
             self.unflushed = 0;
             return self.engine.flush(false);

@@ -178,7 +178,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("log.flush.offset.checkpoint.interval.ms", Int(0, INT), "60000", Nothing(SYNCED)),
     fixed("log.flush.scheduler.interval.ms", ANY_LONG, "9223372036854775807", Nothing(SYNCED)),
     fixed("log.flush.start.offset.checkpoint.interval.ms", Int(0, INT), "60000", Nothing(SYNCED)),
-    fixed("log.retention.check.interval.ms", Long(100, 86_400_000), "30000", Does("how often retention looks, in milliseconds")),
+    fixed("log.retention.check.interval.ms", Long(100, 86_400_000), "10000", Does("how often retention looks, in milliseconds")),
     fixed("log.retention.hours", Int(-1, INT), "", Does("how long records are kept, in hours, unless log.retention.minutes or log.retention.ms is set")),
     fixed("log.retention.minutes", Int(-1, INT), "", Does("how long records are kept, in minutes, unless log.retention.ms is set")),
     fixed("log.roll.hours", Int(1, INT), "168", Nothing(SEGMENTS)),

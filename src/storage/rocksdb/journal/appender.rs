@@ -32,15 +32,21 @@ pub struct Appender {
     buffer: Buffer,
     filled: usize,
     block: u64,
-    /// Of the file, with the zeros at its end.
+    /// Of the file, with the zeros or the old content at its end.
     size: u64,
     small_in_a_row: usize,
 }
 
 impl Appender {
-    /// Of an empty file, opened in both ways.
-    pub fn new(cached: File, direct: Option<File>) -> Self {
-        Self { cached, direct, buffer: Buffer::new(BUFFER), filled: 0, block: 0, size: 0, small_in_a_row: 0 }
+    /// From the beginning of a file, opened in both ways. What it holds is written over.
+    pub fn new(cached: File, direct: Option<File>) -> io::Result<Self> {
+        let size = cached.metadata()?.len();
+        Ok(Self { cached, direct, buffer: Buffer::new(BUFFER), filled: 0, block: 0, size, small_in_a_row: 0 })
+    }
+
+    /// Bytes of the file.
+    pub fn size(&self) -> u64 {
+        self.size
     }
 
     /// Bytes appended.

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `record` | a commit on disk, and how commits are found again |
 //! | `segment` | the files: their names, how they are made and removed |
-//! | `trash` | how fast those go that are removed |
+//! | `trash` | what becomes of those that are removed |
 //! | `reader` | batches out of them |
 //! | `doorkeeper`, `scattered` | which reads go past the page cache, and how they go side by side |
 //! | `location` | what the index holds in place of a batch |
@@ -19,6 +19,7 @@
 //! |---|---|---|
 //! | active | sealed | it is full, or `reclaim` asks; it is synced first. At the end of an open: the next one begins a new segment |
 //! | sealed | removed | `reclaim` has found that nothing points into it, and no replay begins in it or before it |
+//! | removed | active, under a new number | the one before is full, and it is still in the trash |
 //!
 //! This module knows nothing of RocksDB: the index's changes are bytes to it. Who keeps the two in step is `writer`.
 
@@ -86,10 +87,22 @@ impl Journal {
         self.file.sync()
     }
 
-    /// Goes on in a new segment. Everything has to be synced.
+    /// Whether it is time for the next segment.
+    pub fn is_full(&self) -> bool {
+        self.file.len() > SEGMENT_BYTES
+    }
+
+    /// What the active segment takes of the disk.
+    pub fn active_bytes(&self) -> u64 {
+        self.file.size()
+    }
+
+    /// Goes on in the next segment. Everything has to be synced.
     pub fn seal(&mut self) -> io::Result<()> {
         let next = self.active.next();
-        (self.file, self.active) = (self.segments.create(next)?, next);
+        // Who has not filled one may never fill the space of an old one.
+        let file = if self.is_full() { self.segments.recycle(next) } else { self.segments.create(next) };
+        (self.file, self.active) = (file?, next);
         Ok(())
     }
 }

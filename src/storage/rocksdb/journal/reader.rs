@@ -3,13 +3,13 @@
 //! A file is opened for each read, so their number is bound by no limit of descriptors. The active one is read past the page cache, as it is written; so are the others,
 //! unless the `doorkeeper` admits the batches. A log lies between others, in pieces: either way the disk is asked for all pieces of a read at once. None of it goes through the tail cache.
 
-use super::buffer::{BLOCK, Buffer};
+use super::buffer::Buffer;
 use super::location::Location;
 use super::scattered::{self, Piece};
 use super::segment::Segments;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
+use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
@@ -37,30 +37,15 @@ impl<'a> Reader<'a> {
         let mut found =
             Found { batches: Vec::with_capacity(locations.len()), buffer: None, filled: 0, in_buffer: Vec::new() };
         for of_one in locations.chunk_by(|one, other| one.segment == other.segment) {
-            let Some(segment) = self.open(of_one)? else {
-                found.in_buffer.extend(of_one.iter().map(|_| 0..0));
-                continue;
-            };
-            found.read(&segment, of_one)?;
+            match self.segments.open(of_one) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    found.in_buffer.extend(of_one.iter().map(|_| 0..0));
+                }
+                segment => found.read(&segment?, of_one)?,
+            }
         }
         found.cut();
         Ok(found.batches)
-    }
-
-    fn open(&self, of_one: &[Location]) -> io::Result<Option<OpenSegment>> {
-        match self.segments.open(of_one[0].segment, of_one) {
-            Ok((file, is_direct)) => {
-                let bytes = file.metadata()?.len();
-                // Of a file that was cut, the last block is beyond a direct read.
-                let is_cut = !bytes.is_multiple_of(BLOCK as u64);
-                if is_direct && is_cut {
-                    fcntl_setfl(&file, OFlags::empty())?;
-                }
-                Ok(Some(OpenSegment { file, bytes, block: if is_direct && !is_cut { BLOCK as u64 } else { 1 } }))
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
     }
 }
 
@@ -79,11 +64,11 @@ fn run_length(locations: &[Location]) -> usize {
     1 + locations.windows(2).take_while(is_near).count()
 }
 
-struct OpenSegment {
-    file: File,
-    bytes: u64,
+pub(super) struct OpenSegment {
+    pub file: File,
+    pub bytes: u64,
     /// Reads begin and end at multiples of it.
-    block: u64,
+    pub block: u64,
 }
 
 impl OpenSegment {

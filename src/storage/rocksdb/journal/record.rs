@@ -10,6 +10,11 @@
 //! **The first witness.** Behind damage the search goes on, for headers alone: each says which commit was synced before it was written. If replay has not come so
 //! far, synced data is gone. The salt is drawn at each open and never leaves the directory, so that neither a record of an earlier open nor a header that a producer
 //! has put into its records is believed.
+//!
+//! **A segment that is written over** has its old records behind the new ones, and in place of those that a loss of power has left out; they may have the same salt. But it was
+//! removed behind a checkpoint: all their numbers are smaller than the one that replay begins with, so they are neither taken nor say anything new. And the search skips
+//! no new record for an old one, since it skips only what matches its CRC. Such a file is long enough from the start: if a disk drops synced commits from before a
+//! checkpoint, that is not seen at the open, but by whoever reads their batches.
 
 use super::super::super::error::StorageError;
 use super::super::wal_scan::CommitNumbers;

@@ -4,15 +4,18 @@
 //! where nothing points to them.
 
 use super::super::data_directory::sync_parent;
+use super::super::delete_pace::{PIECE, RATE};
 use super::super::options::takes_direct_io;
 use super::appender::Appender;
+use super::buffer::BLOCK;
 use super::doorkeeper::Doorkeeper;
 use super::location::Location;
-use super::reader::Reader;
+use super::reader::{OpenSegment, Reader};
+use super::record::Position;
 use super::trash::Trash;
 use parking_lot::RwLock;
 use rustix::fs::{Advice, OFlags};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -103,15 +106,42 @@ impl Segments {
 
     /// Makes one, durably. If it is a journal, nothing is written to earlier ones any more.
     pub fn create(&self, id: SegmentId) -> io::Result<Appender> {
+        self.appender(id, File::create_new(self.path(id))?)
+    }
+
+    /// The same for the journal behind the newest, out of one that was removed if there is any to spare. Its old content stays behind what is appended (see `record`).
+    pub(super) fn recycle(&self, id: SegmentId) -> io::Result<Appender> {
+        let Some(spare) = self.trash.take() else { return self.create(id) };
+        match fs::rename(spare, self.path(id)) {
+            // It was removed by hand.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.create(id),
+            renamed => renamed.and_then(|()| self.appender(id, File::options().write(true).open(self.path(id))?)),
+        }
+    }
+
+    fn appender(&self, id: SegmentId, cached: File) -> io::Result<Appender> {
         let path = self.path(id);
-        let cached = File::create_new(&path)?;
         cached.sync_all()?;
         sync_parent(&path)?;
-        let direct = self.takes_direct_io.then(|| direct().write(true).open(&path)).transpose()?;
+        let direct = || File::options().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
+        let direct = self.takes_direct_io.then(direct).transpose()?;
         if id.is_journal() {
             self.active.store(id.0, Ordering::Release);
         }
-        Ok(Appender::new(cached, direct))
+        Appender::new(cached, direct)
+    }
+
+    /// Cuts off what lies behind the last record of a sealed segment. **Blocks.**
+    pub fn trim(&self, end: Position) -> io::Result<()> {
+        let file = File::options().write(true).open(self.path(end.segment))?;
+        let (mut bytes, needed) = (file.metadata()?.len(), end.offset.next_multiple_of(BLOCK as u64));
+        while bytes > needed {
+            bytes = bytes.saturating_sub(PIECE).max(needed);
+            file.set_len(bytes)?;
+            file.sync_all()?;
+            std::thread::sleep(Duration::from_secs_f64(PIECE as f64 / RATE as f64));
+        }
+        Ok(())
     }
 
     /// The rest of a segment, synced, and from the disk: after a sync that failed, the page cache may hold what never got there.
@@ -130,23 +160,25 @@ impl Segments {
         Reader::new(self, self.reading.read())
     }
 
-    /// For reading these batches of it, and whether that goes past the page cache.
-    pub(super) fn open(&self, id: SegmentId, batches: &[Location]) -> io::Result<(File, bool)> {
-        let is_admitted = self.doorkeeper.admits(batches);
-        let is_direct = self.takes_direct_io && (id.0 == self.active.load(Ordering::Acquire) || !is_admitted);
-        let mut options = if is_direct { direct() } else { File::options() };
-        Ok((options.read(true).open(self.path(id))?, is_direct))
+    /// For reading these batches, which lie in one.
+    pub(super) fn open(&self, batches: &[Location]) -> io::Result<OpenSegment> {
+        let (id, is_admitted) = (batches[0].segment, self.doorkeeper.admits(batches));
+        let file = File::open(self.path(id))?;
+        let bytes = file.metadata()?.len();
+        // Of a file that was cut, the last block is beyond a direct read.
+        let can_be_direct = self.takes_direct_io && bytes.is_multiple_of(BLOCK as u64);
+        let is_direct = can_be_direct && (id.0 == self.active.load(Ordering::Acquire) || !is_admitted);
+        if is_direct {
+            rustix::fs::fcntl_setfl(&file, OFlags::DIRECT)?;
+        }
+        Ok(OpenSegment { file, bytes, block: if is_direct { BLOCK as u64 } else { 1 } })
     }
 
     /// Removes one that the index does not point into any more, once those are done who have asked it before. Its space comes back some seconds later.
     pub fn remove(&self, id: SegmentId) -> io::Result<()> {
         drop(self.reading.write());
+        // Only advice: else the commit thread has to drop its pages, when it writes over it.
+        let _ = File::open(self.path(id)).map(|file| rustix::fs::fadvise(file, 0, None, Advice::DontNeed));
         self.trash.put(&self.path(id))
     }
-}
-
-fn direct() -> OpenOptions {
-    let mut options = File::options();
-    options.custom_flags(OFlags::DIRECT.bits().cast_signed());
-    options
 }

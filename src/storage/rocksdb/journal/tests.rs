@@ -4,6 +4,7 @@ use super::super::super::batch_header::testing::TestBatch;
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{Durability, LogClass, LogStore, StorageError};
 use super::super::RocksDbStore;
+use super::super::commit::store_error;
 use super::super::tests::{
     EVERYTHING, append, copy, files_ending, killed, leader, logs, new_partition, newest_journal, open, recovered,
     synced,
@@ -11,7 +12,8 @@ use super::super::tests::{
 use super::*;
 use bytes::Bytes;
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -144,6 +146,55 @@ fn what_lay_behind_a_hole_never_comes_back() {
     // They have the numbers of those that are missing.
     append(&log, 5, 1000);
     assert_eq!(recovered(image_of(image.path()).path(), partition).1, end + 5);
+}
+
+/// A store whose active segment is an old one, full of records of the same open; and a log with one batch in it. It takes a disk that is not short of space.
+fn written_over(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
+    let store = open(directory);
+    let (all, gone) = (logs(&store), new_partition());
+    let old = File::open(newest_journal(directory)).unwrap();
+    // Small records where the new ones will lie; and a full segment, so that spares are wanted.
+    let log = all.get_or_create(gone, LogClass::Hours1).unwrap();
+    append(&log, 100, 3000);
+    append(&log, 16, 4 << 20);
+    all.delete(&gone).unwrap();
+    store.reclaim().unwrap();
+    append(&all.get_or_create(new_partition(), LogClass::Hours1).unwrap(), 16, 4 << 20);
+    // Behind the checkpoint of the full segment: the index stands still while it is copied.
+    store.with_engine(|engine| engine.checkpoint()).unwrap();
+    let log = all.get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    append(&log, 1, 5000);
+    assert_eq!(newest_journal(directory).metadata().unwrap().ino(), old.metadata().unwrap().ino());
+    (store, log)
+}
+
+#[test]
+fn old_records_of_a_segment_that_is_written_over_are_neither_replayed_nor_taken_for_loss() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, log) = written_over(temp.path());
+    store.with_engine(|engine| engine.db.disable_file_deletions().map_err(store_error)).unwrap();
+    let path = newest_journal(temp.path());
+    let before = fs::read(&path).unwrap();
+    append(&log, 3, 70_000);
+    let after_a_crash = |old: Range<usize>| {
+        let image = image_of(temp.path());
+        overwrite(&newest_journal(image.path()), old.start as u64, &before[old]);
+        recovered(image.path(), log.topic_id_partition())
+    };
+    assert_eq!(after_a_crash(0..0), (false, 4));
+    assert_eq!(after_a_crash(49 * 4096..51 * 4096), (false, 3), "of the last commit some blocks were not written");
+    assert_eq!(after_a_crash(24 * 4096..26 * 4096), (true, 2), "nor of one that was synced");
+}
+
+#[test]
+fn a_segment_that_is_written_over_and_sealed_early_gives_back_the_rest() {
+    let temp = tempfile::tempdir().unwrap();
+    let (store, log) = written_over(temp.path());
+    append(&log, 1, 10);
+    let (path, written) = (newest_journal(temp.path()), log.read(0, 1, EVERYTHING).unwrap().batches);
+    store.reclaim().unwrap();
+    assert_eq!(path.metadata().unwrap().len(), 8192);
+    assert!(log.read(0, 1, EVERYTHING).unwrap().batches == written);
 }
 
 #[test]

@@ -1,27 +1,46 @@
-//! Segments on their way out: a thread deletes them a piece at a time (see [`delete_pace`](super::super::delete_pace)), and no faster than it has to.
+//! Segments on their way out: they are written over, or else deleted, no faster than they have to be.
 //!
-//! Retention lets go of half a minute's records at once. Deleted as fast as the disk would, they take most of its time for some seconds, and commits wait. So each file has
+//! | a file | becomes | when |
+//! |---|---|---|
+//! | spare | the active segment | the writer has filled one, and [takes](Trash::take) the newest |
+//! | spare | doomed | nobody has taken it within [`SPARE_FOR`]; at once if nobody has asked for one for as long, or it is far from a segment's size |
+//! | doomed | gone | a thread has deleted it, a piece at a time (see [`delete_pace`](super::super::delete_pace)) |
+//!
+//! Where retention deletes as much as is written, all are taken: the file system frees no block and finds none, the disk discards nothing, and no sync has to write that a
+//! file has grown. PostgreSQL recycles its log so.
+//!
+//! The others, deleted as fast as the disk would, would take most of its time for some seconds, and commits would wait. So each has
 //! [`WITHIN`] to go, and the thread keeps the one pace at which all are just in time. When a whole topic goes that would be too fast: so no file goes faster than at [`RATE`],
 //! or twice as fast as it was written. That keeps up with any writer; and where a busy disk takes long for each piece, pieces get larger.
 //!
 //! Where space is short nothing waits: the thread makes no pause, whoever brings a file deletes it at once, and a close leaves nothing behind (a store that has met the end of
 //! its disk stays closed until there is room).
 //!
-//! A file is renamed to `*.deleted` first: from then on it is no segment, and its number is free. What a close or a crash leaves is found at the next open.
+//! A file is renamed to `*.deleted` first: from then on it is no segment, and its number is free. What a close or a crash leaves is doomed at the next open.
+//! One lock guards both lists, and is never held over a system call; a file is on one list at most, so none is both cut and written over.
 
 use super::super::super::disk_space::FileSystemSpace;
 use super::super::delete_pace::{PIECE, RATE};
+use super::segment::SEGMENT_BYTES;
+use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const ENDING: &str = "deleted";
-/// With the 30 s between two looks of retention, space is back within a minute.
+/// Longer than the 10 s between two looks of retention.
+const SPARE_FOR: Duration = Duration::from_secs(15);
+/// With those two, space is back within a minute.
 const WITHIN: Duration = Duration::from_secs(20);
+/// A smaller file would save little, and of a larger one much would stay garbage.
+const SPARE_BYTES: RangeInclusive<u64> = SEGMENT_BYTES / 2..=SEGMENT_BYTES / 4 * 5;
+/// Whether space has got short, while there are spares.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Bytes a second, however little there is.
 const RATE_MIN: f64 = (16 << 20) as f64;
 /// Bytes cut off at once, however late it is.
@@ -31,44 +50,59 @@ const FREE_MIN: u64 = 4 << 30;
 
 /// Of one directory. Its thread ends with it, after the piece that it is at.
 pub struct Trash {
-    thread: Option<(Sender<Doomed>, JoinHandle<()>)>,
-    disk: Disk,
+    bin: Arc<Bin>,
+    thread: Option<JoinHandle<()>>,
 }
 
-/// That of a directory.
-#[derive(Clone)]
-struct Disk {
+/// What it shares with its thread.
+struct Bin {
     directory: PathBuf,
     free_min: u64,
+    files: Mutex<Files>,
+    changed: Condvar,
 }
 
-impl Disk {
-    fn is_short(&self, waiting: u64) -> bool {
-        FileSystemSpace::of(&self.directory).is_ok_and(|space| space.available.saturating_sub(waiting) < self.free_min)
+/// Both oldest first.
+#[derive(Default)]
+struct Files {
+    spare: VecDeque<Dead>,
+    /// The first is being deleted.
+    doomed: VecDeque<Dead>,
+    /// When a spare was last wanted.
+    asked: Option<Instant>,
+    is_closed: bool,
+}
+
+impl Files {
+    fn bytes(&self) -> u64 {
+        self.spare.iter().chain(&self.doomed).map(|file| file.bytes).sum()
+    }
+
+    /// The spares that have been so for at least this long.
+    fn doom(&mut self, age: Duration, now: Instant) {
+        let old = self.spare.partition_point(|file| now.saturating_duration_since(file.since) >= age);
+        self.doomed.extend(self.spare.drain(..old).map(|file| Dead { since: now, ..file }));
     }
 }
 
 #[derive(Clone)]
-struct Doomed {
+struct Dead {
     path: PathBuf,
     bytes: u64,
-    due: Instant,
+    /// On its list.
+    since: Instant,
     /// Bytes a second.
     rate_max: f64,
 }
 
-impl Doomed {
+impl Dead {
     fn at(path: PathBuf) -> io::Result<Self> {
         let found = fs::metadata(&path)?;
+        // One that was written over seems slower than it was; but while there are such, the writer takes what it needs.
         let written_in =
             found.created().ok().zip(found.modified().ok()).and_then(|(from, to)| to.duration_since(from).ok());
         let written_at = written_in.map_or(0.0, |time| found.len() as f64 / time.as_secs_f64());
-        Ok(Self {
-            path,
-            bytes: found.len(),
-            due: Instant::now() + WITHIN,
-            rate_max: (RATE as f64).max(2.0 * written_at),
-        })
+        Ok(Self { path, bytes: found.len(), since: Instant::now(), rate_max: (RATE as f64).max(2.0 * written_at) })
     }
 
     /// `next_piece` tells how many bytes go next, when it is time for it; `None` breaks off. **Blocks.**
@@ -93,97 +127,110 @@ impl Doomed {
 impl Trash {
     /// It begins with what has been left in the directory, which need not exist.
     pub fn of(directory: &Path) -> io::Result<Self> {
-        Self::on(Disk { directory: directory.to_owned(), free_min: FREE_MIN })
+        Self::on(directory, FREE_MIN)
     }
 
-    fn on(disk: Disk) -> io::Result<Self> {
-        let paths = fs::read_dir(&disk.directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    fn on(directory: &Path, free_min: u64) -> io::Result<Self> {
+        let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
         let left = paths.filter(|path| path.extension().is_some_and(|ending| ending == ENDING));
-        let (put, arrivals) = mpsc::channel();
-        let deleter = Deleter { waiting: left.flat_map(Doomed::at).collect(), arrivals, disk: disk.clone() };
-        let thread = std::thread::Builder::new().name("log-delete".into()).spawn(move || deleter.run())?;
-        Ok(Self { thread: Some((put, thread)), disk })
+        let files = Mutex::new(Files { doomed: left.flat_map(Dead::at).collect(), ..Files::default() });
+        let bin = Arc::new(Bin { directory: directory.to_owned(), free_min, files, changed: Condvar::new() });
+        let emptied = bin.clone();
+        let thread = std::thread::Builder::new().name("log-delete".into()).spawn(move || emptied.empty())?;
+        Ok(Self { bin, thread: Some(thread) })
     }
 
     /// Takes a file that nobody reads any more. **Blocks** where space is short.
     pub fn put(&self, path: &Path) -> io::Result<()> {
-        let renamed = path.with_extension(ENDING);
+        // Numbers of segments are used again, and a name here must mean one file.
+        let renamed = path.with_extension(format!("{:016x}.{ENDING}", rand::random::<u64>()));
         fs::rename(path, &renamed)?;
-        // It is gone already if the thread was at an earlier file of that name.
-        let Ok(doomed) = Doomed::at(renamed) else { return Ok(()) };
-        match self.thread.as_ref().filter(|_| !self.disk.is_short(0)) {
-            Some((put, _)) => put.send(doomed).map_err(|_| io::Error::other("the thread that deletes has ended"))?,
-            None => doomed.delete(|| Some(PIECE_MAX)).unwrap_or_default(),
+        let dead = Dead::at(renamed)?;
+        if self.bin.is_short(0) {
+            dead.delete(|| Some(PIECE_MAX));
+            return Ok(());
         }
+        let mut files = self.bin.files.lock();
+        let is_wanted = SPARE_BYTES.contains(&dead.bytes) && files.asked.is_some_and(|at| at.elapsed() < SPARE_FOR);
+        if is_wanted { &mut files.spare } else { &mut files.doomed }.push_back(dead);
+        self.bin.changed.notify_one();
         Ok(())
+    }
+
+    /// A file to be written over, which is the caller's from now on. The newest, so that those go which are more than is needed.
+    pub fn take(&self) -> Option<PathBuf> {
+        let mut files = self.bin.files.lock();
+        files.asked = Some(Instant::now());
+        files.spare.pop_back().map(|spare| spare.path)
     }
 }
 
 impl Drop for Trash {
     fn drop(&mut self) {
-        if let Some((put, thread)) = self.thread.take() {
-            drop(put);
-            // A panic has been reported.
-            let _ = thread.join();
-        }
+        self.bin.files.lock().is_closed = true;
+        self.bin.changed.notify_one();
+        // A panic has been reported.
+        let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
-struct Deleter {
-    /// The first is being deleted.
-    waiting: VecDeque<Doomed>,
-    arrivals: Receiver<Doomed>,
-    disk: Disk,
-}
+impl Bin {
+    fn is_short(&self, waiting: u64) -> bool {
+        FileSystemSpace::of(&self.directory).is_ok_and(|space| space.available.saturating_sub(waiting) < self.free_min)
+    }
 
-impl Deleter {
-    fn run(mut self) {
+    /// The thread.
+    fn empty(&self) {
         while self.delete_next().is_some() {}
-        if self.disk.is_short(0) {
+        if self.is_short(0) {
+            let Files { spare, doomed, .. } = std::mem::take(&mut *self.files.lock());
             // What stays is found again.
-            self.waiting.iter().for_each(|doomed| drop(fs::remove_file(&doomed.path)));
+            spare.iter().chain(&doomed).for_each(|dead| drop(fs::remove_file(&dead.path)));
         }
     }
 
-    /// `None` when the trash has been dropped.
-    fn delete_next(&mut self) -> Option<()> {
-        if self.waiting.is_empty() {
-            self.waiting.push_back(self.arrivals.recv().ok()?);
-        }
-        let (doomed, mut last) = (self.waiting[0].clone(), Instant::now());
-        let (rate, waiting) = (rate(&self.waiting, last), self.waiting.iter().map(|file| file.bytes).sum());
+    /// Or waits for a while. `None` when the trash has been dropped.
+    fn delete_next(&self) -> Option<()> {
+        let spare_for = if self.is_short(0) { Duration::ZERO } else { SPARE_FOR };
+        let (mut files, mut last) = (self.files.lock(), Instant::now());
+        files.doom(spare_for, last);
+        let Some(doomed) = files.doomed.front().cloned() else {
+            match (files.is_closed, files.spare.is_empty()) {
+                (true, _) => return None,
+                (false, true) => self.changed.wait(&mut files),
+                (false, false) => drop(self.changed.wait_for(&mut files, LOOK_EVERY)),
+            }
+            return Some(());
+        };
+        let (rate, waiting) = (rate(&files.doomed, last), files.bytes());
+        drop(files);
         doomed.delete(|| {
-            if self.disk.is_short(waiting) {
+            if self.is_short(waiting) {
                 return self.pause_until(last).map(|()| PIECE_MAX);
             }
             self.pause_until(last + Duration::from_secs_f64(PIECE as f64 / rate))?;
             let since = std::mem::replace(&mut last, Instant::now()).elapsed();
             Some(piece(rate, since))
         })?;
-        self.waiting.pop_front();
-        Some(())
+        self.files.lock().doomed.pop_front().map(drop)
     }
 
-    fn pause_until(&mut self, until: Instant) -> Option<()> {
-        loop {
-            match self.arrivals.recv_timeout(until.saturating_duration_since(Instant::now())) {
-                Ok(doomed) => self.waiting.push_back(doomed),
-                Err(RecvTimeoutError::Timeout) => return Some(()),
-                Err(RecvTimeoutError::Disconnected) => return None,
-            }
-        }
+    fn pause_until(&self, until: Instant) -> Option<()> {
+        let mut files = self.files.lock();
+        self.changed.wait_while_until(&mut files, |files| !files.is_closed, until);
+        (!files.is_closed).then_some(())
     }
 }
 
 /// Bytes a second for the first of these files: the fewest with which each is gone when it is due.
-fn rate(waiting: &VecDeque<Doomed>, now: Instant) -> f64 {
+fn rate(doomed: &VecDeque<Dead>, now: Instant) -> f64 {
     let (mut bytes, mut rate) = (0, RATE_MIN);
-    for file in waiting {
+    for file in doomed {
         bytes += file.bytes;
         // What is overdue has a second.
-        rate = rate.max(bytes as f64 / file.due.saturating_duration_since(now).as_secs_f64().max(1.0));
+        rate = rate.max(bytes as f64 / (file.since + WITHIN).saturating_duration_since(now).as_secs_f64().max(1.0));
     }
-    rate.min(waiting[0].rate_max)
+    rate.min(doomed[0].rate_max)
 }
 
 /// Bytes to go so long after the last ones, in whole pieces.
@@ -214,7 +261,7 @@ mod tests {
         // Not every file system knows.
         if let Ok(created) = temp.as_file().metadata().unwrap().created() {
             temp.as_file().set_modified(created + Duration::from_millis(200)).unwrap();
-            let rate_max = Doomed::at(temp.path().to_owned()).unwrap().rate_max;
+            let rate_max = Dead::at(temp.path().to_owned()).unwrap().rate_max;
             assert_eq!(pieces_a_second(&[(64, 20); 150], rate_max), 480.0);
         }
         let pieces = [1, 10, 1000].map(|ms| piece(480.0 * PIECE as f64, Duration::from_millis(ms)) / PIECE);
@@ -223,14 +270,14 @@ mod tests {
 
     /// For files of so many pieces, with so many seconds left.
     fn pieces_a_second(files: &[(u64, u64)], rate_max: f64) -> f64 {
-        let now = Instant::now();
-        let doomed = |&(pieces, left): &(u64, u64)| Doomed {
+        let begin = Instant::now();
+        let doomed = |&(pieces, left): &(u64, u64)| Dead {
             path: PathBuf::new(),
             bytes: pieces * PIECE,
-            due: now + Duration::from_secs(left),
+            since: begin + Duration::from_secs(left),
             rate_max,
         };
-        (rate(&files.iter().map(doomed).collect(), now) / PIECE as f64).round()
+        (rate(&files.iter().map(doomed).collect(), begin + WITHIN) / PIECE as f64).round()
     }
 
     #[test]
@@ -241,7 +288,7 @@ mod tests {
             File::create(temp.path().join(name)).unwrap().set_len(PIECE_MAX + 1).unwrap();
             File::open(temp.path().join(name)).unwrap()
         });
-        let trash = Trash::on(Disk { directory: temp.path().to_owned(), free_min: 0 }).unwrap();
+        let trash = Trash::on(temp.path(), 0).unwrap();
         trash.put(&temp.path().join("2.journal")).unwrap();
         assert!(!temp.path().join("2.journal").exists(), "it is no segment any more");
         let begin = Instant::now();
@@ -261,10 +308,28 @@ mod tests {
         let [left, put] = ["1.deleted", "2.journal"].map(|name| temp.path().join(name));
         File::create(&left).unwrap().set_len(1000 * PIECE).unwrap();
         File::create(&put).unwrap().set_len(3 * PIECE).unwrap();
-        let trash = Trash::on(Disk { directory: temp.path().to_owned(), free_min: u64::MAX }).unwrap();
+        let trash = Trash::on(temp.path(), u64::MAX).unwrap();
         trash.put(&put).unwrap();
-        assert!(!put.with_extension(ENDING).exists());
+        assert!(fs::read_dir(temp.path()).unwrap().all(|file| file.unwrap().path() == left));
         drop(trash);
         assert!(!left.exists());
+    }
+
+    #[test]
+    fn the_newest_spare_is_taken_and_none_that_is_doomed_or_of_another_size() {
+        let temp = tempfile::tempdir().unwrap();
+        let trash = Trash::on(temp.path(), 0).unwrap();
+        let put = |bytes| {
+            let path = temp.path().join("2.journal");
+            File::create(&path).unwrap().set_len(bytes).unwrap();
+            trash.put(&path).unwrap();
+        };
+        put(SEGMENT_BYTES);
+        assert_eq!(trash.take(), None, "nobody had asked for one");
+        put(SEGMENT_BYTES);
+        trash.bin.files.lock().doom(SPARE_FOR, Instant::now() + SPARE_FOR);
+        [SEGMENT_BYTES + 1, SEGMENT_BYTES + 2, PIECE, 2 * SEGMENT_BYTES].into_iter().for_each(put);
+        let taken: Vec<u64> = std::iter::from_fn(|| trash.take()).map(|path| path.metadata().unwrap().len()).collect();
+        assert_eq!(taken, [SEGMENT_BYTES + 2, SEGMENT_BYTES + 1]);
     }
 }
