@@ -161,12 +161,12 @@ impl ReplicaService {
         };
         let (ready, waited_for) = self.in_turn(slot, ready);
         let mut answers = Vec::new();
-        let (mut size, mut copied) = (0, 0);
+        let (mut size, mut copied, mut is_full) = (0, 0, false);
         for (i, asked) in ready.iter().enumerate() {
             let is_copy = i >= waited_for;
             let room = if is_copy { COPY_BYTES.saturating_sub(copied) } else { usize::MAX };
             let room = room.min(max_bytes.saturating_sub(size));
-            if room == 0 {
+            if room == 0 || is_full {
                 slot.session.lock().put_back(ready[i..].iter().map(|left| left.id));
                 break;
             }
@@ -181,6 +181,8 @@ impl ReplicaService {
             if is_too_large || (answer.batches.is_empty() && !at_least_one && self.has_more(slot, *asked)) {
                 // Its next batch did not fit any more.
                 slot.session.lock().put_back([asked.id]);
+                // Else every further partition would have a batch read from the disk, only to find the same.
+                is_full = size >= max_bytes / 2;
                 continue;
             }
             if slot.session.lock().is_news(&answer) {

@@ -138,7 +138,9 @@ impl ReplicaManager {
                 if incremental && is_cut && !nothing_yet {
                     break; // the answer is full: the others come first in the next
                 }
-                left = left.saturating_sub(read.size);
+                // Else every further partition would have a batch read from the disk, only to find that it does not fit.
+                let is_full = is_cut && left <= room / 2;
+                left = if is_full { 0 } else { left.saturating_sub(read.size) };
                 nothing_yet &= read.size == 0;
             }
             reads.push((id.ok(), read));

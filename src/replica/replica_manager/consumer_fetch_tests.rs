@@ -293,3 +293,25 @@ async fn an_incremental_fetch_leaves_out_only_what_its_client_knows() {
         assert!(run.await.is_ok(), "seed {seed}");
     }
 }
+
+#[tokio::test]
+async fn a_full_answer_went_on_to_read_a_batch_of_every_partition() {
+    let (store, mut log) = (store(), Log::new());
+    let manager = start(&store);
+    log.register(&manager, 1);
+    for (n, (name, bytes)) in (1..).zip([("small", 10), ("large", 6000), ("larger", 11_000), ("last", 10)]) {
+        let id = TopicIdPartition { topic_id: TopicId(uuid::Uuid::from_u128(n)), partition: 0 };
+        log.tell(&manager, &alone(name, id.topic_id));
+        let mut batch = RecordBatchBuilder::new();
+        batch.push(1000, None, Some(&vec![0; bytes]), &[]);
+        let how = acks_of_leader(LeaderEpoch::NONE);
+        manager.partition(id).unwrap().append_as_leader(batch.build().unwrap().into_bytes(), how).unwrap();
+    }
+    store.commit();
+    for (first, expected) in [("large", [true, false, false]), ("small", [true, false, true])] {
+        let bounds = FetchBounds { max_bytes: 10_000, ..within(Duration::ZERO) };
+        let answer = manager.consumer_fetch(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds).await;
+        let have_records: Vec<bool> = answer.reads.iter().map(|of| of.read.as_ref().unwrap().size > 0).collect();
+        assert_eq!(have_records, expected, "behind a {first} batch");
+    }
+}
