@@ -86,8 +86,8 @@ pub const OWN: &[ConfigDef] = &[
     ConfigDef::setting(
         "queued.max.response.bytes",
         Long(1 << 20, u32::MAX as i64),
-        "134217728",
-        "bytes of records that answers to consumers hold until they have been read; beyond it fetches wait (by default an eighth of `memory.budget`)",
+        "100663296",
+        "bytes of records that answers to consumers hold until they have been read; beyond it fetches wait (by default about a tenth of `memory.budget`)",
     ),
     ConfigDef::setting(
         "log.cache.bytes",

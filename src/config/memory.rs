@@ -1,25 +1,26 @@
 //! One number for memory: `memory.budget`, and what has which part of it.
 //!
-//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), RocksDB's caches (4 MiB), and the state of a thousand or two connections. Of the rest:
+//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), RocksDB's caches (4 MiB), and the first 1,365 connections. Of the rest:
 //!
 //! | what | part | when it is used up |
 //! |---|---|---|
 //! | requests that are read or worked on (`queued.max.request.bytes`) | 7/30 | sockets are not read |
-//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 4/30 | fetches wait |
+//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 3/30 | fetches wait |
+//! | further connections of clients, 12 KiB each (`max.connections`) | 2/30, at most 10,000 in all | they wait to be accepted |
 //! | consumers' fetch sessions | 1/30 | further ones fetch without |
 //! | records between leaders and followers: an equal part for each other broker and direction | 2/30 | never: the more brokers, the smaller their fetches, down to one batch |
-//! | the index and small batches, until they are flushed | 4/30, at most 256 MiB | appends wait |
+//! | the index and small batches, until they are flushed | 3/30, at most 256 MiB | appends wait |
 //! | writes that wait for the disk | 4/30 | appends are refused, to be tried again |
 //! | recent batches for readers at the tail (`log.cache.bytes`) | 2/30 | the oldest go |
 //! | batches that are unpacked; one may unpack to half of it | 4/30 | they wait |
 //! | large requests and answers of the HTTP API | 2/30 | 503, to be tried again |
 //!
 //! So no kind of client can take another one's memory; and who holds what others wait for does not wait for them. What has a name of its own and is set by it is what it is
-//! set to; the others keep their parts. Nothing is refused for want of the node's own part: many connections (12 KiB each), partitions (2 KiB) and groups come on top of it, as do the metadata
-//! and their messages.
+//! set to; the others keep their parts. What the cluster knows is no buffer, and is not refused: partitions (2 KiB each), groups and the metadata come on
+//! top of it, and so do the messages that carry them between nodes, which have bounds of their own (`peer::PeerConfig`).
 
-use super::ConfigError;
 use super::sources::{Settings, Source};
+use super::{ConfigError, definitions};
 use std::fs;
 
 const MIB: u64 = 1 << 20;
@@ -31,6 +32,12 @@ const OWN: u64 = 64 * MIB;
 const LEAST: u64 = OWN + 64 * MIB;
 /// More of them would only be written away later, and read again at a start.
 const WRITE_BUFFERS_MAX: usize = 256 << 20;
+/// What a connection takes beside its requests and answers.
+const CONNECTION: usize = 12 << 10;
+/// Those that the node's own part has room for.
+const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
+/// Unless more are asked for: each takes a file descriptor, too.
+const CONNECTIONS_MAX: usize = 10_000;
 const NAME: &str = "memory.budget";
 
 /// Bytes for each kind of buffer.
@@ -40,6 +47,8 @@ pub struct MemoryShares {
     pub requests: usize,
     /// `queued.max.response.bytes`.
     pub answers: usize,
+    /// Connections of clients, beyond the first ones.
+    pub connections: usize,
     /// What is remembered of consumers' fetches.
     pub fetch_sessions: usize,
     /// Answers to followers, and of leaders.
@@ -67,6 +76,37 @@ impl MemoryShares {
         self.commit_queue / 4
     }
 
+    /// Makes the settings that are not set say what they are with these shares.
+    pub(super) fn set_defaults(&self, s: &mut Settings) -> Result<(), ConfigError> {
+        let named = self.parts().into_iter().chain([("max.connections", self.connections_max())]);
+        for (name, value) in named.filter(|(name, _)| definitions::find(name).is_some()) {
+            if *s.source(name) == Source::Default {
+                s.set(name, value.to_string(), Source::Default)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn connections_max(&self) -> usize {
+        OWN_CONNECTIONS + self.connections / CONNECTION
+    }
+
+    /// Each with its setting, or what it is for.
+    fn parts(&self) -> [(&'static str, usize); 10] {
+        [
+            ("queued.max.request.bytes", self.requests),
+            ("queued.max.response.bytes", self.answers),
+            ("connections", self.connections),
+            ("fetch sessions", self.fetch_sessions),
+            ("replication", self.replication),
+            ("the index", self.write_buffers),
+            ("writes that wait", self.commit_queue),
+            ("log.cache.bytes", self.log_cache),
+            ("unpacking", self.unpacking),
+            ("HTTP", self.http),
+        ]
+    }
+
     fn of_machine(s: &Settings, machine: Option<u64>) -> Result<Self, ConfigError> {
         let budget = match s.number::<u64>(NAME)? {
             0 => machine.map_or(DEFAULT, |bytes| DEFAULT.min(bytes / 2)).max(LEAST),
@@ -80,35 +120,21 @@ impl MemoryShares {
         };
         let shares = Self {
             requests: or_set("queued.max.request.bytes", 7)?,
-            answers: or_set("queued.max.response.bytes", 4)?,
+            answers: or_set("queued.max.response.bytes", 3)?,
+            connections: part(2).min((CONNECTIONS_MAX - OWN_CONNECTIONS) * CONNECTION),
             fetch_sessions: part(1),
             replication: part(2),
-            write_buffers: part(4).min(WRITE_BUFFERS_MAX),
+            write_buffers: part(3).min(WRITE_BUFFERS_MAX),
             commit_queue: part(4),
             log_cache: or_set("log.cache.bytes", 2)?,
             unpacking: part(4),
             http: part(2),
         };
-        let Self {
-            requests,
-            answers,
-            fetch_sessions,
-            replication,
-            write_buffers,
-            commit_queue,
-            log_cache,
-            unpacking,
-            http,
-        } = shares;
-        let all =
-            [requests, answers, fetch_sessions, replication, write_buffers, commit_queue, log_cache, unpacking, http]
-                .into_iter()
-                .fold(OWN as usize, usize::saturating_add);
+        let all = shares.parts().iter().fold(OWN as usize, |all, (_, bytes)| all.saturating_add(*bytes));
         if s.number::<u64>(NAME)? != 0 && all as u64 > budget {
+            let parts = shares.parts().map(|(name, bytes)| format!("{name} {bytes}")).join(", ");
             return Err(ConfigError::Conflict(format!(
-                "{NAME} ({budget}) is less than what its parts would take ({all}): requests {requests}, answers {answers}, log.cache.bytes {log_cache}, {fetch_sessions} for fetch sessions, {replication} to replicate, {} to write, {unpacking} to unpack, {http} for HTTP, and {OWN} for the node itself: \
-                 raise it, or lower what is set by name",
-                write_buffers.saturating_add(commit_queue)
+                "{NAME} ({budget}) is less than what its parts would take ({all}): {parts}, the node itself {OWN}: raise it, or lower what is set by name"
             )));
         }
         Ok(shares)
@@ -139,32 +165,19 @@ mod tests {
         MemoryShares::of_machine(&settings, Some(machine * MIB)).map_err(|error| error.to_string())
     }
 
-    fn mib(shares: MemoryShares) -> [usize; 9] {
-        let MemoryShares {
-            requests,
-            answers,
-            fetch_sessions,
-            replication,
-            write_buffers,
-            commit_queue,
-            log_cache,
-            unpacking,
-            http,
-        } = shares;
-        [requests, answers, fetch_sessions, replication, write_buffers, commit_queue, log_cache, unpacking, http]
-            .map(|bytes| bytes >> 20)
+    fn mib(shares: MemoryShares) -> [usize; 10] {
+        shares.parts().map(|(_, bytes)| bytes >> 20)
     }
 
     #[test]
     fn a_budget_is_shared_out_and_fits_the_machine() {
-        assert_eq!(mib(shares(&[], 64_000).unwrap()), [224, 128, 32, 64, 128, 128, 64, 128, 64]);
-        assert_eq!(mib(shares(&[], 1024).unwrap()), [104, 59, 14, 29, 59, 59, 29, 59, 29], "half of what there is");
-        assert_eq!(
-            mib(shares(&[("memory.budget", "4294967296")], 1024).unwrap()),
-            [940, 537, 134, 268, 256, 537, 268, 537, 268]
-        );
+        let usual = shares(&[], 64_000).unwrap();
+        assert_eq!((mib(usual), usual.connections_max()), ([224, 96, 64, 32, 64, 96, 128, 64, 128, 64], 6826));
+        assert_eq!(mib(shares(&[], 1024).unwrap()), [104, 44, 29, 14, 29, 44, 59, 29, 59, 29], "half of what there is");
+        let large = shares(&[("memory.budget", "4294967296")], 1024).unwrap();
+        assert_eq!((mib(large), large.connections_max()), ([940, 403, 101, 134, 268, 256, 537, 268, 537, 268], 10_000));
         let named = [("log.cache.bytes", "1048576"), ("queued.max.request.bytes", "2097152")];
-        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 128, 32, 64, 128, 128, 1, 128, 64]);
+        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 96, 64, 32, 64, 96, 128, 1, 128, 64]);
     }
 
     #[test]

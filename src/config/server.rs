@@ -171,6 +171,7 @@ impl ServerConfig {
     /// Check everything; the first thing wrong comes back as one line.
     pub fn new(mut settings: Settings) -> Result<ServerConfig, ConfigError> {
         settings.take_other_names();
+        MemoryShares::new(&settings)?.set_defaults(&mut settings)?;
         let s = &settings;
         let node_id = NodeId(s.number("node.id")?);
         let topic_defaults = topic_defaults(s)?;
@@ -252,7 +253,8 @@ fn topic_defaults(s: &Settings) -> Result<BTreeMap<&'static str, String>, Config
 
 /// The settings that can also be changed while the cluster runs and were really set.
 fn dynamic_settings(s: &Settings) -> Result<Vec<(&'static str, String)>, ConfigError> {
-    let mut set = Vec::new();
+    // Its default is this node's own.
+    let mut set = vec![("max.connections", s.text("max.connections").to_owned())];
     for (name, value, source) in s.iter() {
         let Some(def) = definitions::find(name).filter(|def| def.is_dynamic && *source != Source::Default) else {
             continue;

@@ -9,7 +9,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use rookery_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest, request_frame};
+use rookery_protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest, ProduceRequest, request_frame};
 use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -53,9 +53,13 @@ fn stalled_producer(port: u16) -> TcpStream {
 }
 
 fn node_with_the_least_budget() -> Cluster {
+    node_with_the_least_budget_and(&[])
+}
+
+fn node_with_the_least_budget_and(more: &[&str]) -> Cluster {
     open_files::allow_most().unwrap();
     let mut cluster = Cluster::planned(&[Role::Both]);
-    cluster.launch_with(0, &["--set", &format!("memory.budget={BUDGET}")]);
+    cluster.launch_with(0, &[&["--set", &format!("memory.budget={BUDGET}")], more].concat());
     cluster.wait_ready(0);
     cluster
 }
@@ -146,7 +150,8 @@ fn readers_over_http_that_do_not_read_stay_within_the_budget() {
 
 #[test]
 fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
-    let cluster = node_with_the_least_budget();
+    // Both kinds at once are more than it would let in.
+    let cluster = node_with_the_least_budget_and(&["--set", "max.connections=2100"]);
     let idle = cluster.anonymous_bytes(0);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
     let lines: Vec<String> = (0..320).map(|n| format!("{n:06}-{}", "x".repeat(200_000))).collect();
@@ -167,4 +172,26 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
     // Those who read are served when the others have gone.
     drop((consumers, producers));
     assert_eq!(cluster.consume("t").len(), lines.len() + 1);
+}
+
+#[test]
+fn connections_that_the_budget_has_no_room_for_wait_until_others_go() {
+    const ROOM: usize = 1729;
+    let cluster = node_with_the_least_budget();
+    let asking = |_| {
+        let mut stream = connect(cluster.nodes[0].kafka);
+        for piece in request_frame(&ApiVersionsRequest::default(), 0, 1, None).unwrap().parts() {
+            stream.write_all(piece).unwrap();
+        }
+        stream
+    };
+    let is_answered = |mut stream: &TcpStream, seconds| {
+        stream.set_read_timeout(Some(Duration::from_secs(seconds))).unwrap();
+        stream.read_exact(&mut [0; 4]).is_ok()
+    };
+    let mut taken: Vec<TcpStream> = (0..ROOM).map(asking).inspect(|stream| assert!(is_answered(stream, 60))).collect();
+    let one_more = asking(ROOM);
+    assert!(!is_answered(&one_more, 1));
+    taken.pop();
+    assert!(is_answered(&one_more, 60));
 }

@@ -60,10 +60,11 @@ fn is_let_in(port: u16, address: [u8; 4]) -> bool {
 fn settings_of_a_node_are_the_defaults_of_its_topics() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     let set = ["--set", "message.max.bytes=3000", "--set", "log.retention.hours=1", "--set", "min.insync.replicas=1"];
-    cluster.launch_with(0, &set);
+    cluster.launch_with(0, &[&set[..], &["--set", "memory.budget=134217728"]].concat());
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t"], "");
     let port = cluster.nodes[0].kafka;
+    assert_eq!(described(port, (BROKER, "1"), "max.connections"), ("1729".into(), DEFAULT), "by its budget");
     assert_eq!(described(port, (TOPIC, "t"), "max.message.bytes"), ("3000".into(), OF_SETTINGS));
     assert_eq!(described(port, (TOPIC, "t"), "retention.ms"), ("3600000".into(), OF_SETTINGS));
     assert_eq!(described(port, (TOPIC, "t"), "min.insync.replicas"), ("1".into(), OF_CLUSTER));
@@ -89,6 +90,22 @@ fn settings_of_a_node_are_the_defaults_of_its_topics() {
     assert_eq!(alter(port, (BROKER, "1"), "max.connections.per.ip.overrides", "127.0.0.2:0"), (0, None));
     cluster.until("the address to be shut out", || (!is_let_in(port, other)).then_some(()));
     assert!(is_let_in(port, [127, 0, 0, 1]));
+}
+
+#[test]
+fn a_topic_whose_retention_changes_its_class_reads_on_without_a_gap() {
+    let mut cluster = Cluster::start(1);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--config", "retention.ms=3600000"], "");
+    for (round, retention) in ["-1", "86400000", "3600000"].into_iter().enumerate() {
+        cluster.produce("t", round * 100..(round + 1) * 100);
+        assert_eq!(alter(cluster.nodes[0].kafka, (TOPIC, "t"), "retention.ms", retention), (0, None));
+    }
+    cluster.produce("t", 300..400);
+    // Afterwards nothing of it is in memory.
+    cluster.kill(0);
+    cluster.launch(0);
+    cluster.wait_ready(0);
+    assert_eq!(cluster.consume("t"), expected(400));
 }
 
 #[test]

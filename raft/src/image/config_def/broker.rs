@@ -184,7 +184,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("log.roll.hours", Int(1, INT), "168", Nothing(SEGMENTS)),
     fixed("log.roll.jitter.hours", Int(0, INT), "0", Nothing(SEGMENTS)),
     live("max.connection.creation.rate", Int(1, INT), "2147483647", Does("client connections that this node takes in a second")),
-    live("max.connections", Int(1, INT), "10000", Does("client connections of this node")),
+    live("max.connections", Int(1, INT), "6826", Does("client connections of this node; further ones wait (by default as many as `memory.budget` has room for, 10000 at most)")),
     live("max.connections.per.ip", Int(0, INT), "2147483647", Does("client connections of this node from one address")),
     live("max.connections.per.ip.overrides", AddressCounts, "", Does("ADDRESS:COUNT, comma-separated: other bounds than max.connections.per.ip; addresses, not names")),
     fixed("max.incremental.fetch.session.cache.slots", Int(0, 1_000_000), "1000", Does("incremental fetch sessions of consumers (KIP-227)")),

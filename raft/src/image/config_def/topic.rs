@@ -30,7 +30,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("compression.type", "compression.type", OneOf(CODECS), "producer", Does("the codec that batches are stored in; `producer` leaves each as it was sent")),
     def("compression.zstd.level", "compression.zstd.level", Int(-131_072, 22), "3", Does("level of zstd where `compression.type` asks for it")),
     def("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, LONG), "86400000", Nothing(COMPACTION)),
-    def(DURABILITY, "", OneOf(&[DURABILITY_FSYNC, DURABILITY_OS]), DURABILITY_FSYNC, Does("Rookery's own: when a replica's copy of a record counts. `fsync`: once it is on disk; `os`: once the operating system has it, which is faster, and may lose acknowledged records when several machines lose power at once")),
+    def(DURABILITY, "", OneOf(&[DURABILITY_FSYNC, DURABILITY_OS]), DURABILITY_FSYNC, Does("Rookery's own: when a replica's copy of a record counts. `fsync`: once it is on disk; `os`: once the operating system has it, which answers sooner where a sync is slow, but may take fewer bytes a second, and may lose acknowledged records when several machines lose power at once")),
     def("errors.deadletterqueue.group.enable", "", Boolean, "false", Nothing(SHARE_GROUPS)),
     def("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0, LONG), "60000", Nothing(SEGMENTS)),
     def("flush.messages", "log.flush.interval.messages", Long(1, LONG), NEVER, Nothing(SYNCED)),
