@@ -1,5 +1,6 @@
 """Clusters to measure: this project's own, and any other with a script of the same commands."""
 
+import glob
 import os
 import re
 import subprocess
@@ -65,6 +66,14 @@ class Cluster:
     def pids(self):
         return [int(line.split()[1]) for line in self.run("pids").splitlines()]
 
+    def written_mb(self):
+        """By all nodes since their start, as the kernel accounts it."""
+        total = 0
+        for pid in self.pids():
+            with open(f"/proc/{pid}/io") as f:
+                total += next(int(line.split()[1]) for line in f if line.startswith("write_bytes"))
+        return total / 1e6
+
     def until_disks_rest(self):
         """Nothing is written away or deleted any more."""
         seen = []
@@ -86,6 +95,13 @@ class Rookery(Cluster):
     def command(self, verb, *args):
         ports = {"KAFKA_PORT": os.environ.get("KAFKA_PORT", "21092"), "HTTP_PORT": str(self.http_port)}
         return ["scripts/cluster", verb, *map(str, args)], {"CLUSTER_DIR": self.folder, "NO_TRY": "1", **ports}
+
+    def until_disks_rest(self):
+        """Nor is a segment left that the next load could write over."""
+        end = time.monotonic() + RESTS_AFTER_MAX
+        while glob.glob(os.path.join(glob.escape(self.folder), "*/data/log/*.deleted")) and time.monotonic() < end:
+            time.sleep(0.5)
+        super().until_disks_rest()
 
     def records_mb(self, node):
         """Disk of its partition logs."""

@@ -3,7 +3,7 @@
 import statistics
 
 from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
-from retention import LIVE_MAX
+from retention import LIVE_MAX, MIXED
 
 
 class Figures:
@@ -60,8 +60,10 @@ def goals(sizes, partitions, codecs):
     yield "throughput while retention deletes, of that without", None, AT_LEAST, 0.95
     for by in "time", "size":
         yield f"disk is back after retention by {by}", None, AT_MOST, 60.0
-    yield "disk against live records, in one retention class", None, AT_MOST, LIVE_MAX
-    yield "disk against live records, in two retention classes", None, AT_MOST, 2.0
+    for what, disk, written in zip(MIXED, (LIVE_MAX, 2.0), (2.1, 3.0)):
+        yield f"disk is back after retention of one of two topics, {what}", None, AT_MOST, 60.0
+        yield f"disk against live records, {what}", None, AT_MOST, disk
+        yield f"bytes written per user byte and replica, {what}", None, AT_MOST, written
     yield "1,000 topics of 3 partitions created", "peer", AT_MOST, 0.5
     yield "a page of the list of 10,000 topics over HTTP", None, AT_MOST, 50.0
     yield "metrics looked at every 15 s, 10,000 topics", None, AT_MOST, 1.0
