@@ -43,6 +43,8 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
 pub fn index(path: &Path, pace: &FlushPace) -> Options {
     let mut options = database(path, pace.buffers());
     pace.hold(&mut options);
+    // A compaction waits for its pace only when this is full: with the usual MiB it computes for 20 ms on end, while appends wait for a processor.
+    options.set_writable_file_max_buffer_size(128 << 10);
     super::unwrapped::switch_off_flush_at_close(&mut options);
     options
 }

@@ -17,7 +17,8 @@
 //!
 //! While a damaged table keeps the walk from its end nothing is removed: read without checksums, a damaged key hides those behind it without a word.
 //!
-//! A walk costs as much as the index is large, some 30 bytes for each batch; where that takes long, passes rest in between.
+//! A walk costs as much as the index is large, some 30 bytes for each batch; where that takes long, passes rest in between. It is all computing, and all nodes of a
+//! cluster begin it at once, when a leader has cut its logs: so it [pauses](Pauses), and leaves the processors to appends.
 
 use super::super::disk_space::FileSystemSpace;
 use super::super::error::StorageError;
@@ -60,6 +61,12 @@ const AGE_MIN: Duration = Duration::from_secs(20);
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// After a walk of more than a second the next one waits so many times as long.
 const REST_PER_WALK: u32 = 10;
+/// Keys walked without a break: some 0.15 ms.
+const STRIDE: u64 = 1024;
+/// After each stride: a walk takes a fifth of a processor.
+const PAUSE: Duration = Duration::from_micros(500);
+/// In one pass, which is no later than that for them. They last for some three million keys.
+const PAUSES_MAX: Duration = Duration::from_secs(2);
 
 /// Column families with a damaged table, which no compaction can read.
 pub trait DamagedTables {
@@ -84,6 +91,23 @@ struct Rests {
     walk: Instant,
     /// Segments that could not be read.
     segments: HashMap<SegmentId, Instant>,
+}
+
+/// Of the walks of one pass.
+#[derive(Default)]
+struct Pauses {
+    taken: Duration,
+}
+
+impl Pauses {
+    /// One more, unless there have been enough.
+    fn take(&mut self) {
+        if self.taken < PAUSES_MAX {
+            let begin = Instant::now();
+            std::thread::sleep(PAUSE);
+            self.taken += begin.elapsed();
+        }
+    }
 }
 
 /// When a pass is wanted though nothing more is deleted.
@@ -139,9 +163,9 @@ impl Reclaimer {
         if let Some(Err(error)) = sealed.map(|end| self.engine.segments.trim(end)) {
             tracing::warn!(%error, "the unused end of a segment stays, as garbage");
         }
-        let begin = Instant::now();
-        let (mut files, keys) = self.count(active, damaged)?;
-        let walked = begin.elapsed();
+        let (begin, mut pauses) = (Instant::now(), Pauses::default());
+        let (mut files, keys) = self.count(active, damaged, &mut pauses)?;
+        let walked = begin.elapsed().saturating_sub(pauses.taken);
         self.due.lock().changes = GARBAGE_MIN.max(files.live / LIVE_PER_GARBAGE / 4);
         self.checkpoint()?;
         let dead: Vec<File> = files.sealed.extract_if(.., |file| file.live == 0).collect();
@@ -155,7 +179,7 @@ impl Reclaimer {
         files.sealed.retain(|file| !rests.segments.contains_key(&file.id));
         let chosen = files.portion(self.free()? / FREE_PER_PORTION);
         if !chosen.is_empty() {
-            self.relocate(&chosen, files.rate(), rests, damaged)?;
+            self.relocate(&chosen, files.rate(), rests, damaged, &mut pauses)?;
             return Ok(Some(Duration::ZERO));
         }
         if walked > Duration::from_secs(1) {
@@ -169,14 +193,18 @@ impl Reclaimer {
     }
 
     /// What lives in each segment, and how many keys in each column family that can be compacted.
-    fn count(&self, active: SegmentId, damaged: &impl DamagedTables) -> Result<(Files, Vec<Keys>), StorageError> {
+    fn count(
+        &self,
+        active: SegmentId,
+        damaged: &impl DamagedTables,
+        pauses: &mut Pauses,
+    ) -> Result<(Files, Vec<Keys>), StorageError> {
         let mut sealed = self.engine.segments.list().map_err(io_error)?;
         sealed.retain(|segment| !segment.id.is_journal() || segment.id < active);
         let (mut live, mut keys, mut index) = (HashMap::<SegmentId, u64>::new(), Vec::new(), 0);
         for family in LogClass::ALL.iter().map(|class| class.column_family()).chain([keys::TIME]) {
-            let walked =
-                self.walk(family, damaged, |_, at| *live.entry(at.segment).or_default() += u64::from(at.length));
-            match walked {
+            let add = |_: &[u8], at: Location| *live.entry(at.segment).or_default() += u64::from(at.length);
+            match self.walk(family, damaged, pauses, add) {
                 // It points nowhere.
                 Err(StorageError::Corrupt(_)) if family == keys::TIME => {}
                 walked => keys.push(Keys { family, live: walked? }),
@@ -195,6 +223,7 @@ impl Reclaimer {
         &self,
         family: &str,
         damaged: &impl DamagedTables,
+        pauses: &mut Pauses,
         mut visit: impl FnMut(&[u8], Location),
     ) -> Result<u64, StorageError> {
         let mut options = ReadOptions::default();
@@ -207,8 +236,9 @@ impl Reclaimer {
                 visit(key, location);
             }
             count += 1;
-            if count.is_multiple_of(1024) {
+            if count.is_multiple_of(STRIDE) {
                 self.go_on()?;
+                pauses.take();
             }
             at.next();
         }
@@ -271,10 +301,11 @@ impl Reclaimer {
         rate: f64,
         rests: &mut Rests,
         damaged: &impl DamagedTables,
+        pauses: &mut Pauses,
     ) -> Result<(), StorageError> {
         for class in LogClass::ALL {
             let mut moves = Vec::new();
-            self.walk(class.column_family(), damaged, |key, from| {
+            self.walk(class.column_family(), damaged, pauses, |key, from| {
                 if chosen.contains(&from.segment) {
                     moves.push(Move { key: key.into(), from, to: from });
                 }

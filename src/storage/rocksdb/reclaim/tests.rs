@@ -153,6 +153,33 @@ fn an_index_is_written_anew_once_a_tenth_of_it_is_dead() {
     }
 }
 
+#[test]
+fn a_walk_kept_its_processor_from_the_first_key_to_the_last() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let queue = store.commit_queue(store.generation()).unwrap();
+    let engine = store
+        .with_engine(|engine| {
+            Ok(Engine {
+                db: engine.db.clone(),
+                segments: engine.segments.clone(),
+                pace: engine.pace.clone(),
+                changes_written: 0.into(),
+            })
+        })
+        .unwrap();
+    let (db, reclaimer) = (engine.db.clone(), Reclaimer::new(Arc::new(engine), queue));
+    let family = class_family(&db, LogClass::Hours1);
+    (0..3 * STRIDE as i64).for_each(|offset| db.put_cf(&family, key(offset), b"small").unwrap());
+    let taken_after = |taken| {
+        let mut pauses = Pauses { taken };
+        reclaimer.count(SegmentId::FIRST_JOURNAL, &(&*store, &*db), &mut pauses).unwrap();
+        pauses.taken
+    };
+    assert!(taken_after(Duration::ZERO) >= 3 * PAUSE);
+    assert_eq!(taken_after(PAUSES_MAX), PAUSES_MAX, "a large index does not hold space for longer");
+}
+
 /// So many of each: live and garbage in MiB, and whether they are old.
 fn files(kinds: &[(usize, u64, u64, bool)], index: u64) -> Files {
     let mut ids = std::iter::successors(Some(SegmentId::FIRST_JOURNAL), |id| Some(id.next()));
