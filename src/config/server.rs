@@ -171,7 +171,8 @@ impl ServerConfig {
     /// Check everything; the first thing wrong comes back as one line.
     pub fn new(mut settings: Settings) -> Result<ServerConfig, ConfigError> {
         settings.take_other_names();
-        MemoryShares::new(&settings)?.set_defaults(&mut settings)?;
+        let memory = MemoryShares::new(&settings)?;
+        memory.set_defaults(&mut settings)?;
         let s = &settings;
         let node_id = NodeId(s.number("node.id")?);
         let topic_defaults = topic_defaults(s)?;
@@ -217,7 +218,7 @@ impl ServerConfig {
                 .collect(),
             groups: groups(s)?,
             timing: timing(s)?,
-            limits: limits(s)?,
+            limits: limits(s, memory)?,
             settings,
         })
     }
@@ -435,8 +436,7 @@ fn timing(s: &Settings) -> Result<Timing, ConfigError> {
     Ok(t)
 }
 
-fn limits(s: &Settings) -> Result<Limits, ConfigError> {
-    let memory = MemoryShares::new(s)?;
+fn limits(s: &Settings, memory: MemoryShares) -> Result<Limits, ConfigError> {
     // Where there is little memory, the largest request and what one replica asks another for are smaller than they could be; Kafka's own file of settings
     // names the former.
     let request_bytes: usize = s.number("socket.request.max.bytes")?;
