@@ -5,7 +5,7 @@
 //! | what | part | when it is used up |
 //! |---|---|---|
 //! | requests that are read or worked on (`queued.max.request.bytes`) | 7/30 | sockets are not read |
-//! | answers that consumers have not taken yet (`queued.max.response.bytes`) | 3/30 | fetches wait |
+//! | answers that consumers have not taken yet, and what is read ahead for them (`queued.max.response.bytes`) | 3/30 | fetches wait |
 //! | further connections of clients, 12 KiB each (`max.connections`) | 2/30, at most 10,000 in all | they wait to be accepted |
 //! | consumers' fetch sessions | 1/30 | further ones fetch without |
 //! | records between leaders and followers: an equal part for each other broker and direction | 2/30 | never: the more brokers, the smaller their fetches, down to one batch |

@@ -10,7 +10,7 @@
 //! for which it waits, first come, first served. So answers get smaller as the budget is used up, and one consumer cannot take it all.
 //! An answer always has its first batch (KIP-74); where that is larger than what was taken, it lets go of everything, waits for
 //! as much, and reads again. Nobody waits while holding a part, and who holds one is being written: that ends by itself, since a
-//! client that reads too slowly is cut off.
+//! client that reads too slowly is cut off. What is [read ahead](super::read_ahead) gets only what can be spared, and gives it back within seconds.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,6 +19,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub const LEAST: usize = 1 << 20;
 /// The part of what is free that one answer may take.
 const SHARE: usize = 16;
+/// Nothing is spared where more than this part of the budget would be in use.
+const SPARED: usize = 4;
+
+/// Whether an answer with so many bytes of its room ends at a batch that does not fit. Else every further partition would have a batch read from the disk, most of
+/// them to find the same; but one that is less than half full goes on, so that a large batch does not keep it so.
+pub(super) fn is_full(bytes: usize, room: usize) -> bool {
+    bytes >= room / 2
+}
 
 /// One for a node; cloning shares it.
 #[derive(Clone, Debug)]
@@ -58,6 +66,13 @@ impl AnswerBudget {
         let count = u32::try_from(bytes).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.free).acquire_many_owned(count).await.expect("the semaphore is never closed");
         AnswerBytes { permit, total: self.total }
+    }
+
+    /// Takes so many bytes if answers have plenty without them. Never waits, nor goes before one that does.
+    pub fn spare(&self, bytes: usize) -> Option<AnswerBytes> {
+        let count = u32::try_from(bytes).ok().filter(|_| self.in_use().saturating_add(bytes) <= self.total / SPARED)?;
+        let permit = Arc::clone(&self.free).try_acquire_many_owned(count).ok()?;
+        Some(AnswerBytes { permit, total: self.total })
     }
 }
 

@@ -5,6 +5,7 @@ use super::fetch_session::ConsumerFetch;
 use super::message::DivergingEpoch;
 use super::partition::{Partition, Role};
 use super::partition_leader::diverges;
+use super::read_ahead::{FromDisk, Place};
 use super::readers::Seen;
 use crate::storage::{EpochEndOffset, PartitionLog, ReadLimit};
 use bytes::Bytes;
@@ -28,6 +29,8 @@ pub struct ConsumerRead {
     pub diverging: Option<DivergingEpoch>,
     /// Where to go on watching.
     pub seen: Seen,
+    /// Its consumer catches up.
+    pub from_disk: Option<FromDisk>,
 }
 
 /// Kafka's special timestamps of ListOffsets, and plain ones.
@@ -100,6 +103,7 @@ impl Partition {
             log_start: offsets.log_start,
             diverging: diverges(&log, asked.offset, LeaderEpoch(asked.last_fetched_epoch)),
             seen,
+            from_disk: None,
         };
         if answer.diverging.is_none() {
             if !(offsets.log_start..=offsets.log_end).contains(&asked.offset) {
@@ -107,11 +111,13 @@ impl Partition {
                 return Err(ReplicaError::OffsetOutOfRange { offset: asked.offset, log_start, end });
             }
             if asked.offset < high_watermark && (limit.max_bytes > 0 || limit.at_least_one) {
-                let read = if may_block {
-                    Some(log.read(asked.offset, high_watermark, limit)?)
-                } else {
-                    log.try_read_cached(asked.offset, high_watermark, limit)?
-                };
+                let mut read = log.try_read_cached(asked.offset, high_watermark, limit)?;
+                if read.is_none() {
+                    let place = Place { id: self.id(), leader_epoch, offset: asked.offset };
+                    read = self.context.read_ahead.read((place, &*log), high_watermark, limit, may_block)?;
+                    answer.from_disk =
+                        read.as_ref().map(|read| FromDisk { place, next_offset: read.next_offset, high_watermark });
+                }
                 let Some(read) = read else { return Ok(None) };
                 (answer.batches, answer.size) = (read.batches, read.size);
             }

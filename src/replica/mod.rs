@@ -17,6 +17,7 @@
 //! | [`replica_manager::delete_records`] | DeleteRecords: log starts that move on every live replica |
 //! | [`replica_manager::consumer_fetch`] | consumers' fetches, which wait for records |
 //! | [`fetch_session`], [`readers`] | consumers' incremental fetch sessions (KIP-227); how a partition calls who reads it |
+//! | [`read_ahead`] | reads for consumers who catch up, begun before they ask |
 //! | [`purgatory`], [`answer_budget`] | produces that wait; what answers to consumers may hold |
 //! | `unpackers` | threads and memory for looking into compressed batches |
 //! | [`named_topic`] | topics as clients name them |
@@ -41,6 +42,7 @@ pub mod partition;
 mod partition_follower;
 pub mod partition_leader;
 pub mod purgatory;
+pub mod read_ahead;
 pub mod readers;
 mod refused;
 mod replica_lane;

@@ -43,6 +43,7 @@ use super::high_watermark::HighWatermark;
 use super::leader::{BrokerView, FollowerFetch, IsrProposal, LeaderState, PartitionState};
 use super::partition_leader::check_epoch;
 use super::purgatory::{ProduceWaiter, Purgatory, PurgatoryLimit};
+use super::read_ahead::ReadAhead;
 use super::readers::Readers;
 use super::refused::RefusedProducers;
 use super::unknown_producers::UnknownProducers;
@@ -123,6 +124,8 @@ pub struct ReplicaContext {
     pub clock: Arc<dyn Clock>,
     /// Who is told.
     pub events: Arc<dyn PartitionEvents>,
+    /// For consumers who catch up.
+    pub read_ahead: ReadAhead,
     confirmations: Mutex<Confirmations>,
     disk_space: Mutex<DiskSpace>,
     /// Of records below log starts that have moved, and whose space was not given back yet.
@@ -151,6 +154,7 @@ impl ReplicaContext {
             config,
             clock,
             events,
+            read_ahead: ReadAhead::default(),
             confirmations: Mutex::new(confirmations),
             disk_space: Mutex::default(),
             deleted_bytes: AtomicU64::new(0),

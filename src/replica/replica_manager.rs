@@ -38,6 +38,8 @@ pub mod consumer_fetch;
 mod consumer_fetch_tests;
 pub mod delete_records;
 mod fetch_clock;
+#[cfg(test)]
+mod read_ahead_tests;
 pub mod repair;
 #[cfg(test)]
 mod repair_tests;

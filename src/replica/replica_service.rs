@@ -10,6 +10,7 @@
 //! those of the second get [`COPY_BYTES`] of it together, in turn. The follower asks for more when that is on its disk
 //! ([`super::fetch_task`]): otherwise a queue of copies would stand in front of all its commits.
 
+use super::answer_budget;
 use super::error::ReplicaError;
 use super::leader::FollowerFetch;
 use super::message::{FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
@@ -181,8 +182,7 @@ impl ReplicaService {
             if is_too_large || (answer.batches.is_empty() && !at_least_one && self.has_more(slot, *asked)) {
                 // Its next batch did not fit any more.
                 slot.session.lock().put_back([asked.id]);
-                // Else every further partition would have a batch read from the disk, only to find the same.
-                is_full = size >= max_bytes / 2;
+                is_full = answer_budget::is_full(size, max_bytes);
                 continue;
             }
             if slot.session.lock().is_news(&answer) {

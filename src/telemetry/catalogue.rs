@@ -98,7 +98,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_quorum_term", Gauge, "", "Raft's term, as this voter knows it: every election begins one"),
     metric("rookery_quorum_voter_lag_entries", Gauge, "node", "entries of the metadata log that a voter does not have yet; told by the active controller, others tell 0"),
     metric("rookery_quorum_write_seconds", Histogram, "", "one synced write of the metadata log: an entry is committed when most voters have made it"),
-    metric("rookery_replica_answer_bytes", Gauge, "", "bytes of records that answers to consumers hold"),
+    metric("rookery_replica_answer_bytes", Gauge, "", "bytes of records that answers to consumers hold, or that are read ahead for them"),
     metric("rookery_replica_copied_anew_total", Counter, "", "replicas that were given up as damaged and copied anew"),
     metric("rookery_replica_given_up", Gauge, "", "replicas that were given up as damaged and wait to be copied anew"),
     metric("rookery_replica_leaders", Gauge, "", "partitions that this broker leads"),

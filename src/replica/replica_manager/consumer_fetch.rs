@@ -9,6 +9,7 @@ use crate::replica::answer_budget::{self, AnswerBytes};
 use crate::replica::consumer_read::ConsumerRead;
 use crate::replica::error::ReplicaError;
 use crate::replica::fetch_session::{Asked, FetchContext};
+use crate::replica::read_ahead::Served;
 use crate::storage::ReadLimit;
 use rookery_raft::ids::TopicIdPartition;
 use std::sync::Arc;
@@ -81,6 +82,11 @@ impl ReplicaManager {
                 true => None,
                 false => self.context.config.fetch_purgatory.try_acquire(),
             };
+            // The log may have more than was read ahead.
+            let ahead = found().filter_map(|(_, read)| read.from_disk);
+            if permit.is_some() && ahead.filter(|read| self.context.read_ahead.forget(read.place)).count() > 0 {
+                continue;
+            }
             if permit.is_some() || fetch.is_kept() {
                 let watched = found().filter(|(_, read)| permit.is_some() || read.size == 0);
                 fetch.watch(watched.map(|(of, read)| (of.asked.slot, &read.seen)));
@@ -90,6 +96,7 @@ impl ReplicaManager {
                 for (of, read) in found().filter(|(_, read)| read.size > 0) {
                     of.id.iter().for_each(|id| self.traffic.sent(id.topic_id, &read.batches));
                 }
+                self.read_ahead(&reads, room);
                 clock.stop();
                 return ConsumerFetchAnswer { reads, memory };
             };
@@ -102,6 +109,18 @@ impl ReplicaManager {
             }
             clock.waited_since(parked);
         }
+    }
+
+    /// Behind what an answer with so much room has from the disk.
+    fn read_ahead(&self, reads: &[PartitionRead], room: usize) {
+        let served = reads.iter().filter_map(|of| {
+            let found = of.read.as_ref().ok().filter(|found| found.size > 0)?;
+            let (read, max_bytes) = (found.from_disk?, of.asked.fetch.max_bytes.min(room));
+            // Batches that are larger than a fetch would be read for nothing.
+            let max_bytes = if found.size <= max_bytes { max_bytes } else { 0 };
+            Some(Served { read, log: self.partition(read.place.id)?.log(), max_bytes })
+        });
+        self.context.read_ahead.go_on(served, &self.context.config.answer_budget);
     }
 
     async fn read_from_disk(self: &Arc<Self>, asked: Vec<Asked>, incremental: bool, room: usize) -> Vec<PartitionRead> {
@@ -138,9 +157,11 @@ impl ReplicaManager {
                 if incremental && is_cut && !nothing_yet {
                     break; // the answer is full: the others come first in the next
                 }
-                // Else every further partition would have a batch read from the disk, only to find that it does not fit.
-                let is_full = is_cut && left <= room / 2;
-                left = if is_full { 0 } else { left.saturating_sub(read.size) };
+                left = if is_cut && answer_budget::is_full(room - left, room) {
+                    0
+                } else {
+                    left.saturating_sub(read.size)
+                };
                 nothing_yet &= read.size == 0;
             }
             reads.push((id.ok(), read));

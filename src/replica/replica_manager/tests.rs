@@ -407,7 +407,39 @@ fn two_answers_among(brokers: i32, max_bytes: u32, of_partition: u32) -> [Vec<To
         manager.partition(id).unwrap().append_as_leader(batch(&[1000; 5_500]), acks_of_leader(LeaderEpoch(0))).unwrap();
     }
     store.commit();
-    let from_the_start = |id| FetchPartition {
+    first_answers(&manager, &log, &[P, Q], max_bytes, of_partition)
+}
+
+#[tokio::test]
+async fn a_full_answer_to_a_follower_went_on_to_read_a_batch_of_every_partition() {
+    for (first, goes_on) in [(6000, false), (10, true)] {
+        let (store, mut log) = (store(), Log::new());
+        let manager = start(&store);
+        log.register(&manager, 1);
+        let ids = [1, 2, 3].map(|n| TopicIdPartition { topic_id: TopicId(uuid::Uuid::from_u128(n)), partition: 0 });
+        for (id, (name, bytes)) in ids.into_iter().zip([("first", first), ("too-large", 11_000), ("last", 10)]) {
+            log.tell(&manager, &topic(name, id.topic_id, ME));
+            let mut batch = RecordBatchBuilder::new();
+            batch.push(1000, None, Some(&vec![0; bytes]), &[]);
+            let (batch, how) = (batch.build().unwrap().into_bytes(), acks_of_leader(LeaderEpoch(0)));
+            manager.partition(id).unwrap().append_as_leader(batch, how).unwrap();
+        }
+        store.commit();
+        let [answer, next] = first_answers(&manager, &log, &ids, 10_000, 1 << 20);
+        assert_eq!(answer, if goes_on { vec![ids[0], ids[2]] } else { vec![ids[0]] }, "behind {first} bytes");
+        assert_eq!(next, [ids[1]], "what did not fit is next");
+    }
+}
+
+/// Of which of these partitions they bring records to a follower that has none.
+fn first_answers(
+    manager: &Arc<ReplicaManager>,
+    log: &Log,
+    ids: &[TopicIdPartition],
+    max_bytes: u32,
+    of_partition: u32,
+) -> [Vec<TopicIdPartition>; 2] {
+    let from_the_start = |&id| FetchPartition {
         id,
         leader_epoch: LeaderEpoch(0),
         wanted: 0,
@@ -423,7 +455,7 @@ fn two_answers_among(brokers: i32, max_bytes: u32, of_partition: u32) -> [Vec<To
         session: SessionTurn::default(),
         max_wait_ms: 0,
         max_bytes,
-        changed: [P, Q].map(from_the_start).into(),
+        changed: ids.iter().map(from_the_start).collect(),
         forgotten: vec![],
     };
     let service = manager.service().expect("the cluster is known");

@@ -1,6 +1,6 @@
 //! Reads: from the tail without touching the disk, or from the disk and on into the tail.
 
-use super::super::batch_header::checked;
+use super::super::batch_header::{checked, header_of};
 use super::super::error::StorageError;
 use super::super::log_store::StoredBatch;
 use super::super::partition_meta::Extent;
@@ -32,6 +32,17 @@ pub struct LogRead {
 pub(super) type BatchOrDamage = Result<Bytes, String>;
 
 impl LogRead {
+    /// What this read, which began at `from`, would have been within a smaller limit.
+    pub fn part(&self, from: i64, limit: ReadLimit) -> Result<Self, StorageError> {
+        let mut part = Self { next_offset: from, ..Self::default() };
+        for batch in &self.batches {
+            if !part.take(batch.clone(), header_of(batch)?.last_offset(), limit) {
+                break;
+            }
+        }
+        Ok(part)
+    }
+
     /// Adds a batch if the limit lets it in.
     fn take(&mut self, batch: Bytes, last_offset: i64, limit: ReadLimit) -> bool {
         let fits = self.size.saturating_add(batch.len()) <= limit.max_bytes;

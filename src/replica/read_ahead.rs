@@ -1,0 +1,159 @@
+//! Reads for consumers who catch up, begun before they ask: the disk works while an answer is sent, taken apart, and followed by the next fetch.
+//!
+//! Whoever was given records from the disk will want those behind them. So as much as one fetch takes of that partition is read, and kept here: not in the tail cache, whose
+//! readers lose nothing, but in room that the [answers' budget](super::answer_budget) can spare. Where it has none, nothing is read ahead.
+//!
+//! | a read ahead | becomes | when |
+//! |---|---|---|
+//! | planned | done | its task gets to it, or a fetch that needs it does so first; the other one waits |
+//! | planned, done | gone | an answer has been given from its place, it was too little for a fetch, or nobody has come for [`KEPT`] |
+//!
+//! # Why it is never stale
+//!
+//! It is of records below the high watermark, and its [`Place`] names the leader epoch in which they were. A leader's log does not change there. Who finds it has checked, as for
+//! any read, that the offset is still in the log, and checks afterwards that the replica still leads in that epoch. An error is not kept: whoever comes reads again, and is told.
+//!
+//! One lock guards the table, for a glance; never during a read.
+
+use super::answer_budget::{AnswerBudget, AnswerBytes};
+use crate::storage::{self, LogRead, PartitionLog, ReadLimit, StorageError};
+use parking_lot::Mutex;
+use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+/// A consumer who takes longer over an answer is not held up by the disk.
+pub const KEPT: Duration = Duration::from_secs(2);
+
+/// Where a read begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// In which this broker leads it.
+    pub leader_epoch: LeaderEpoch,
+    /// The offset asked for.
+    pub offset: i64,
+}
+
+/// Records that did not come from the tail.
+#[derive(Debug, Clone, Copy)]
+pub struct FromDisk {
+    /// Where they were asked for.
+    pub place: Place,
+    /// Where the next fetch will ask.
+    pub next_offset: i64,
+    /// When they were read.
+    pub high_watermark: i64,
+}
+
+/// A part of an answer that is being given, and what its consumer will take next.
+pub struct Served {
+    /// The part.
+    pub read: FromDisk,
+    /// Of its partition.
+    pub log: Arc<PartitionLog>,
+    /// Bytes to read ahead.
+    pub max_bytes: usize,
+}
+
+/// Of one broker.
+#[derive(Default)]
+pub struct ReadAhead {
+    reads: Arc<Reads>,
+}
+
+type Reads = Mutex<BTreeMap<Place, Arc<Ahead>>>;
+
+/// Takes out those that are still there when it is dropped, and none that has got their place since.
+struct Expiry {
+    reads: Arc<Reads>,
+    of: Vec<Weak<Ahead>>,
+}
+
+impl Drop for Expiry {
+    fn drop(&mut self) {
+        for ahead in self.of.iter().filter_map(Weak::upgrade) {
+            let mut reads = self.reads.lock();
+            if reads.get(&ahead.place).is_some_and(|there| Arc::ptr_eq(there, &ahead)) {
+                reads.remove(&ahead.place);
+            }
+        }
+    }
+}
+
+struct Ahead {
+    place: Place,
+    high_watermark: i64,
+    memory: AnswerBytes,
+    /// Empty after an error, or if the first batch is too large.
+    read: OnceLock<LogRead>,
+}
+
+impl Ahead {
+    /// **Blocks.**
+    fn done(&self, log: &PartitionLog) -> &LogRead {
+        let limit = ReadLimit { max_bytes: self.memory.room(), at_least_one: false };
+        self.read.get_or_init(|| log.read(self.place.offset, self.high_watermark, limit).unwrap_or_default())
+    }
+}
+
+impl ReadAhead {
+    /// What was read ahead from that place, within the limit; else, with `may_block`, what the log has. With `may_block`: **blocks.**
+    pub fn read(
+        &self,
+        (place, log): (Place, &PartitionLog),
+        high_watermark: i64,
+        limit: ReadLimit,
+        may_block: bool,
+    ) -> Result<Option<LogRead>, StorageError> {
+        let ahead = self.reads.lock().get(&place).cloned();
+        // Another fetch may have seen a higher one than this, which was overtaken.
+        let ahead = ahead.filter(|ahead| ahead.high_watermark <= high_watermark);
+        let read = ahead.as_ref().and_then(|ahead| if may_block { Some(ahead.done(log)) } else { ahead.read.get() });
+        match read.filter(|read| !read.batches.is_empty()) {
+            Some(read) => read.part(place.offset, limit).map(Some),
+            None => may_block.then(|| log.read(place.offset, high_watermark, limit)).transpose(),
+        }
+    }
+
+    /// An answer is given: forgets what it has taken, and begins to read what follows, as far as that is on the disk too. Must be called inside a tokio runtime.
+    pub fn go_on(&self, served: impl Iterator<Item = Served>, budget: &AnswerBudget) {
+        let planned: Vec<_> = served.filter_map(|served| Some((self.plan(&served, budget)?, served.log))).collect();
+        if planned.is_empty() {
+            return;
+        }
+        let expiry =
+            Expiry { reads: self.reads.clone(), of: planned.iter().map(|(ahead, _)| Arc::downgrade(ahead)).collect() };
+        tokio::spawn(async move {
+            storage::blocking(move || planned.into_iter().for_each(|(ahead, log)| _ = ahead.done(&log))).await;
+            tokio::time::sleep(KEPT).await;
+            drop(expiry);
+        });
+    }
+
+    /// Whether there was one.
+    pub fn forget(&self, place: Place) -> bool {
+        self.reads.lock().remove(&place).is_some()
+    }
+
+    fn plan(&self, Served { read, log, max_bytes }: &Served, budget: &AnswerBudget) -> Option<Arc<Ahead>> {
+        let FromDisk { place, next_offset, high_watermark } = *read;
+        self.forget(place);
+        let nothing = ReadLimit { max_bytes: 0, at_least_one: false };
+        let is_on_disk = matches!(log.try_read_cached(next_offset, high_watermark, nothing), Ok(None));
+        if !is_on_disk || *max_bytes == 0 {
+            return None;
+        }
+        let place = Place { offset: next_offset, ..place };
+        match self.reads.lock().entry(place) {
+            Entry::Occupied(_) => None,
+            Entry::Vacant(vacant) => {
+                let ahead = Ahead { place, high_watermark, memory: budget.spare(*max_bytes)?, read: OnceLock::new() };
+                Some(vacant.insert(Arc::new(ahead)).clone())
+            }
+        }
+    }
+}

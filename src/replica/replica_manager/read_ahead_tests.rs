@@ -1,0 +1,121 @@
+//! Consumers who catch up, on a broker without a tail cache. A disk that refuses all reads shows what was read before.
+
+use super::consumer_fetch::FetchBounds;
+use super::*;
+use crate::replica::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
+use crate::replica::named_topic::NamedPartition;
+use crate::replica::read_ahead::KEPT;
+use crate::replica::testing::*;
+use crate::storage::MemoryStore;
+use rookery_protocol::batch::RecordBatchHeader;
+
+/// Nine batches of one record.
+struct Behind {
+    store: Arc<MemoryStore>,
+    log: Log,
+    manager: Arc<ReplicaManager>,
+    batch_bytes: usize,
+}
+
+impl Behind {
+    fn new() -> Self {
+        let (store, mut log) = (store(), Log::new());
+        let manager = Wire::default().start(ME, &store, Arc::default());
+        log.register(&manager, 1);
+        log.tell(&manager, &alone("t", TOPIC));
+        for _ in 0..9 {
+            manager.partition(P).unwrap().append_as_leader(batch(&[1000]), acks_of_leader(LeaderEpoch::NONE)).unwrap();
+            store.commit();
+        }
+        Self { store, log, manager, batch_bytes: batch(&[1000]).len() }
+    }
+
+    /// The offsets in the answer to a fetch of so many batches, once all is done that it has begun.
+    async fn fetch(&self, offset: i64, batches: usize) -> Result<Vec<i64>, ReplicaError> {
+        self.fetch_at_least(offset, batches, 1).await
+    }
+
+    async fn fetch_at_least(&self, offset: i64, batches: usize, least: usize) -> Result<Vec<i64>, ReplicaError> {
+        let (max_bytes, min_bytes) = (batches * self.batch_bytes, least * self.batch_bytes);
+        let asked = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
+        let asked = vec![(NamedPartition { topic: NamedTopic::Name("t".into()), partition: 0 }, asked)];
+        let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
+        let fetch = sessions.begin((0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
+        let bounds = FetchBounds { max_wait: KEPT / 2, min_bytes, max_bytes: 1 << 20 };
+        let read = self.manager.consumer_fetch(&fetch, bounds).await.reads.remove(0).read;
+        // A paused clock goes on only when no thread works for the runtime.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        Ok(read?.batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap().last_offset()).collect())
+    }
+
+    /// Batches 2 and 3 have been read ahead, and nothing else can be read.
+    async fn read_ahead() -> Self {
+        let behind = Self::new();
+        assert_eq!(behind.fetch(0, 2).await, Ok(vec![0, 1]));
+        assert_eq!(behind.held(), 2 * behind.batch_bytes);
+        behind.store.set_reads_left(Some(0));
+        behind
+    }
+
+    fn held(&self) -> usize {
+        self.manager.context.config.answer_budget.in_use()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_fetch_is_read_before_it_comes_and_an_error_is_not_kept() {
+    let behind = Behind::read_ahead().await;
+    assert_eq!(behind.fetch(2, 2).await, Ok(vec![2, 3]));
+    assert_eq!(behind.held(), 2 * behind.batch_bytes, "what was taken is let go of");
+    behind.store.set_reads_left(None);
+    assert_eq!(behind.fetch(4, 2).await, Ok(vec![4, 5]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_smaller_fetch_gets_no_more_than_it_asks_for() {
+    assert_eq!(Behind::read_ahead().await.fetch(2, 1).await, Ok(vec![2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_waited_for_records_that_the_log_had_since_fewer_were_read_ahead() {
+    let behind = Behind::read_ahead().await;
+    behind.store.set_reads_left(None);
+    let begin = tokio::time::Instant::now();
+    assert_eq!(behind.fetch_at_least(2, 4, 3).await, Ok(vec![2, 3, 4, 5]));
+    assert!(begin.elapsed() < KEPT / 2, "by the paused clock, it has not waited");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_deleted_meanwhile_is_not_served() {
+    let behind = Behind::read_ahead().await;
+    behind.store.set_reads_left(None);
+    behind.manager.partition(P).unwrap().delete_records(3).unwrap();
+    assert!(matches!(behind.fetch(2, 2).await, Err(ReplicaError::OffsetOutOfRange { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_read_in_another_epoch_is_not_served() {
+    let mut behind = Behind::read_ahead().await;
+    behind.store.set_reads_left(None);
+    behind.log.tell(&behind.manager, &[change_of(1, ME)]);
+    behind.store.commit();
+    assert_eq!(behind.fetch(2, 3).await, Ok(vec![2, 3, 4]), "more than was read ahead");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_who_does_not_come_back_holds_nothing() {
+    let behind = Behind::read_ahead().await;
+    tokio::time::sleep(KEPT).await;
+    assert_eq!(behind.held(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_read_ahead_at_the_end_or_while_answers_need_the_memory() {
+    let behind = Behind::new();
+    assert_eq!(behind.fetch(6, 3).await, Ok(vec![6, 7, 8]));
+    assert_eq!(behind.held(), 0);
+    let budget = &behind.manager.context.config.answer_budget;
+    let answers = budget.reserve(budget.total() / 4, 0).await;
+    assert_eq!(behind.fetch(0, 2).await, Ok(vec![0, 1]));
+    assert_eq!(behind.held(), answers.room());
+}
