@@ -97,7 +97,7 @@ def memory_copy(times=64):
 
 
 def processors():
-    """Seconds since the start that processors were used, taken away by the machine below this one, and all."""
+    """Ticks since the start that processors were used, taken away by the machine below this one, and all."""
     with open("/proc/stat") as f:
         user, nice, system, idle, waiting, interrupts, soft, stolen = map(int, f.readline().split()[1:9])
     used = user + nice + system + interrupts + soft

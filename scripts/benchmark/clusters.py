@@ -99,7 +99,9 @@ class Rookery(Cluster):
     def until_disks_rest(self):
         """Nor is a segment left that the next load could write over."""
         end = time.monotonic() + RESTS_AFTER_MAX
-        while glob.glob(os.path.join(glob.escape(self.folder), "*/data/log/*.deleted")) and time.monotonic() < end:
+        while glob.glob(os.path.join(glob.escape(self.folder), "*/data/log/*.deleted")):
+            if time.monotonic() > end:
+                raise LoadError(f"after {RESTS_AFTER_MAX} s without a load, dead segments in {self.folder} are not deleted")
             time.sleep(0.5)
         super().until_disks_rest()
 
@@ -119,3 +121,20 @@ class Peer(Cluster):
         if verb == "start":
             args = (NODES,)
         return [self.script, verb, *map(str, args), self.folder], {}
+
+
+class Running(Cluster):
+    """One that somebody else has started on this machine, and will stop. Of its data nothing is known: the loads delete their topics."""
+
+    def __init__(self, bootstrap, pids, *args):
+        super().__init__(*args)
+        self.bootstrap, self.processes = bootstrap, pids
+
+    def start(self):
+        pass
+
+    def clean(self):
+        pass
+
+    def pids(self):
+        return self.processes
