@@ -27,6 +27,8 @@ Written by `make fix` out of the tables that the code goes by; a test holds that
 
 What a client may send, and in which versions. ApiVersions tells clients the same, so that they do without what is missing or say what they lack.
 *Shown by* names checks of real clients as `make test-clients` prints them, in which the request does what it was sent for.
+A request may name as many things (topics, partitions, replicas) as `memory.budget` has room for: by default 83,886, a fetch twice as many, and never fewer than 16,384. One with more closes
+its connection, and the node's log says why.
 
 | key | request | versions here | in Kafka 4.4 | shown by | |
 |---|---|---|---|---|---|
@@ -177,12 +179,17 @@ fn difference(key: ApiKey) -> &'static str {
         ApiKey::DescribeLogDirs => "deleted records do not count; in Kafka they do until their segment goes",
         ApiKey::UpdateFeatures => "the one feature is `metadata.version`, whose levels are Rookery's own",
         ApiKey::OffsetFetch => {
-            "with `require_stable`, a broker that is not the coordinator also calls each partition unstable: only so does librdkafka ask again"
+            "with `require_stable`, a broker that is not the coordinator also calls each partition unstable: only so does librdkafka ask again. \
+             A partition that is named twice is answered once"
+        }
+        ApiKey::DescribeGroups => "a group that is named twice is answered once",
+        ApiKey::OffsetCommit => {
+            "more than an eightieth of `memory.budget` in records (16 MiB) is INVALID_COMMIT_OFFSET_SIZE"
         }
         ApiKey::Produce => {
             "for ten minutes after an election, a producer that the partition does not know, and that does not begin at sequence 0, hears NOT_LEADER_OR_FOLLOWER once: its first batch may be under way. \
              A batch's checksum and header are checked, its single records only for a compacted topic: elsewhere malformed records under a right checksum are stored, \
-             and of the times only the first and the largest have to be within bounds. What has to be unpacked may have a fifteenth of `memory.budget` (64 MiB)"
+             and of the times only the first and the largest have to be within bounds. What has to be unpacked may have a twentieth of `memory.budget` (64 MiB)"
         }
         ApiKey::IncrementalAlterConfigs => {
             "an unknown operation is INVALID_REQUEST, where Kafka says UNKNOWN_SERVER_ERROR"

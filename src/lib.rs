@@ -23,7 +23,7 @@
 //! | 1 | [`storage`] | partition logs: logic over a disk trait, RocksDB and a memory twin below it |
 //! | 1 | [`peer`] | connections between nodes |
 //! | 1 | [`client`] | a small Kafka client, for the command line and the admin API |
-//! | 0 | [`telemetry`], [`config`] | the process's own log and metrics; settings |
+//! | 0 | [`telemetry`], [`config`], [`memory`] | the process's own log and metrics; settings; bytes counted against a budget |
 //! | 0 | `rookery-raft` | metadata: records, image, delta, controller, quorum |
 //! | 0 | `rookery-protocol` | the Kafka wire: codec, messages, record batches, compression |
 //!
@@ -53,6 +53,7 @@ pub mod config;
 pub mod coordinator;
 pub mod gossip;
 pub mod handlers;
+pub mod memory;
 pub mod net;
 pub mod peer;
 mod planted;

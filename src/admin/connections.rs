@@ -19,13 +19,15 @@ use tokio_util::sync::CancellationToken;
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// A probe asks as soon as it is connected; whoever does not is in the way of the next one.
 const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
+/// What a connection reads at once, and so the longest head of a request.
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// Serve until told to stop; requests that are under way then get a moment.
 pub async fn serve(mut listener: TcpListener, app: Router, bounds: Bounds, stop: CancellationToken) {
     let places = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
     let probes = app.clone().layer(from_fn(only_probes));
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(bounds.head_time);
+    http.timer(TokioTimer::new()).header_read_timeout(bounds.head_time).max_buf_size(BUFFER_BYTES);
     let mut once = http.clone();
     once.header_read_timeout(PROBE_HEAD_TIME).keep_alive(false);
     let connections = GracefulShutdown::new();

@@ -1,17 +1,15 @@
 //! The HTTP API's part of `memory.budget`: large bodies while they are worked on, and large answers until they are read.
 //!
 //! Nobody waits for it, since a slow client could keep everybody waiting: what finds no room is refused with 503, before it has changed anything (a stream of
-//! records ends there). What is small takes none of it, so probes and an operator's commands always pass, and so do metrics; there are only so many connections.
+//! records ends there). What is small takes none of it, so probes and an operator's commands always pass, and so do the node's own metrics; there are only so many connections.
 
 use super::Problem;
+use crate::memory::{self, Pool};
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
-use bytes::Bytes;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// No more than this is not counted.
 const SMALL: usize = 32 << 10;
@@ -20,26 +18,19 @@ pub const BODY_COST: usize = 3;
 
 /// Of one node; cloning shares it.
 #[derive(Clone, Debug)]
-pub struct Memory {
-    free: Arc<Semaphore>,
-    total: usize,
-}
+pub struct Memory(Pool);
 
 /// Bytes taken; given back when dropped.
-pub struct Held {
-    of: Memory,
-    permit: Option<OwnedSemaphorePermit>,
-}
+pub struct Held(memory::Held);
 
 impl Memory {
     pub fn new(total: usize) -> Self {
-        let total = total.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
-        Self { free: Arc::new(Semaphore::new(total)), total }
+        Self(Pool::above(SMALL, "http", total))
     }
 
     /// Nothing yet.
     pub fn hold(&self) -> Held {
-        Held { of: self.clone(), permit: None }
+        Held(self.0.nothing())
     }
 
     /// More than there is counts as all of it.
@@ -52,43 +43,33 @@ impl Memory {
 impl Held {
     /// Gives everything back.
     pub fn release(&mut self) {
-        self.permit = None;
+        self.0.keep(0);
     }
 
     /// Has at least so many afterwards.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
-        let has = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        if bytes <= SMALL.max(has) {
+        if self.0.try_grow_to(bytes) {
             return Ok(());
         }
-        let missing = (bytes.min(self.of.total) - has) as u32;
-        let mut more = self.of.free.clone().try_acquire_many_owned(missing).map_err(|_| {
-            metrics::counter!("rookery_admin_requests_refused_total").increment(1);
-            Problem::unavailable("other large requests or answers have this node's memory for HTTP (memory.budget): try again, or ask another node")
-        })?;
-        self.permit.take().into_iter().for_each(|had| more.merge(had));
-        self.permit = Some(more);
-        Ok(())
+        metrics::counter!("rookery_admin_requests_refused_total").increment(1);
+        Err(Problem::unavailable(
+            "other large requests or answers have this node's memory for HTTP (memory.budget): try again, or ask another node",
+        ))
     }
 }
 
 /// Counts what is looked at until its last byte is written. The answer to a change is never refused: the change has been made.
 pub async fn count_answer(State(memory): State<Memory>, request: Request, next: Next) -> Result<Response, Problem> {
-    struct Counted(Bytes, #[allow(dead_code, reason = "it is held")] Held);
-    impl AsRef<[u8]> for Counted {
-        fn as_ref(&self) -> &[u8] {
-            &self.0
-        }
-    }
-
-    let only_looks = request.method() == Method::GET && request.uri().path() != "/metrics";
+    // With a query, metrics are of every partition.
+    let only_looks =
+        request.method() == Method::GET && request.uri().path_and_query().is_none_or(|all| all != "/metrics");
     let (head, mut body) = next.run(request).await.into_parts();
     if let Some(bytes) =
         body.size_hint().exact().map(|bytes| bytes as usize).filter(|bytes| only_looks && *bytes > SMALL)
     {
         let held = memory.take(bytes)?;
         let whole = to_bytes(body, bytes).await.map_err(|error| Problem::unavailable(error.to_string()))?;
-        body = Body::from(Bytes::from_owner(Counted(whole, held)));
+        body = Body::from(held.0.attach(whole));
     }
     Ok(Response::from_parts(head, body))
 }
@@ -108,6 +89,6 @@ mod tests {
         one.grow_to(usize::MAX).unwrap();
         one.grow_to(usize::MAX).unwrap();
         drop(one);
-        assert_eq!(memory.free.available_permits(), 10 * SMALL);
+        assert_eq!(memory.0.in_use(), 0);
     }
 }

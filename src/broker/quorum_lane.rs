@@ -70,4 +70,9 @@ impl PeerService for QuorumService {
             }
         })
     }
+
+    /// Only observers get large answers: entries, and parts of a snapshot.
+    fn may_repeat(&self) -> bool {
+        true
+    }
 }

@@ -1,23 +1,31 @@
 //! One number for memory: `memory.budget`, and what has which part of it.
 //!
-//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), RocksDB's caches (4 MiB), and the first 1,365 connections. Of the rest:
+//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), RocksDB's caches (4 MiB), and the first 1,365 connections. The rest is
+//! shared out in the same proportions whatever it is:
 //!
-//! | what | part | when it is used up |
+//! | what | of 1,280 MiB | when it is used up |
 //! |---|---|---|
-//! | requests that are read or worked on (`queued.max.request.bytes`) | 7/30 | sockets are not read |
-//! | answers that consumers have not taken yet, and what is read ahead for them (`queued.max.response.bytes`) | 3/30 | fetches wait |
-//! | further connections of clients, 12 KiB each (`max.connections`) | 2/30, at most 10,000 in all | they wait to be accepted |
-//! | consumers' fetch sessions | 1/30 | further ones fetch without |
-//! | records between leaders and followers: an equal part for each other broker and direction | 2/30 | never: the more brokers, the smaller their fetches, down to one batch |
-//! | the index and small batches, until they are flushed | 3/30, at most 256 MiB | appends wait |
-//! | writes that wait for the disk | 4/30 | appends are refused, to be tried again |
-//! | recent batches for readers at the tail (`log.cache.bytes`) | 2/30 | the oldest go |
-//! | batches that are unpacked; one may unpack to half of it | 4/30 | they wait |
-//! | large requests and answers of the HTTP API | 2/30 | 503, to be tried again |
+//! | frames of requests that are read or worked on (`queued.max.request.bytes`) | 224 | sockets are not read |
+//! | produces that wait for their answer, where they name many partitions for their size | 64 | they wait to be appended |
+//! | fetches, by the partitions that they name, also while they wait for records | 64 | further ones wait |
+//! | other requests, by what they name, and their answers until they are read | 64 | those of more than 4 KiB wait; commits and changes have a half of their own |
+//! | records that consumers have not taken yet, and what is read ahead for them (`queued.max.response.bytes`) | 96 | fetches wait |
+//! | further connections of clients, 12 KiB each (`max.connections`) | 64; at most 10,000 in all | they wait to be accepted |
+//! | consumers' fetch sessions | 32 | further ones fetch without |
+//! | records between leaders and followers: an equal part for each other broker and direction | 64 | never: the more brokers, the smaller their fetches, down to one batch |
+//! | requests of other nodes, and metadata on its way to them | 32 | their sockets are not read |
+//! | records of groups that are being read, or are not committed | 32 | reads wait; writes are refused, to be tried again |
+//! | the index and small batches, until they are flushed | 96; at most 256 | appends wait |
+//! | writes that wait for the disk | 128 | appends are refused, to be tried again |
+//! | recent batches for readers at the tail (`log.cache.bytes`) | 64 | the oldest go |
+//! | batches that are unpacked; one may unpack to half of it | 128 | they wait |
+//! | large requests and answers of the HTTP API | 64 | 503, to be tried again |
 //!
-//! So no kind of client can take another one's memory; and who holds what others wait for does not wait for them. What has a name of its own and is set by it is what it is
-//! set to; the others keep their parts. What the cluster knows is no buffer, and is not refused: partitions (2 KiB each), groups and the metadata come on
-//! top of it, and so do the messages that carry them between nodes, which have bounds of their own (`peer::PeerConfig`).
+//! So one kind of work cannot take the memory of another; and who holds what others wait for does not wait for them ([`crate::memory`]). What has a name of its own and is set by it is what it is
+//! set to; the others keep their parts.
+//!
+//! What the cluster knows is no buffer, and is neither refused nor forgotten: partitions (2 KiB each) and their producers' sequence numbers, groups with their members and offsets, other nodes with the
+//! connections to them, and the metadata with the last 20 MiB of its log come on top. So does the excess of one batch, request or answer that is larger than its whole part, and is alone in it.
 
 use super::sources::{Settings, Source};
 use super::{ConfigError, definitions};
@@ -25,7 +33,7 @@ use std::fs;
 
 const MIB: u64 = 1 << 20;
 /// Without a setting, on a machine that has twice as much.
-const DEFAULT: u64 = 1 << 30;
+const DEFAULT: u64 = 1280 * MIB;
 /// Not shared out.
 const OWN: u64 = 64 * MIB;
 /// With less, a usual fetch or a few producers would wait for each other.
@@ -45,6 +53,12 @@ const NAME: &str = "memory.budget";
 pub struct MemoryShares {
     /// `queued.max.request.bytes`.
     pub requests: usize,
+    /// What waits of produces, beyond their frames.
+    pub produces: usize,
+    /// What is made of consumers' fetches.
+    pub fetches: usize,
+    /// What is made of other requests, and their answers.
+    pub other_requests: usize,
     /// `queued.max.response.bytes`.
     pub answers: usize,
     /// Connections of clients, beyond the first ones.
@@ -53,6 +67,10 @@ pub struct MemoryShares {
     pub fetch_sessions: usize,
     /// Answers to followers, and of leaders.
     pub replication: usize,
+    /// Requests of other nodes, and answers to those that observe the metadata.
+    pub peers: usize,
+    /// Records that coordinators read or write.
+    pub coordinators: usize,
     /// Of the partition store.
     pub write_buffers: usize,
     /// Writes that wait for the disk.
@@ -92,13 +110,18 @@ impl MemoryShares {
     }
 
     /// Each with its setting, or what it is for.
-    fn parts(&self) -> [(&'static str, usize); 10] {
+    fn parts(&self) -> [(&'static str, usize); 15] {
         [
             ("queued.max.request.bytes", self.requests),
+            ("produces", self.produces),
+            ("fetches", self.fetches),
+            ("other requests", self.other_requests),
             ("queued.max.response.bytes", self.answers),
             ("connections", self.connections),
             ("fetch sessions", self.fetch_sessions),
             ("replication", self.replication),
+            ("other nodes", self.peers),
+            ("coordinators", self.coordinators),
             ("the index", self.write_buffers),
             ("writes that wait", self.commit_queue),
             ("log.cache.bytes", self.log_cache),
@@ -113,22 +136,28 @@ impl MemoryShares {
             set if set < LEAST => return Err(s.invalid(NAME, format!("0, or at least {LEAST} bytes"))),
             set => set,
         };
-        let part = |thirtieths: u64| usize::try_from((budget - OWN) / 30 * thirtieths).unwrap_or(usize::MAX);
-        let or_set = |name: &str, thirtieths: u64| match s.source(name) {
-            Source::Default => Ok(part(thirtieths)),
+        // By its MiB of the default.
+        let part = |mib: u64| usize::try_from((budget - OWN) / ((DEFAULT - OWN) / MIB) * mib).unwrap_or(usize::MAX);
+        let or_set = |name: &str, mib: u64| match s.source(name) {
+            Source::Default => Ok(part(mib)),
             _ => s.number(name),
         };
         let shares = Self {
-            requests: or_set("queued.max.request.bytes", 7)?,
-            answers: or_set("queued.max.response.bytes", 3)?,
-            connections: part(2).min((CONNECTIONS_MAX - OWN_CONNECTIONS) * CONNECTION),
-            fetch_sessions: part(1),
-            replication: part(2),
-            write_buffers: part(3).min(WRITE_BUFFERS_MAX),
-            commit_queue: part(4),
-            log_cache: or_set("log.cache.bytes", 2)?,
-            unpacking: part(4),
-            http: part(2),
+            requests: or_set("queued.max.request.bytes", 224)?,
+            produces: part(64),
+            fetches: part(64),
+            other_requests: part(64),
+            answers: or_set("queued.max.response.bytes", 96)?,
+            connections: part(64).min((CONNECTIONS_MAX - OWN_CONNECTIONS) * CONNECTION),
+            fetch_sessions: part(32),
+            replication: part(64),
+            peers: part(32),
+            coordinators: part(32),
+            write_buffers: part(96).min(WRITE_BUFFERS_MAX),
+            commit_queue: part(128),
+            log_cache: or_set("log.cache.bytes", 64)?,
+            unpacking: part(128),
+            http: part(64),
         };
         let all = shares.parts().iter().fold(OWN as usize, |all, (_, bytes)| all.saturating_add(*bytes));
         if s.number::<u64>(NAME)? != 0 && all as u64 > budget {
@@ -165,19 +194,29 @@ mod tests {
         MemoryShares::of_machine(&settings, Some(machine * MIB)).map_err(|error| error.to_string())
     }
 
-    fn mib(shares: MemoryShares) -> [usize; 10] {
+    fn mib(shares: MemoryShares) -> [usize; 15] {
         shares.parts().map(|(_, bytes)| bytes >> 20)
     }
 
     #[test]
     fn a_budget_is_shared_out_and_fits_the_machine() {
         let usual = shares(&[], 64_000).unwrap();
-        assert_eq!((mib(usual), usual.connections_max()), ([224, 96, 64, 32, 64, 96, 128, 64, 128, 64], 6826));
-        assert_eq!(mib(shares(&[], 1024).unwrap()), [104, 44, 29, 14, 29, 44, 59, 29, 59, 29], "half of what there is");
+        assert_eq!(
+            (mib(usual), usual.connections_max()),
+            ([224, 64, 64, 64, 96, 64, 32, 64, 32, 32, 96, 128, 64, 128, 64], 6826)
+        );
+        assert_eq!(
+            mib(shares(&[], 1024).unwrap()),
+            [82, 23, 23, 23, 35, 23, 11, 23, 11, 11, 35, 47, 23, 47, 23],
+            "half of what there is"
+        );
         let large = shares(&[("memory.budget", "4294967296")], 1024).unwrap();
-        assert_eq!((mib(large), large.connections_max()), ([940, 403, 101, 134, 268, 256, 537, 268, 537, 268], 10_000));
+        assert_eq!(
+            (mib(large), large.connections_max()),
+            ([742, 212, 212, 212, 318, 101, 106, 212, 106, 106, 256, 424, 212, 424, 212], 10_000)
+        );
         let named = [("log.cache.bytes", "1048576"), ("queued.max.request.bytes", "2097152")];
-        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 96, 64, 32, 64, 96, 128, 1, 128, 64]);
+        assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 64, 64, 64, 96, 64, 32, 64, 32, 32, 96, 128, 1, 128, 64]);
     }
 
     #[test]

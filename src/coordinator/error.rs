@@ -12,6 +12,9 @@ pub enum CoordinatorError {
     /// The metadata beside an offset is longer than `offset.metadata.max.bytes`.
     #[error("the metadata of the offset is too large")]
     OffsetMetadataTooLarge,
+    /// The records of one commit are more than all coordinators of this broker have memory for.
+    #[error("too many offsets in one commit: commit fewer at a time, or raise memory.budget")]
+    InvalidCommitOffsetSize,
     /// The new leader still replays its log.
     #[error("the coordinator is loading")]
     CoordinatorLoadInProgress,
@@ -67,6 +70,7 @@ impl From<CoordinatorError> for ErrorCode {
         match error {
             CoordinatorError::UnknownServerError => Self::UnknownServerError,
             CoordinatorError::OffsetMetadataTooLarge => Self::OffsetMetadataTooLarge,
+            CoordinatorError::InvalidCommitOffsetSize => Self::InvalidCommitOffsetSize,
             CoordinatorError::CoordinatorLoadInProgress => Self::CoordinatorLoadInProgress,
             CoordinatorError::CoordinatorNotAvailable => Self::CoordinatorNotAvailable,
             CoordinatorError::NotCoordinator => Self::NotCoordinator,

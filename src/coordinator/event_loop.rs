@@ -19,6 +19,7 @@
 //! - Sequence numbers of `in_flight`, `appending`, `unwritten` are consecutive and end at `next_sequence`.
 //! - A shard hears with each event whether all that was loaded is committed ([`Output::is_settled`]).
 //! - A deferred answer is given as "yes" only at `committed_sequence >= its sequence`.
+//! - A request that writes is handled only if there is [memory](LoopLimits::memory) for it and for all that is not committed.
 //! - Every request is answered exactly once: `outstanding` holds those that are not.
 
 use super::live_keys::RewriteLimits;
@@ -27,19 +28,23 @@ use super::{
     Answer, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, DecodedBatch, LiveKeys, Now,
     Output, RequestId, encode_batch,
 };
+use crate::memory::{Held, Pool};
 use bytes::Bytes;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+/// Bytes of records that a shard may have uncommitted whatever the others have: one whose log stands still does not stop them.
+const OWN_BYTES: usize = 16 << 10;
+
 /// Bounds of one shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct LoopLimits {
     /// `offset.commit.timeout.ms`: how long an answer waits for its records to commit.
     pub write_timeout: Duration,
     /// Bytes of records in one batch; a single larger record gets a batch of its own.
     pub batch_bytes_max: usize,
-    /// Bytes of records that are not committed; above it every request is refused.
-    pub uncommitted_bytes_max: usize,
+    /// For records that are not committed; shared by all shards. While it is spent, requests that write are refused.
+    pub memory: Pool,
     /// Requests that are not answered; above it every further one is refused.
     pub outstanding_max: usize,
     /// Latest-key rewriting.
@@ -51,7 +56,7 @@ impl Default for LoopLimits {
         Self {
             write_timeout: Duration::from_secs(5),
             batch_bytes_max: 512 << 10,
-            uncommitted_bytes_max: 32 << 20,
+            memory: Pool::new("coordinators", 16 << 20),
             outstanding_max: 100_000,
             rewrite: RewriteLimits::default(),
         }
@@ -109,6 +114,8 @@ pub struct EventLoop<S: CoordinatorShard> {
     appending: Option<Batch<S::Change>>,
     in_flight: VecDeque<Batch<S::Change>>,
     uncommitted_bytes: usize,
+    /// For those beyond its own.
+    held: Held,
     deferred: VecDeque<Deferred<S::Response>>,
     outstanding: BTreeSet<RequestId>,
     answers: Vec<Answer<S::Response>>,
@@ -125,6 +132,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     pub fn new(shard: S, limits: LoopLimits) -> Self {
         Self {
             shard,
+            held: limits.memory.nothing(),
             limits,
             next_sequence: 0,
             committed_sequence: 0,
@@ -196,15 +204,25 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Handles one request. `request_id` must not have been used before.
     pub fn handle(&mut self, now: Now, request_id: RequestId, request: S::Request) {
-        let full = self.uncommitted_bytes > self.limits.uncommitted_bytes_max
-            || self.outstanding.len() >= self.limits.outstanding_max;
-        if full {
-            let result = Err(CoordinatorError::CoordinatorNotAvailable);
-            self.answers.push(Answer { request: request_id, result });
+        if let Err(error) = self.admit(&request) {
+            self.answers.push(Answer { request: request_id, result: Err(error) });
             return;
         }
         self.outstanding.insert(request_id);
         self.run(now, |shard, out| shard.handle(now, request_id, request, out));
+    }
+
+    fn admit(&mut self, request: &S::Request) -> Result<(), CoordinatorError> {
+        let has_room = match (S::record_bytes(request), self.limits.memory.total()) {
+            (None, _) => true,
+            (Some(brought), total) if brought > total => return Err(CoordinatorError::InvalidCommitOffsetSize),
+            (Some(brought), total) => {
+                let needed = (self.uncommitted_bytes + brought).saturating_sub(OWN_BYTES);
+                needed <= total && self.held.try_grow_to(needed)
+            }
+        };
+        let has_place = self.outstanding.len() < self.limits.outstanding_max;
+        (has_room && has_place).then_some(()).ok_or(CoordinatorError::CoordinatorNotAvailable)
     }
 
     /// Whether the coordinator may speak now. While it may not, it refuses those who would say that they live, so no time passes for
@@ -306,6 +324,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
                 self.run(now, |shard, out| shard.committed(now, change, out));
             }
         }
+        self.count();
         while self.deferred.front().is_some_and(|d| d.sequence <= self.committed_sequence) {
             let done = self.deferred.pop_front().expect("the front was just seen");
             self.answer(done.request, done.result);
@@ -330,6 +349,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
                 }
             }
         }
+        self.count();
         let Some(upto) = upto else { return Rewriting::Stuck };
         self.rewriting = Some((upto, self.next_sequence));
         Rewriting::Emitted
@@ -363,6 +383,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         for change in out.changes {
             self.emit(S::encode(&change), Some(change));
         }
+        self.count();
         for (request, result, when) in out.answers {
             if when == When::Now || self.committed_sequence >= self.next_sequence {
                 self.answer(request, result);
@@ -371,6 +392,13 @@ impl<S: CoordinatorShard> EventLoop<S> {
                 self.deferred.push_back(Deferred { request, result, sequence: self.next_sequence, deadline });
             }
         }
+    }
+
+    /// Holds what is not committed, and no more. What the shard writes of its own accord cannot be refused: where there is no room for that, requests are.
+    fn count(&mut self) {
+        let needed = self.uncommitted_bytes.saturating_sub(OWN_BYTES);
+        self.held.try_grow_to(needed);
+        self.held.keep(needed);
     }
 
     fn emit(&mut self, record: CoordinatorRecord, change: Option<S::Change>) {

@@ -18,6 +18,7 @@ use super::{
     AppendError, Appended, CoordinatorError, CoordinatorLog, CoordinatorShard, DecodeError, EventLoop, LoopLimits, Now,
     ReadError, RequestId, Rewriting, ShardFactory, decode_batches,
 };
+use crate::memory::Pool;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Fuse;
@@ -38,6 +39,8 @@ use tokio_util::task::TaskTracker;
 
 /// Between two offers of a batch that the log refused.
 const APPEND_RETRY: Duration = Duration::from_millis(50);
+/// Until a rewriting that found no memory is tried again.
+const REWRITE_RETRY: Duration = Duration::from_millis(200);
 /// First and longest pause before a load is tried again.
 const RELOAD_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 /// Between two looks whether a coordinator is confirmed again.
@@ -46,14 +49,16 @@ const UNCONFIRMED_LOOK: Duration = Duration::from_millis(100);
 const REQUESTS_PER_TURN: usize = 256;
 
 /// How the tasks run.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct RuntimeConfig {
     /// The topic, for logs and metrics.
     pub topic: &'static str,
     /// Requests that may queue before one partition's task.
     pub queue_max: usize,
-    /// `offsets.load.buffer.size`: bytes read at once while loading.
+    /// Bytes read at once while loading.
     pub load_bytes: usize,
+    /// For what all partitions read at once, to load it or to write it anew. Who has some of it waits only for the disk.
+    pub reads: Pool,
     /// How often a partition looks whether its log should be rewritten.
     pub rewrite_interval: Duration,
     /// Bounds of each shard.
@@ -61,14 +66,19 @@ pub struct RuntimeConfig {
 }
 
 impl RuntimeConfig {
-    /// Kafka's defaults where it has them.
-    pub fn new(topic: &'static str) -> Self {
+    /// With so many bytes of memory for all records that are read or written.
+    pub fn new(topic: &'static str, memory_bytes: usize) -> Self {
+        let half = || Pool::new("coordinators", memory_bytes / 2);
+        let mut limits = LoopLimits { memory: half(), ..LoopLimits::default() };
+        // One step leaves room for the requests.
+        limits.rewrite.bytes_per_step = limits.rewrite.bytes_per_step.min(limits.memory.total() / 4);
         Self {
             topic,
             queue_max: 1024,
-            load_bytes: 5 << 20,
+            load_bytes: 1 << 20,
+            reads: half(),
             rewrite_interval: Duration::from_secs(30),
-            limits: LoopLimits::default(),
+            limits,
         }
     }
 }
@@ -130,7 +140,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
             loads: self.loads.clone(),
             // Those that are elected together are loads of one round.
             loading: Some(self.loads.begin()),
-            config: self.config,
+            config: self.config.clone(),
             partition,
             epoch,
             started: self.started,
@@ -289,11 +299,12 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         let (topic, partition, epoch) = (self.config.topic, self.partition, self.epoch);
         let loading = self.loading.take().unwrap_or_else(|| self.loads.begin());
         let begun = Instant::now();
-        let mut event_loop = EventLoop::new(self.factory.create(partition), self.config.limits);
+        let mut event_loop = EventLoop::new(self.factory.create(partition), self.config.limits.clone());
         let bounds = self.log.bounds(partition, epoch).await?;
         let high_watermark = self.log.high_watermark(partition, epoch)?;
         let mut from = bounds.start;
         while from < bounds.end {
+            let _room = self.config.reads.take(self.config.load_bytes).await;
             let read = self.log.read(partition, epoch, from, self.config.load_bytes).await?;
             let before = from;
             for bytes in &read {
@@ -360,20 +371,23 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                     self.look(&mut event_loop);
                     event_loop.tick(self.now());
                     if rewrite_at <= Instant::now() {
-                        rewrite_at = Instant::now() + self.config.rewrite_interval;
-                        self.rewrite(&mut event_loop).await?;
+                        let pause = self.rewrite(&mut event_loop).await?;
+                        rewrite_at = Instant::now() + pause;
                     }
                 }
             }
         }
     }
 
-    async fn rewrite(&self, event_loop: &mut EventLoop<S>) -> Result<(), End> {
+    /// One step, if it is wanted: how soon to look again.
+    async fn rewrite(&self, event_loop: &mut EventLoop<S>) -> Result<Duration, End> {
         let bounds = self.log.bounds(self.partition, self.epoch).await?;
         if !event_loop.wants_rewriting(bounds.start) {
-            return Ok(());
+            return Ok(self.config.rewrite_interval);
         }
         let bytes = self.config.limits.rewrite.bytes_per_step;
+        // Not waited for: requests would wait with it.
+        let Some(_room) = self.config.reads.try_take(bytes) else { return Ok(REWRITE_RETRY) };
         let mut batches = Vec::new();
         for read in self.log.read(self.partition, self.epoch, bounds.start, bytes).await? {
             batches.extend(decode_batches(&read)?);
@@ -386,7 +400,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 tracing::warn!(partition = self.partition, offset = bounds.start, "cannot rewrite: unknown batch");
             }
         }
-        Ok(())
+        Ok(self.config.rewrite_interval)
     }
 
     /// Whether this coordinator may speak now. Looked at before every answer from what it knows alone, and before any timer.
@@ -481,7 +495,7 @@ mod tests {
 
     fn runtime(change: impl FnOnce(&mut RuntimeConfig)) -> (Arc<MemoryLog>, Arc<Runtime>) {
         let log = Arc::new(MemoryLog::new());
-        let mut config = RuntimeConfig::new("__consumer_offsets");
+        let mut config = RuntimeConfig::new("__consumer_offsets", 32 << 20);
         change(&mut config);
         let groups = Arc::new(GroupConfig::default());
         let factory = move |_| GroupShard::new(groups.clone(), StdRng::seed_from_u64(7));
@@ -689,10 +703,27 @@ mod tests {
             assert!(panicked.swap(true, Ordering::Relaxed), "planted");
             GroupShard::new(groups.clone(), StdRng::seed_from_u64(7))
         };
-        let runtime = Runtime::new(factory, RuntimeConfig::new("__consumer_offsets"));
+        let runtime = Runtime::new(factory, RuntimeConfig::new("__consumer_offsets", 32 << 20));
         log.lead(0, LeaderEpoch(1));
         runtime.elected(&log, 0, LeaderEpoch(1));
         assert_eq!(fetch(&runtime).await, Ok(-1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_load_waits_for_memory_to_read_into() {
+        let reads = Pool::new("test", 1);
+        let (log, runtime) = runtime(|config| config.reads = reads.clone());
+        log.lead(0, LeaderEpoch(1));
+        runtime.elected(&log, 0, LeaderEpoch(1));
+        assert_eq!(fetch(&runtime).await, Ok(-1));
+        runtime.request(0, commit(7)).await.unwrap();
+        let of_another_load = reads.take(1).await;
+        log.lead(0, LeaderEpoch(2));
+        runtime.elected(&log, 0, LeaderEpoch(2));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(runtime.request(0, commit(8)).await, Err(CoordinatorError::CoordinatorLoadInProgress));
+        drop(of_another_load);
+        assert_eq!(fetch(&runtime).await, Ok(7));
     }
 
     #[tokio::test]

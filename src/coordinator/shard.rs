@@ -132,6 +132,9 @@ pub trait CoordinatorShard: Send + 'static {
     /// refuse a coordinator that was replaced.)
     fn only_reads(request: &Self::Request) -> bool;
 
+    /// About the bytes of the records that a request brings, if its client decides how many they are; else 0. `None`: it is never refused for want of memory.
+    fn record_bytes(request: &Self::Request) -> Option<usize>;
+
     /// The bytes of a change. Total: a shard never makes a change that cannot be written.
     fn encode(change: &Self::Change) -> CoordinatorRecord;
 

@@ -8,7 +8,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use rookery_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use rookery_protocol::messages::{ApiKey, DescribeConfigsRequest, DescribeConfigsResponse};
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::{ConfigDef, ConfigType, GROUP_CONFIGS, TOPIC_CONFIGS, is_cluster_wide};
@@ -19,9 +19,6 @@ use std::collections::BTreeMap;
 // Kafka's numbers of a `ConfigEntry.ConfigSource` that only these resources have.
 const CLIENT_METRICS_CONFIG: i8 = 7;
 const GROUP_CONFIG: i8 = 8;
-
-/// Of all resources in one answer: some thousand topics.
-const CONFIGS_MAX: usize = 200_000;
 
 /// Kafka's number of a `ConfigEntry.ConfigSource`.
 pub fn source_number(source: ConfigSource) -> i8 {
@@ -36,11 +33,13 @@ pub fn source_number(source: ConfigSource) -> i8 {
 
 pub fn handle(handlers: &Handlers, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let image = handlers.broker.image();
+    // Every topic once, and as much again as a request may name.
+    let configs_max = image.topics.len() * TOPIC_CONFIGS.len() + handlers.memory.entries_max(ApiKey::DescribeConfigs);
     let mut described_so_far = 0;
     let results = request.resources.iter().map(|resource| {
         let kind = u8::try_from(resource.resource_type).ok().and_then(ConfigResourceType::from_id);
         let described = match kind {
-            _ if described_so_far > CONFIGS_MAX => {
+            _ if described_so_far > configs_max => {
                 invalid("Too many resources in one request: ask for fewer at a time.")
             }
             Some(ConfigResourceType::Topic) => topic(&handlers.broker.config.topic_configs, &image, resource),

@@ -8,9 +8,12 @@ use crate::coordinator::group::DescribedGroup as Described;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use rookery_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use std::collections::BTreeSet;
 
 pub async fn handle(handlers: &Handlers, version: i16, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    let ids = request.groups.iter().map(shared).collect();
+    // Each group once: a few bytes of a request are all its members in the answer.
+    let mut seen = BTreeSet::new();
+    let ids = request.groups.iter().filter(|id| seen.insert(*id)).map(shared).collect();
     let groups = handlers.groups.describe_groups(ids).await;
     let mut groups: Vec<_> = groups.into_iter().map(|g| describe(version, g)).collect();
     if request.include_authorized_operations {

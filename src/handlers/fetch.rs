@@ -2,8 +2,9 @@
 
 use super::endpoints::{alive_endpoint, leader_of};
 use super::{Handlers, RequestContext};
+use crate::memory::Held;
 use crate::replica::{
-    AnswerBytes, ConsumerFetch, FetchBounds, FetchNews, FetchSessionCache, NamedPartition, NamedTopic, PartitionRead,
+    ConsumerFetch, FetchBounds, FetchNews, FetchSessionCache, NamedPartition, NamedTopic, PartitionRead,
 };
 use parking_lot::Mutex;
 use rookery_protocol::codec::{Records, SmolStr};
@@ -53,7 +54,7 @@ pub async fn handle(
     handlers: &Handlers,
     context: &RequestContext,
     request: FetchRequest,
-) -> (FetchResponse, Option<AnswerBytes>) {
+) -> (FetchResponse, Option<Held>) {
     let refused = |error_code| (FetchResponse { error_code, ..Default::default() }, None);
     if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
         // Brokers of this cluster have connections of their own; a foreign one must not count as a follower.

@@ -23,8 +23,17 @@ pub async fn handle(
     handlers: &Handlers,
     connection: &ConnectionInfo,
     version: i16,
-    request: MetadataRequest,
+    mut request: MetadataRequest,
 ) -> MetadataResponse {
+    if let Some(topics) = &mut request.topics {
+        // Java's admin client asks by id with an empty name, not with none.
+        for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
+            topic.name.take_if(|name| name.is_empty());
+        }
+        // Each topic once: a few bytes of a request are all its partitions in the answer.
+        let mut seen = BTreeSet::new();
+        topics.retain(|topic| seen.insert(topic.name.clone().ok_or(topic.topic_id)));
+    }
     let image = handlers.broker.settled_image(|image| leaders(image, version, &request)).await;
     let mut topics = match &request.topics {
         None => all_topics(&image, connection),

@@ -5,8 +5,8 @@
 //!
 //! [`Handlers::handle`](crate::net::RequestHandler::handle) reads the header, refuses what this broker does not speak (a
 //! closed connection, as in Kafka; ApiVersions answers with the list instead), and runs the handler. Only Produce works
-//! before it returns, because appends of one connection must keep their order; everything else runs when its turn to be
-//! answered has come, so that requests of one connection are as sequential as in Kafka.
+//! before it returns, because appends of one connection must keep their order; everything else is decoded and runs when its turn to be
+//! answered has come, so that requests of one connection are as sequential as in Kafka. What a request may take meanwhile is in `memory.rs`.
 
 mod add_raft_voter;
 mod alter_configs;
@@ -41,6 +41,7 @@ mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
+mod memory;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
@@ -56,12 +57,13 @@ mod update_features;
 use crate::broker::Broker;
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
-use crate::net::{ConnectionInfo, Handled, Reply, RequestBytes, RequestHandler};
+use crate::memory::Held;
+use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler};
 use crate::replica::ReplicaManager;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_protocol::codec::{Decoder, SmolStr};
+use rookery_protocol::codec::{DecodeError, DecodeLimits, Decoder, SmolStr};
 use rookery_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind, response_frame};
 use rookery_protocol::versions;
 use std::sync::Arc;
@@ -73,6 +75,7 @@ pub struct Handlers {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub(crate) fetch_sessions: Arc<fetch::FetchSessions>,
+    memory: Arc<memory::Memory>,
 }
 
 /// One request's surroundings.
@@ -90,13 +93,8 @@ impl RequestContext {
     }
 
     fn reply(&self, response: ResponseKind) -> Handled {
-        self.reply_holding(response, None)
-    }
-
-    /// A response, and what is to be given back once it has been sent.
-    fn reply_holding(&self, response: ResponseKind, held: Option<Box<dyn Send>>) -> Handled {
         match response_frame(&response, self.version, self.correlation_id) {
-            Ok(frame) => Handled::Reply(Reply { frame, held }),
+            Ok(frame) => Handled::Reply(Reply { frame, held: None }),
             // A handler filled in what this version cannot say: its test should have told.
             Err(error) => Handled::Close(format!("the answer to {} cannot be written: {error}", response.key().name())),
         }
@@ -108,35 +106,62 @@ impl Handlers {
     pub fn new(broker: Arc<Broker>, replicas: Arc<ReplicaManager>, groups: Arc<GroupCoordinator<ReplicaLog>>) -> Self {
         let limits = &broker.config.limits;
         let fetch_sessions = Arc::new(fetch::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
-        Self { broker, replicas, groups, fetch_sessions }
+        let memory = Arc::new(memory::Memory::new(&limits.memory));
+        Self { broker, replicas, groups, fetch_sessions, memory }
     }
 
-    fn read(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Result<(RequestContext, RequestKind), Handled> {
-        let close = |why: String| Handled::Close(why);
-        let peeked = RequestHeader::peek(&frame).map_err(|e| close(format!("no request: {e}")))?;
-        let key = ApiKey::try_from(peeked.api_key).map_err(|e| close(e.to_string()))?;
-        let mut context = RequestContext {
-            connection: connection.clone(),
-            version: peeked.api_version,
-            correlation_id: peeked.correlation_id,
-            client_id: None,
-        };
-        if !versions::accepts(key, peeked.api_version) {
-            if key == ApiKey::ApiVersions {
-                context.version = 0;
-                return Err(context.reply(api_versions::unsupported().into()));
+    /// The request in a frame, which counts for so many bytes, once `held` has room for what is made of it.
+    async fn read(
+        &self,
+        connection: &Arc<ConnectionInfo>,
+        (key, frame, frame_bytes): (ApiKey, &Bytes, usize),
+        held: &mut Held,
+    ) -> Result<(RequestContext, RequestKind), Handled> {
+        let limits = DecodeLimits { elements: self.memory.entries_max(key), ..DecodeLimits::default() };
+        loop {
+            let mut input = Decoder::with_limits(frame.clone(), limits);
+            let (context, request) = decode(connection, &mut input).map_err(|error| {
+                let is_too_large = matches!(error, DecodeError::TooManyElements { .. });
+                let advice = if is_too_large { ": ask for less at a time, or raise memory.budget" } else { "" };
+                let version = RequestHeader::peek(frame).map_or(-1, |peeked| peeked.api_version);
+                Handled::Close(format!("{} version {version}: {error}{advice}", key.name()))
+            })?;
+            let cost = memory::cost(key, input.elements(), frame_bytes);
+            if held.try_grow_to(cost) {
+                return Ok((context, request));
             }
-            return Err(close(format!("{} version {} is not spoken here", key.name(), peeked.api_version)));
+            drop((context, request));
+            held.wait_for(cost).await;
         }
-        let mut input = Decoder::new(frame);
-        let read = RequestHeader::decode(&mut input)
-            .and_then(|(key, header)| Ok((header, RequestKind::decode(key, peeked.api_version, &mut input)?)));
-        match read {
-            Ok((header, request)) => {
-                context.client_id = header.client_id;
-                Ok((context, request))
+    }
+
+    /// Everything but Produce, with the memory that its answer holds until it has been sent.
+    async fn work(&self, connection: &Arc<ConnectionInfo>, key: ApiKey, frame: &Bytes) -> Result<Reply, Handled> {
+        let mut held = self.memory.pool(key).nothing();
+        loop {
+            let (context, request) = self.read(connection, (key, frame, frame.len()), &mut held).await?;
+            let may_repeat =
+                memory::only_reads(key) || matches!(&request, RequestKind::CreateTopics(tried) if tried.validate_only);
+            let (response, records) = match request {
+                RequestKind::Fetch(mut fetch) => {
+                    fetch.max_wait_ms = self.memory.wait_ms(&held, fetch.max_wait_ms);
+                    let (response, records) = fetch::handle(self, &context, fetch).await;
+                    (Some(response.into()), records)
+                }
+                other => (self.answer(&context, other).await, None),
+            };
+            let response = response.ok_or_else(|| Handled::Close(format!("{} has no handler", key.name())))?;
+            let answer = match context.reply(response) {
+                Handled::Reply(reply) => reply.frame,
+                unwritten => return Err(unwritten),
+            };
+            let bytes = answer.len().saturating_sub(records.as_ref().map_or(0, Held::bytes));
+            if held.try_grow_to(bytes) || !may_repeat {
+                held.keep(bytes);
+                return Ok(Reply { frame: answer, held: Some(Box::new((held, records))) });
             }
-            Err(error) => Err(close(format!("{} version {}: {error}", key.name(), peeked.api_version))),
+            drop(answer);
+            held.wait_for(bytes).await;
         }
     }
 
@@ -190,38 +215,59 @@ impl RequestHandler for Handlers {
         &'a self,
         connection: &'a Arc<ConnectionInfo>,
         frame: Bytes,
-        held: RequestBytes,
+        mut of_frame: Held,
     ) -> BoxFuture<'a, Handled> {
         async move {
-            let (context, request) = match self.read(connection, frame) {
-                Ok(read) => read,
+            let key = match spoken(connection, &frame) {
+                Ok(key) => key,
                 Err(handled) => return handled,
             };
-            if let RequestKind::Produce(request) = request {
-                return produce::handle(self, context, request, held).await;
+            if key == ApiKey::Produce {
+                let mut of_entries = self.memory.pool(key).nothing();
+                of_frame.try_grow_to(memory::NARROW_BYTES);
+                let counted = frame.len().max(of_frame.bytes());
+                let read = self.read(connection, (key, &frame, counted), &mut of_entries).await;
+                drop(frame);
+                return match read {
+                    Ok((context, RequestKind::Produce(request))) => {
+                        produce::handle(self, context, request, (of_frame, of_entries)).await
+                    }
+                    Ok(_) => unreachable!("a frame is decoded as what its key says"),
+                    Err(handled) => handled,
+                };
             }
-            let this = self.clone();
+            let (this, connection) = (self.clone(), connection.clone());
             Handled::Later(
                 async move {
-                    let _until_answered = held;
-                    let key = request.key();
-                    let request = match request {
-                        RequestKind::Fetch(fetch) => {
-                            let (response, memory) = fetch::handle(&this, &context, fetch).await;
-                            return context.reply_holding(response.into(), memory.map(|held| Box::new(held) as _));
-                        }
-                        other => other,
-                    };
-                    match this.answer(&context, request).await {
-                        Some(response) => context.reply(response),
-                        None => Handled::Close(format!("{} has no handler", key.name())),
-                    }
+                    let _until_answered = of_frame;
+                    // A box of its own: this one stands in a queue.
+                    this.work(&connection, key, &frame).boxed().await.map_or_else(|handled| handled, Handled::Reply)
                 }
                 .boxed(),
             )
         }
         .boxed()
     }
+}
+
+/// What a frame asks for, if this broker speaks that.
+fn spoken(connection: &Arc<ConnectionInfo>, frame: &Bytes) -> Result<ApiKey, Handled> {
+    let peeked = RequestHeader::peek(frame).map_err(|e| Handled::Close(format!("no request: {e}")))?;
+    match ApiKey::try_from(peeked.api_key).map_err(|e| Handled::Close(e.to_string()))? {
+        key if versions::accepts(key, peeked.api_version) => Ok(key),
+        ApiKey::ApiVersions => {
+            let (connection, correlation_id) = (connection.clone(), peeked.correlation_id);
+            let context = RequestContext { connection, version: 0, correlation_id, client_id: None };
+            Err(context.reply(api_versions::unsupported().into()))
+        }
+        key => Err(Handled::Close(format!("{} version {} is not spoken here", key.name(), peeked.api_version))),
+    }
+}
+
+fn decode(connection: &Arc<ConnectionInfo>, input: &mut Decoder) -> Result<(RequestContext, RequestKind), DecodeError> {
+    let (key, RequestHeader { api_version: version, correlation_id, client_id, .. }) = RequestHeader::decode(input)?;
+    let context = RequestContext { connection: connection.clone(), version, correlation_id, client_id };
+    Ok((context, RequestKind::decode(key, version, input)?))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! OffsetFetch (key 9): one group before version 8, several since; topics by id from version 10 on.
+//! OffsetFetch (key 9): one group before version 8, several since; topics by id from version 10 on. Each partition of a group is answered once: four bytes of a
+//! request may be four thousand of the answer.
 //!
 //! librdkafka looks for the coordinator when it hears that this broker is none, but does not ask there: its partitions stay assigned and are not read
 //! until the next rebalance (its issue 5586). It does ask again for offsets that are not stable. So whoever knows that answer (`require_stable`, KIP-447)
@@ -15,15 +16,27 @@ use rookery_protocol::messages::offset_fetch::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use rookery_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
-use rookery_raft::ids::TopicId;
+use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a request has asked of one group so far.
+#[derive(Default)]
+struct Asked {
+    everything: bool,
+    partitions: BTreeMap<TopicName, BTreeSet<i32>>,
+}
 
 pub async fn handle(handlers: &Handlers, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let image = handlers.broker.image();
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
+        let mut by_group = BTreeMap::<&SmolStr, Asked>::new();
         for group in &request.groups {
-            groups.push(fetch(handlers, &image, version, group, request.require_stable).await);
+            let before = by_group.entry(&group.group_id).or_default();
+            if group.topics.is_some() || !std::mem::replace(&mut before.everything, true) {
+                groups.push(fetch(handlers, &image, version, (group, before), request.require_stable).await);
+            }
         }
         return OffsetFetchResponse { groups, ..Default::default() };
     }
@@ -35,7 +48,7 @@ pub async fn handle(handlers: &Handlers, version: i16, request: OffsetFetchReque
             topics.into_iter().map(renamed).collect()
         });
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    single(fetch(handlers, &image, version, &group, request.require_stable).await)
+    single(fetch(handlers, &image, version, (&group, &mut Asked::default()), request.require_stable).await)
 }
 
 /// The answer in the form of versions below 8.
@@ -61,11 +74,15 @@ async fn fetch(
     handlers: &Handlers,
     image: &MetadataImage,
     version: i16,
-    group: &OffsetFetchRequestGroup,
+    (group, before): (&OffsetFetchRequestGroup, &mut Asked),
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let asked: Option<Vec<FetchTopic>> =
+    let mut asked: Option<Vec<FetchTopic>> =
         group.topics.as_ref().map(|topics| topics.iter().filter_map(|t| known_topic(image, version, t)).collect());
+    for FetchTopic { name, partitions, .. } in asked.iter_mut().flatten() {
+        let seen = before.partitions.entry(name.clone()).or_default();
+        partitions.retain(|partition| seen.insert(*partition));
+    }
     let request = FetchOffsets { group_id: shared(&group.group_id), topics: asked, require_stable };
     let mut response = OffsetFetchResponseGroup { group_id: group.group_id.clone(), ..Default::default() };
     match handlers.groups.fetch_offsets(request).await {

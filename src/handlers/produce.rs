@@ -7,15 +7,15 @@
 //!
 //! The log has its own copy of the records when an append returns, so nothing of the frame is left, and its bytes go back to the
 //! budget: partitions that cannot be acknowledged just now (the quorum lost, and a follower in the ISR dead) take nothing away from the
-//! requests of others. What waits is a place for each partition, of some [`WAITING_BYTES`], and is counted so (or as the frame, if that
-//! was smaller). Those that wait for the high watermark are at most as many as the purgatory takes: 100 000, 64 MB of a half that
-//! has 128 MiB unless told otherwise, whatever the size of their records. What waits for the leader's own disk is bounded by its queue;
-//! what was refused and only waits for the other partitions of its request, by the budget alone: that is why places are counted.
+//! requests of others. What waits is a place for each partition, of some [`WAITING_BYTES`], and is counted so: as what is left of the frame,
+//! and where that is too little, in the [pool of produces](super::memory).
 
 use super::endpoints::{alive_endpoint, leader_of};
+use super::memory::WAITING_BYTES;
 use super::packing::{self, Packing};
 use super::{Handlers, RequestContext};
-use crate::net::{Handled, RequestBytes};
+use crate::memory::Held;
+use crate::net::Handled;
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, ReplicaError, RequiredAcks};
 use crate::storage::{AppendInfo, AppendOrigin};
 use futures_util::FutureExt;
@@ -48,9 +48,6 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// A request that takes longer is told in the log, at level `debug`; what the disks did meanwhile is there, too.
 const SLOW: Duration = Duration::from_millis(50);
-
-/// What one partition's append takes until it is answered: its place in the purgatory, its timer, its part of the answer.
-pub(super) const WAITING_BYTES: usize = 640;
 
 /// What came of one partition's append.
 type Appended = Result<AppendOutcome, Refusal>;
@@ -94,7 +91,7 @@ pub async fn handle(
     handlers: &Handlers,
     context: RequestContext,
     request: ProduceRequest,
-    mut held: RequestBytes,
+    (mut of_frame, of_entries): (Held, Held),
 ) -> Handled {
     let began = tokio::time::Instant::now();
     let image = handlers.broker.image();
@@ -127,11 +124,11 @@ pub async fn handle(
     if request.acks == 0 {
         return without_answer(topics.into_iter().flat_map(|(.., partitions)| partitions));
     }
-    held.keep(WAITING_BYTES * topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>());
+    of_frame.keep(WAITING_BYTES * topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>());
     let (handlers, appended) = (handlers.clone(), tokio::time::Instant::now());
     Handled::Later(
         async move {
-            let _until_answered = held;
+            let _until_answered = (of_frame, of_entries);
             let deadline = tokio::time::Instant::now() + timeout.min(TIMEOUT_MAX);
             let responses = join_all(topics.into_iter().map(|(name, topic_id, id, partitions)| {
                 let (handlers, context) = (&handlers, &context);

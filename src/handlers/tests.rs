@@ -306,6 +306,15 @@ async fn who_asks_the_wrong_broker_is_told_the_right_one() {
     }
 }
 
+#[tokio::test]
+async fn topics_asked_for_by_id_with_an_empty_name_were_invalid() {
+    let by_id = |id: TopicId| wire::metadata::MetadataRequestTopic { name: Some("".into()), topic_id: id.0 };
+    let request = MetadataRequest { topics: Some(vec![by_id(TOPIC), by_id(OTHER_TOPIC)]), ..Default::default() };
+    let answer = Fixture::start().ask(12, &request).await.expect("an answer");
+    let names: Vec<_> = answer.topics.iter().map(|topic| topic.name.as_deref()).collect();
+    assert_eq!(names, [Some("t"), Some("__consumer_offsets")]);
+}
+
 /// Without ACLs that is everything; user interfaces ask, and hide what they hear nothing of.
 #[tokio::test]
 async fn who_asks_what_it_may_do_is_told() {
@@ -384,7 +393,7 @@ async fn a_produce_that_waited_for_the_high_watermark_held_its_frame() {
         let handled = f.handlers.handle(&f.connection, frame.clone(), held).await;
         let Handled::Later(waiting) = handled else { panic!("it is not answered before it is replicated") };
         assert!(frame.is_unique(), "acks={acks}: nothing refers to the frame");
-        assert_eq!(f.budget.in_use(), places * produce::WAITING_BYTES, "acks={acks}");
+        assert_eq!(f.budget.in_use(), places * memory::WAITING_BYTES, "acks={acks}");
         drop(waiting);
         assert_eq!(f.budget.in_use(), 0);
     }

@@ -13,9 +13,9 @@
 //! Whatever is in memory is counted. Who waits for the whole of a large frame holds its first step, and who has the whole waits for nothing: so nobody
 //! can wait in a circle.
 
+use crate::memory::{Held, Pool};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A frame of more than this is a large one. Of a large one, so much must have arrived before there is room for the rest of it.
 pub(super) const FRAME_STEP_BYTES: usize = 1 << 20;
@@ -26,40 +26,28 @@ pub(super) const TINY_BYTES: usize = 8 << 10;
 /// Bytes that requests may occupy, all connections together. Cloning shares it.
 #[derive(Clone, Debug)]
 pub struct RequestBudget {
-    tiny: Part,
-    small: Part,
-    first_steps: Part,
-    large: Part,
+    tiny: Pool,
+    small: Pool,
+    first_steps: Pool,
+    large: Pool,
     waiting: Arc<AtomicUsize>,
-}
-
-#[derive(Clone, Debug)]
-struct Part {
-    free: Arc<Semaphore>,
-    total: usize,
-}
-
-/// Bytes taken; given back when dropped.
-#[derive(Debug)]
-pub struct RequestBytes {
-    permit: OwnedSemaphorePermit,
 }
 
 impl RequestBudget {
     /// A budget of so many bytes.
     pub fn new(total: usize) -> Self {
-        let total = total.clamp(32, Semaphore::MAX_PERMITS);
+        let total = total.max(32);
         let (tiny, half, first_steps) = (total / 32, total / 2, total / 8);
         Self::of_parts([tiny, half - tiny, first_steps, total - half - first_steps])
     }
 
     pub(super) fn of_parts(parts: [usize; 4]) -> Self {
-        let [tiny, small, first_steps, large] = parts.map(Part::new);
+        let [tiny, small, first_steps, large] = parts.map(|bytes| Pool::new("requests", bytes));
         Self { tiny, small, first_steps, large, waiting: Arc::default() }
     }
 
     /// Waits until there is room for a whole frame of so many bytes, and takes it. First come, first served.
-    pub async fn take(&self, bytes: usize) -> RequestBytes {
+    pub async fn take(&self, bytes: usize) -> Held {
         let _waits = Waits::begin(&self.waiting);
         let part = if bytes <= FRAME_STEP_BYTES { &self.small } else { &self.large };
         tokio::select! {
@@ -70,34 +58,19 @@ impl RequestBudget {
     }
 
     /// Waits until there is room for the first step of a large frame, and takes it.
-    pub(super) async fn take_first_step(&self) -> RequestBytes {
+    pub(super) async fn take_first_step(&self) -> Held {
         let _waits = Waits::begin(&self.waiting);
         self.first_steps.take(FRAME_STEP_BYTES).await
     }
 
     /// Bytes in use now.
     pub fn in_use(&self) -> usize {
-        [&self.tiny, &self.small, &self.first_steps, &self.large]
-            .map(|part| part.total - part.free.available_permits())
-            .iter()
-            .sum()
+        [&self.tiny, &self.small, &self.first_steps, &self.large].map(Pool::in_use).iter().sum()
     }
 
     /// Frames that wait for room now.
     pub fn waiting(&self) -> usize {
         self.waiting.load(Ordering::Relaxed)
-    }
-}
-
-impl Part {
-    fn new(total: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(total)), total }
-    }
-
-    async fn take(&self, bytes: usize) -> RequestBytes {
-        let count = u32::try_from(bytes.min(self.total)).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&self.free).acquire_many_owned(count).await.expect("the semaphore is never closed");
-        RequestBytes { permit }
     }
 }
 
@@ -117,13 +90,6 @@ impl Drop for Waits<'_> {
     }
 }
 
-impl RequestBytes {
-    /// Gives back all but so many bytes.
-    pub fn keep(&mut self, bytes: usize) {
-        drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,7 +97,7 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn now(budget: &RequestBudget, bytes: usize) -> Option<RequestBytes> {
+    fn now(budget: &RequestBudget, bytes: usize) -> Option<Held> {
         Box::pin(budget.take(bytes)).now_or_never()
     }
 
@@ -167,17 +133,5 @@ mod tests {
         assert!(rest.now_or_never().is_some());
         drop(one);
         assert!(first(&budget).is_some() && budget.waiting() == 0);
-    }
-
-    #[test]
-    fn what_is_not_kept_is_free_at_once() {
-        let budget = RequestBudget::new(4 * MIB);
-        let mut held = now(&budget, MIB).unwrap();
-        held.keep(2 * MIB);
-        assert_eq!(budget.in_use(), MIB, "no more than it has");
-        held.keep(100);
-        assert_eq!(budget.in_use(), 100);
-        held.keep(0);
-        assert_eq!(budget.in_use(), 0);
     }
 }

@@ -2,10 +2,11 @@
 
 use super::activity::{Activity, Due};
 use super::backlog::{Backlog, Unanswered};
-use super::budget::{FRAME_STEP_BYTES, RequestBudget, RequestBytes, TINY_BYTES};
+use super::budget::{FRAME_STEP_BYTES, RequestBudget, TINY_BYTES};
 use super::outgoing::Outgoing;
 use super::request_clock::{RequestClock, waited_for_room};
 use super::{ConnectionInfo, Handled, Reply, RequestHandler};
+use crate::memory::Held;
 use bytes::{Buf, Bytes, BytesMut};
 use std::future::pending;
 use std::io;
@@ -181,7 +182,7 @@ async fn read_frame(
     budget: &RequestBudget,
     limits: &ConnectionLimits,
     activity: &Activity,
-) -> Result<Option<(Bytes, RequestBytes)>, Ended> {
+) -> Result<Option<(Bytes, Held)>, Ended> {
     let mut prefix = [0u8; 4];
     loop {
         // While an answer is due there is nothing to reckon with: look again later.
@@ -231,7 +232,7 @@ async fn read_frame(
 }
 
 /// Waits for a part of the budget; the client is not to blame for how long.
-async fn room(taken: impl Future<Output = RequestBytes>, bytes: usize, pace: &mut Pace) -> Result<RequestBytes, Ended> {
+async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) -> Result<Held, Ended> {
     let asked = Instant::now();
     let held = timeout(FRAME_STEP_MAX, taken).await.map_err(|_| Ended::Crowded { bytes })?;
     let waited = asked.elapsed();
@@ -341,12 +342,7 @@ mod tests {
     }
 
     impl RequestHandler for Echo {
-        fn handle<'a>(
-            &'a self,
-            _: &'a Arc<ConnectionInfo>,
-            frame: Bytes,
-            held: RequestBytes,
-        ) -> BoxFuture<'a, Handled> {
+        fn handle<'a>(&'a self, _: &'a Arc<ConnectionInfo>, frame: Bytes, held: Held) -> BoxFuture<'a, Handled> {
             self.order.lock().push(frame.clone());
             async move {
                 match frame.first() {

@@ -47,11 +47,12 @@ mod request_clock;
 
 pub use admission::{Admission, ConnectionBounds};
 pub use backlog::Backlog;
-pub use budget::{RequestBudget, RequestBytes};
+pub use budget::RequestBudget;
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
 #[cfg(feature = "rocksdb")] // for the command line
 pub(crate) use outgoing::Outgoing;
 
+use crate::memory::Held;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_protocol::codec::Segments;
@@ -93,10 +94,5 @@ pub enum Handled {
 pub trait RequestHandler: Send + Sync + 'static {
     /// Work on one frame (without its length prefix). `held` is what the budget counts for it: to be dropped when nothing refers to
     /// the frame's bytes, or to what was made of them, any more.
-    fn handle<'a>(
-        &'a self,
-        connection: &'a Arc<ConnectionInfo>,
-        frame: Bytes,
-        held: RequestBytes,
-    ) -> BoxFuture<'a, Handled>;
+    fn handle<'a>(&'a self, connection: &'a Arc<ConnectionInfo>, frame: Bytes, held: Held) -> BoxFuture<'a, Handled>;
 }

@@ -19,8 +19,6 @@ pub struct LaneLimits {
     pub frame_bytes_max: usize,
     /// Calls in flight per (node, lane) at the caller, and per connection at the server.
     pub in_flight_max: usize,
-    /// Bytes of requests being read or served, over all connections of this lane of one server. At least `frame_bytes_max`.
-    pub request_bytes_max: usize,
 }
 
 /// Bounds and times; the defaults are for one data centre.
@@ -46,6 +44,8 @@ pub struct PeerConfig {
     pub handshakes_max: usize,
     /// How long a graceful end waits for requests that are being served.
     pub shutdown_grace: Duration,
+    /// Bytes of requests and answers that a server holds, over all connections.
+    pub memory_bytes: usize,
     /// Bounds by lane, in the order of [`Lane::ALL`].
     pub lanes: [LaneLimits; Lane::ALL.len()],
     /// Where connections run; without, where they were asked for.
@@ -77,7 +77,6 @@ impl PeerConfig {
         LaneLimits {
             frame_bytes_max: limits.frame_bytes_max.min(FRAME_BYTES_CEILING),
             in_flight_max: limits.in_flight_max.max(1),
-            request_bytes_max: limits.request_bytes_max,
         }
     }
 }
@@ -85,11 +84,7 @@ impl PeerConfig {
 impl Default for PeerConfig {
     fn default() -> Self {
         const KIB: usize = 1024;
-        let lane = |frame_bytes_max, in_flight_max, request_bytes_max| LaneLimits {
-            frame_bytes_max,
-            in_flight_max,
-            request_bytes_max,
-        };
+        let lane = |frame_bytes_max, in_flight_max| LaneLimits { frame_bytes_max, in_flight_max };
         Self {
             connect_timeout: Duration::from_secs(1),
             handshake_timeout: Duration::from_secs(2),
@@ -101,12 +96,13 @@ impl Default for PeerConfig {
             connections_max: 8192,
             handshakes_max: 256,
             shutdown_grace: Duration::from_secs(2),
+            memory_bytes: 32 * MIB,
             lanes: [
-                lane(16 * MIB, 64, 64 * MIB),  // Control: appends and snapshot chunks
-                lane(16 * MIB, 256, 64 * MIB), // Controller: a large create-topics is a few MiB
-                lane(64 * KIB, 16, 4 * MIB),   // Heartbeat
-                lane(REPLICATION_FRAME_BYTES, 64, 128 * MIB),
-                lane(4 * KIB, 4, MIB), // Probe
+                lane(16 * MIB, 64),  // Control: appends and snapshot chunks
+                lane(16 * MIB, 256), // Controller: a large create-topics is a few MiB
+                lane(64 * KIB, 16),  // Heartbeat
+                lane(REPLICATION_FRAME_BYTES, 64),
+                lane(4 * KIB, 4), // Probe
             ],
             runtimes: None,
         }

@@ -11,6 +11,7 @@
 //! | [`pool`](PeerPool) | one connection per (node, lane), made when first needed; backoff |
 //! | [`probe`](ProbeOutcome) | "is that process there?", on a fresh connection |
 //! | [`server`](PeerServer) | the accepting end: handshake, services, bounds, graceful end |
+//! | `budget` | the bytes that the accepting end holds for its peers: their part of `memory.budget` |
 //! | [`events`](PeerEvent) | connections that opened and closed: the failure watcher's fastest evidence |
 //!
 //! **In:** calls of the rooms above (`node, lane, kind, segments`), and the frames of peers. **Out:** calls to registered
@@ -31,7 +32,7 @@
 //!    call uses a new connection. So `from` in [`PeerService::call`] is never older than the call.
 //! 2. A call ends exactly once: by its response, its time-out, or the end of its connection, whichever is first; then its correlation
 //!    id is forgotten and a late response is dropped. The state is one map per connection behind one lock, never held across an await.
-//! 3. Every queue has a bound: calls in flight per (node, lane), requests in flight per connection, bytes of requests in flight per lane of a
+//! 3. Every queue has a bound: calls in flight per (node, lane), requests in flight per connection, bytes of requests and of large answers of a
 //!    server, frames in a writer's queue, connections, handshakes. A bound that is met is an error to the caller ([`PeerError::Overloaded`]) or
 //!    back-pressure on that one connection, never memory.
 //! 4. A closed connection is told once, with the identity it was opened for, and whether its end was announced ([`ClosedReason::Goodbye`]).
@@ -40,6 +41,7 @@
 //! Authentication and TLS have their slot in the hello and are refused today: this port belongs on a network of its own.
 
 mod address_book;
+mod budget;
 mod config;
 mod connection;
 mod error;

@@ -3,6 +3,7 @@
 //! Tasks: one accepts; one per connection shakes hands, and another, in the runtime of its lane, runs its `Session`; one per request runs the service. All are
 //! tracked. `stopping` ends accepting and reading; what is being served may finish within the grace; `abort` ends the rest.
 
+use super::budget::PeerBudget;
 use super::hello::{self, Hello, HelloError, HelloReply};
 use super::metrics::{self, ConnectionMetrics};
 use super::session::Session;
@@ -38,8 +39,7 @@ pub(super) struct ServerShared {
     pub tracker: TaskTracker,
     pub stopping: CancellationToken,
     pub abort: CancellationToken,
-    /// Bytes of requests in flight, one semaphore per lane so that no lane starves another.
-    pub request_bytes: [Arc<Semaphore>; Lane::ALL.len()],
+    pub budget: PeerBudget,
     connections: Arc<Semaphore>,
     handshakes: Arc<Semaphore>,
 }
@@ -60,15 +60,10 @@ impl PeerServer {
         let _there = runtime.enter();
         let listener = socket::listen(address)?;
         let address = listener.local_addr()?;
-        let request_bytes = Lane::ALL.map(|lane| {
-            let limits = config.lane(lane);
-            // Less than one frame would wait for ever.
-            let bytes = limits.request_bytes_max.max(limits.frame_bytes_max);
-            Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS)))
-        });
         let shared = Arc::new(ServerShared {
             connections: Arc::new(Semaphore::new(config.connections_max)),
             handshakes: Arc::new(Semaphore::new(config.handshakes_max)),
+            budget: PeerBudget::new(config.memory_bytes),
             identity,
             services,
             config,
@@ -76,7 +71,6 @@ impl PeerServer {
             tracker: TaskTracker::new(),
             stopping: CancellationToken::new(),
             abort: CancellationToken::new(),
-            request_bytes,
         });
         let ended = CancellationToken::new();
         let (accepting, at_end) = (accept(listener, shared.clone()), ended.clone().drop_guard());

@@ -24,6 +24,17 @@ pub trait PeerService: Send + Sync + 'static {
     /// Answers one request. Runs as its own task and may wait as long as the service likes (long poll); it holds one of the
     /// connection's in-flight slots while it does. It is never dropped half-way, except when a graceful shutdown runs out of patience.
     fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_>;
+
+    /// Whether a request with a large answer only reads. That answer is then counted until it is written; where there is no room for it, it is
+    /// dropped, and made again when there is. Other services' answers are as large as their requests, or have a budget of their own.
+    fn may_repeat(&self) -> bool {
+        false
+    }
+
+    /// Whether a request is kept while it is served. If not, the service is done with it before it first waits, and it is counted no longer.
+    fn keeps_requests(&self) -> bool {
+        true
+    }
 }
 
 /// Which service answers which kinds on which lane.

@@ -11,6 +11,7 @@ use super::server::ServerShared;
 use super::service::{KIND_GOODBYE, KIND_PING};
 use super::writer::write_frames;
 use super::{ClosedReason, Lane, LaneLimits, PeerError, PeerIdentity, PeerService};
+use crate::memory::{Held, Pool};
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -119,12 +120,10 @@ impl Session {
 
     // Waits until the lane's budget has room: this connection is not read from meanwhile.
     async fn reserve(&self, bytes: usize) -> ReservedBytes {
-        let budget = self.shared.request_bytes[self.lane as usize].clone();
-        let permits = u32::try_from(bytes).expect("the lane's bound is far below 4 GiB");
-        let permit = budget.acquire_many_owned(permits).await.expect("the budget is never closed");
+        let held = self.shared.budget.take(self.lane, bytes).await;
         let gauge = metrics::request_bytes(self.lane);
-        gauge.increment(f64::from(permits));
-        ReservedBytes { gauge, _permit: permit }
+        gauge.increment(bytes as f64);
+        ReservedBytes { gauge, bytes, _held: held }
     }
 
     fn admit(&self, header: &FrameHeader) -> Result<Admitted, Refused> {
@@ -151,10 +150,11 @@ impl Session {
         queue: mpsc::Sender<Outbound>,
     ) {
         let (peer, header, lane, limits) = (self.peer, *header, self.lane, self.limits);
-        let abort = self.shared.abort.clone();
+        let shared = self.shared.clone();
         self.shared.tracker.spawn(async move {
+            let (abort, bytes) = (&shared.abort, service.keeps_requests().then_some(bytes));
             let result = tokio::select! {
-                result = service.call(peer, header.kind, body) => result,
+                result = answer(&*service, (peer, header.kind, body), &shared.budget.answers) => result,
                 () = abort.cancelled() => return,
             };
             drop(bytes);
@@ -185,12 +185,38 @@ enum Refused {
 // Bytes of one request out of the lane's budget.
 struct ReservedBytes {
     gauge: ::metrics::Gauge,
-    _permit: OwnedSemaphorePermit,
+    bytes: usize,
+    _held: Held,
 }
 
 impl Drop for ReservedBytes {
     fn drop(&mut self) {
-        self.gauge.decrement(self._permit.num_permits() as f64);
+        self.gauge.decrement(self.bytes as f64);
+    }
+}
+
+// What the service says; if it may say so again, within `answers`.
+async fn answer(
+    service: &dyn PeerService,
+    (peer, kind, body): (PeerIdentity, u16, Bytes),
+    answers: &Pool,
+) -> Result<Vec<Bytes>, PeerError> {
+    if !service.may_repeat() {
+        return service.call(peer, kind, body).await;
+    }
+    let mut held = answers.nothing();
+    loop {
+        let mut segments = service.call(peer, kind, body.clone()).await?;
+        let size = segments.iter().map(Bytes::len).sum();
+        if held.try_grow_to(size) {
+            held.keep(size);
+            if let Some(last) = segments.iter_mut().rfind(|segment| !segment.is_empty()) {
+                *last = held.attach(last.clone());
+            }
+            return Ok(segments);
+        }
+        drop(segments);
+        held.wait_for(size).await;
     }
 }
 

@@ -338,10 +338,7 @@ async fn calls_in_flight_are_bounded_at_the_caller_and_at_the_server() {
 
 #[tokio::test]
 async fn requests_wait_for_the_lanes_memory_not_for_ever() {
-    let mut config = PeerConfig::default();
-    let lane = &mut config.lanes[Lane::Control as usize];
-    (lane.frame_bytes_max, lane.request_bytes_max) = (1000, 1000);
-    let pair = pair(config);
+    let pair = pair(PeerConfig { memory_bytes: 32_000, ..PeerConfig::default() });
     let calls: Vec<_> = (0..20)
         .map(|_| {
             let pool = pair.pool.clone();
@@ -350,6 +347,75 @@ async fn requests_wait_for_the_lanes_memory_not_for_ever() {
         .collect();
     for call in calls {
         assert_eq!(call.await.expect("joins").expect("answered").len(), 900);
+    }
+}
+
+/// Keeps no request; parks, or answers with more than any socket takes.
+#[derive(Default)]
+struct Reader {
+    parks: Service,
+    /// Each answer that is in memory has a clone.
+    answers: Arc<()>,
+    made: Gate,
+}
+
+impl PeerService for Reader {
+    fn call(&self, from: PeerIdentity, kind: u16, _: Bytes) -> ServiceFuture<'_> {
+        struct Answer(Vec<u8>, #[allow(dead_code, reason = "it is counted")] Arc<()>);
+        impl AsRef<[u8]> for Answer {
+            fn as_ref(&self) -> &[u8] {
+                &self.0
+            }
+        }
+        if kind == PARK {
+            return self.parks.call(from, kind, Bytes::new());
+        }
+        Box::pin(async move {
+            self.made.open(1);
+            Ok(vec![Bytes::from_owner(Answer(vec![0; 15 << 20], self.answers.clone()))])
+        })
+    }
+    fn may_repeat(&self) -> bool {
+        true
+    }
+    fn keeps_requests(&self) -> bool {
+        false
+    }
+}
+
+/// A server with little memory, and a pool that knows it.
+fn with_reader(reader: &Arc<Reader>) -> (PeerServer, PeerPool) {
+    let cluster = Some(ClusterId::random());
+    let services = PeerServices::new().with(Lane::Control, ECHO..=FAIL, reader.clone());
+    let config = PeerConfig { memory_bytes: 1 << 20, ..PeerConfig::default() };
+    let server =
+        PeerServer::bind(loopback(), identity(1, cluster), services, config, PeerEvents::new()).expect("binds");
+    let (pool, _events) = pool(&identity(2, cluster), PeerConfig::default());
+    pool.book().set(NodeId(1), server.local_addr().to_string(), None);
+    (server, pool)
+}
+
+#[tokio::test]
+async fn large_answers_that_were_asked_for_at_once_were_all_in_memory() {
+    let reader = Arc::new(Reader::default());
+    let (_server, pool) = with_reader(&reader);
+    let mut calls =
+        std::pin::pin!(futures_util::future::join_all((0..4).map(|_| call(&pool, Lane::Control, ECHO, b""))));
+    tokio::select! {
+        _ = &mut calls => panic!("it takes longer to write them than to make them"),
+        () = reader.made.pass(4) => assert_eq!(Arc::strong_count(&reader.answers) - 1, 1),
+    }
+    assert!(calls.await.into_iter().all(|answer| answer.expect("answered").len() == 15 << 20));
+}
+
+#[tokio::test]
+async fn parked_requests_that_are_not_kept_leave_room_for_others() {
+    let reader = Arc::new(Reader::default());
+    let (_server, pool) = with_reader(&reader);
+    static LARGE: [u8; 1 << 20] = [0; 1 << 20];
+    tokio::select! {
+        _ = futures_util::future::join_all((0..5).map(|_| call(&pool, Lane::Control, PARK, &LARGE))) => panic!("they are parked"),
+        () = reader.parks.parked.pass(5) => {}
     }
 }
 

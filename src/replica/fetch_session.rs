@@ -379,16 +379,13 @@ impl FetchSessionCache {
 mod tests {
     use super::super::named_topic::NamedTopic;
     use super::super::readers::Readers;
+    use super::super::testing::named;
     use super::*;
 
     const PARTITIONS_MAX: usize = 20_000;
 
     fn fetch(offset: i64) -> ConsumerFetch {
         ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: 100 }
-    }
-
-    fn named(name: &str) -> NamedPartition {
-        NamedPartition { topic: NamedTopic::Name(name.into()), partition: 0 }
     }
 
     fn quiet(high_watermark: i64) -> FetchNews {

@@ -66,7 +66,7 @@ pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::V
     simulation::run(seed).map(drop)
 }
 
-pub use answer_budget::{AnswerBudget, AnswerBytes};
+pub use answer_budget::AnswerBudget;
 pub use consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
 pub use error::ReplicaError;
 pub use fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};

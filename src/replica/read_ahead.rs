@@ -15,7 +15,8 @@
 //!
 //! One lock guards the table, for a glance; never during a read.
 
-use super::answer_budget::{AnswerBudget, AnswerBytes};
+use super::answer_budget::AnswerBudget;
+use crate::memory::Held;
 use crate::storage::{self, LogRead, PartitionLog, ReadLimit, StorageError};
 use parking_lot::Mutex;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
@@ -55,7 +56,9 @@ pub struct Served {
     pub read: FromDisk,
     /// Of its partition.
     pub log: Arc<PartitionLog>,
-    /// Bytes to read ahead.
+    /// Its bytes.
+    pub size: usize,
+    /// What one fetch takes of that partition.
     pub max_bytes: usize,
 }
 
@@ -87,7 +90,7 @@ impl Drop for Expiry {
 struct Ahead {
     place: Place,
     high_watermark: i64,
-    memory: AnswerBytes,
+    memory: Held,
     /// Empty after an error, or if the first batch is too large.
     read: OnceLock<LogRead>,
 }
@@ -95,7 +98,7 @@ struct Ahead {
 impl Ahead {
     /// **Blocks.**
     fn done(&self, log: &PartitionLog) -> &LogRead {
-        let limit = ReadLimit { max_bytes: self.memory.room(), at_least_one: false };
+        let limit = ReadLimit { max_bytes: self.memory.bytes(), at_least_one: false };
         self.read.get_or_init(|| log.read(self.place.offset, self.high_watermark, limit).unwrap_or_default())
     }
 }
@@ -139,12 +142,11 @@ impl ReadAhead {
         self.reads.lock().remove(&place).is_some()
     }
 
-    fn plan(&self, Served { read, log, max_bytes }: &Served, budget: &AnswerBudget) -> Option<Arc<Ahead>> {
+    fn plan(&self, Served { read, log, size, max_bytes }: &Served, budget: &AnswerBudget) -> Option<Arc<Ahead>> {
         let FromDisk { place, next_offset, high_watermark } = *read;
         self.forget(place);
-        let nothing = ReadLimit { max_bytes: 0, at_least_one: false };
-        let is_on_disk = matches!(log.try_read_cached(next_offset, high_watermark, nothing), Ok(None));
-        if !is_on_disk || *max_bytes == 0 {
+        // Batches that are larger than a fetch would be read for nothing.
+        if size > max_bytes || !log.is_on_disk(next_offset, high_watermark) {
             return None;
         }
         let place = Place { offset: next_offset, ..place };

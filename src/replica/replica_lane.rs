@@ -61,4 +61,9 @@ impl PeerService for ReplicaLane {
             }
         })
     }
+
+    /// What a fetch says goes into its session. Else one that is parked could leave no room for the progress that it waits for.
+    fn keeps_requests(&self) -> bool {
+        false
+    }
 }

@@ -333,13 +333,15 @@ impl ReplicaService {
             Err(error) => return ReplicaFetchResponse::refused(&error),
         };
         let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(self.max_wait);
+        let bytes = request.max_bytes as usize;
+        drop(request);
         let deadline = tokio::time::sleep(wait);
         tokio::pin!(deadline);
         let mut force = false;
         loop {
-            let partitions = match self.collect(&slot, request.max_bytes as usize, false, force) {
+            let partitions = match self.collect(&slot, bytes, false, force) {
                 Collected::OnDisk => {
-                    let (service, slot, bytes) = (Arc::clone(self), Arc::clone(&slot), request.max_bytes as usize);
+                    let (service, slot) = (Arc::clone(self), Arc::clone(&slot));
                     let read = storage::blocking(move || service.collect(&slot, bytes, true, force)).await;
                     read.unwrap_or(Collected::Answer(Vec::new()))
                 }

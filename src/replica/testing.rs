@@ -2,6 +2,7 @@
 
 use super::error::ReplicaError;
 use super::fetcher::FetcherConfig;
+use super::named_topic::{NamedPartition, NamedTopic};
 use super::partition::{Clock, ReplicaConfig};
 use super::partition_leader::{AppendRequest, RequiredAcks};
 use super::replica_lane::ReplicaLane;
@@ -42,6 +43,11 @@ pub(crate) const TOPIC: TopicId = TopicId(Uuid::from_u128(7));
 pub(crate) const OTHER_TOPIC: TopicId = TopicId(Uuid::from_u128(8));
 pub(crate) const P: TopicIdPartition = TopicIdPartition { topic_id: TOPIC, partition: 0 };
 pub(crate) const Q: TopicIdPartition = TopicIdPartition { topic_id: OTHER_TOPIC, partition: 0 };
+
+/// The first partition of a topic, as a consumer names it.
+pub(crate) fn named(name: &str) -> NamedPartition {
+    NamedPartition { topic: NamedTopic::Name(name.into()), partition: 0 }
+}
 
 /// A clock that stands until it is moved.
 #[derive(Default)]

@@ -204,7 +204,7 @@ impl Node {
         let book = AddressBook::new();
         let events = PeerEvents::new();
         let runtimes = Some(Runtimes { control: control.clone(), data: Handle::current() });
-        let peer_config = PeerConfig { runtimes, ..PeerConfig::default() };
+        let peer_config = PeerConfig { runtimes, memory_bytes: config.limits.memory.peers, ..PeerConfig::default() };
         let jitter = Arc::new(rand::random::<f64>);
         let pool = PeerPool::new(identity.clone(), book.clone(), peer_config.clone(), events.clone(), jitter);
 
@@ -623,6 +623,7 @@ impl Node {
             offsets_retention: groups.offsets_retention,
             offsets_retention_check_interval: groups.offsets_retention_check,
             offset_commit_timeout: groups.commit_timeout,
+            memory_bytes: self.config.limits.memory.coordinators,
             ..GroupConfig::default()
         }
     }

@@ -8,8 +8,14 @@ use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use rookery_protocol::messages::metadata::MetadataRequestTopic;
+use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use rookery_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
-use rookery_protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest, ProduceRequest, request_frame};
+use rookery_protocol::messages::{
+    ApiVersionsRequest, DescribeGroupsRequest, FetchRequest, FindCoordinatorRequest, ListOffsetsRequest,
+    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Request, request_frame,
+};
 use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -28,16 +34,20 @@ fn connect(port: u16) -> TcpStream {
     socket.into()
 }
 
+/// Asks so many times on a new connection, as far as the kernel takes it, and reads no answer.
+fn unread<R: Request>(port: u16, version: i16, request: &R, times: usize) -> TcpStream {
+    let mut stream = connect(port);
+    stream.set_nonblocking(true).unwrap();
+    let _taken = stream.write(&request_frame(request, version, 1, None).unwrap().into_bytes().repeat(times)).unwrap();
+    stream.set_nonblocking(false).unwrap();
+    stream
+}
+
 /// Asks for everything there is, and takes nothing of it.
 fn slow_consumer(port: u16) -> TcpStream {
     let wanted = FetchPartition { partition_max_bytes: 64 << 20, ..Default::default() };
     let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![wanted], ..Default::default() }];
-    let request = FetchRequest { max_bytes: 64 << 20, topics, ..Default::default() };
-    let mut stream = connect(port);
-    for piece in request_frame(&request, 12, 1, Some("slow")).unwrap().parts() {
-        stream.write_all(piece).unwrap();
-    }
-    stream
+    unread(port, 12, &FetchRequest { max_bytes: 64 << 20, topics, ..Default::default() }, 1)
 }
 
 /// Announces a batch of more than a megabyte, sends as much as is taken at once, and stalls.
@@ -176,15 +186,9 @@ fn a_thousand_clients_that_do_not_read_or_stall_stay_within_the_budget() {
 
 #[test]
 fn connections_that_the_budget_has_no_room_for_wait_until_others_go() {
-    const ROOM: usize = 1729;
+    const ROOM: usize = 1652;
     let cluster = node_with_the_least_budget();
-    let asking = |_| {
-        let mut stream = connect(cluster.nodes[0].kafka);
-        for piece in request_frame(&ApiVersionsRequest::default(), 0, 1, None).unwrap().parts() {
-            stream.write_all(piece).unwrap();
-        }
-        stream
-    };
+    let asking = |_| unread(cluster.nodes[0].kafka, 0, &ApiVersionsRequest::default(), 1);
     let is_answered = |mut stream: &TcpStream, seconds| {
         stream.set_read_timeout(Some(Duration::from_secs(seconds))).unwrap();
         stream.read_exact(&mut [0; 4]).is_ok()
@@ -194,4 +198,106 @@ fn connections_that_the_budget_has_no_room_for_wait_until_others_go() {
     assert!(!is_answered(&one_more, 1));
     taken.pop();
     assert!(is_answered(&one_more, 60));
+}
+
+const PARTITIONS: i32 = 1000;
+
+/// Commits the longest metadata there may be for these partitions of `t`: the name of the first one's error.
+fn commit(port: u16, group: &str, partitions: impl Iterator<Item = i32>) -> &'static str {
+    let of = |partition_index| OffsetCommitRequestPartition {
+        partition_index,
+        committed_metadata: Some("m".repeat(4096).into()),
+        ..Default::default()
+    };
+    let topics = vec![OffsetCommitRequestTopic {
+        name: "t".into(),
+        partitions: partitions.map(of).collect(),
+        ..Default::default()
+    }];
+    let request =
+        OffsetCommitRequest { group_id: group.into(), generation_id_or_member_epoch: -1, topics, ..Default::default() };
+    ErrorCode::from_code(ask(port, 8, &request).topics[0].partitions[0].error_code).unwrap().name()
+}
+
+/// With the topic `t`, and a group `g` whose offsets are four megabytes.
+fn node_with_much_to_tell() -> (Cluster, u16) {
+    let cluster = node_with_the_least_budget();
+    let port = cluster.nodes[0].kafka;
+    cluster
+        .rookery(&["topic", "create", "t", "--partitions", &PARTITIONS.to_string(), "--replication-factor", "1"], "");
+    ask(port, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+    for from in (0..PARTITIONS).step_by(100) {
+        cluster.until("they are committed", || (commit(port, "g", from..from + 100) == "NONE").then_some(()));
+    }
+    (cluster, port)
+}
+
+fn offsets_of(groups: usize, partitions: Option<Vec<i32>>) -> OffsetFetchRequest {
+    let of_topic =
+        |partition_indexes| OffsetFetchRequestTopics { name: "t".into(), partition_indexes, ..Default::default() };
+    let topics = partitions.map(|partitions| vec![of_topic(partitions); 2]);
+    let group = OffsetFetchRequestGroup { group_id: "g".into(), topics, ..Default::default() };
+    OffsetFetchRequest { groups: vec![group; groups], ..Default::default() }
+}
+
+#[test]
+fn large_answers_that_were_not_read_were_counted_nowhere() {
+    let (cluster, port) = node_with_much_to_tell();
+    let deaf: Vec<TcpStream> = (0..60).map(|_| unread(port, 8, &offsets_of(1, None), 3)).collect();
+    let most = most_within(&cluster, Duration::from_secs(3));
+    eprintln!("answers that are not read: {} MiB at most", most / MIB);
+    assert!(most < BUDGET, "{} MiB", most / MIB);
+    assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "others are served");
+    assert_eq!(ask(port, 0, &ApiVersionsRequest::default()).error_code, 0, "and so is what is small");
+    assert_eq!(commit(port, "g", 0..100), "NONE", "and commits");
+    drop(deaf);
+    assert_eq!(ask(port, 8, &offsets_of(1, None)).groups[0].topics[0].partitions.len(), PARTITIONS as usize);
+}
+
+#[test]
+fn what_was_made_of_requests_was_many_times_their_size() {
+    let (cluster, port) = node_with_much_to_tell();
+    cluster.leader("t", &(PARTITIONS - 1).to_string());
+    let wanted = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
+    let topics =
+        vec![FetchTopic { topic: "t".into(), partitions: (0..PARTITIONS).map(wanted).collect(), ..Default::default() }];
+    let poll = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, max_bytes: 1 << 20, topics, ..Default::default() };
+    let partition_data = vec![PartitionProduceData { index: 0, records: None }; 8000];
+    let topic_data = vec![TopicProduceData { name: "none".into(), partition_data, ..Default::default() }];
+    let empty = ProduceRequest { acks: -1, topic_data, ..Default::default() };
+    let _polls: Vec<TcpStream> = (0..300).map(|_| unread(port, 4, &poll, 1)).collect();
+    // Their answers wait behind polls of another partition than the one that is written below.
+    let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![wanted(1)], ..Default::default() }];
+    let narrow = FetchRequest { topics, ..poll.clone() };
+    let mut producers: Vec<TcpStream> = (0..60).map(|_| unread(port, 4, &narrow, 1)).collect();
+    let frame = request_frame(&empty, 9, 2, None).unwrap().into_bytes();
+    producers.iter_mut().for_each(|producer| producer.write_all(&frame).unwrap());
+    let most = most_within(&cluster, Duration::from_secs(3));
+    eprintln!("wide fetches and produces: {} MiB at most", most / MIB);
+    assert!(most < BUDGET, "{} MiB", most / MIB);
+    let at_once = FetchRequest { max_wait_ms: 0, ..poll };
+    assert_eq!(ask(port, 4, &at_once).responses[0].partitions.len(), PARTITIONS as usize, "polls take turns");
+    assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "whoever names little is served");
+}
+
+#[test]
+fn what_was_named_many_times_was_answered_as_often() {
+    let (_cluster, port) = node_with_much_to_tell();
+    let named = |times| MetadataRequest {
+        topics: Some(vec![MetadataRequestTopic { name: Some("t".into()), ..Default::default() }; times]),
+        ..Default::default()
+    };
+    assert_eq!(ask(port, 9, &named(100)).topics.len(), 1);
+    assert_eq!(
+        ask(port, 5, &DescribeGroupsRequest { groups: vec!["g".into(); 100], ..Default::default() }).groups.len(),
+        1
+    );
+    let groups = ask(port, 8, &offsets_of(3, Some(vec![7; 100]))).groups;
+    assert_eq!(groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions).count(), 1);
+    assert_eq!(ask(port, 8, &offsets_of(3, None)).groups.len(), 1);
+    assert_eq!(commit(port, &"g".repeat(30_000), std::iter::repeat_n(0, 100)), "INVALID_COMMIT_OFFSET_SIZE");
+
+    let mut too_many = connect(port);
+    too_many.write_all(&request_frame(&named(20_000), 9, 1, None).unwrap().into_bytes()).unwrap();
+    assert_eq!(too_many.read(&mut [0; 1]).unwrap(), 0, "it is closed");
 }

@@ -64,7 +64,7 @@ fn settings_of_a_node_are_the_defaults_of_its_topics() {
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t"], "");
     let port = cluster.nodes[0].kafka;
-    assert_eq!(described(port, (BROKER, "1"), "max.connections"), ("1729".into(), DEFAULT), "by its budget");
+    assert_eq!(described(port, (BROKER, "1"), "max.connections"), ("1652".into(), DEFAULT), "by its budget");
     assert_eq!(described(port, (TOPIC, "t"), "max.message.bytes"), ("3000".into(), OF_SETTINGS));
     assert_eq!(described(port, (TOPIC, "t"), "retention.ms"), ("3600000".into(), OF_SETTINGS));
     assert_eq!(described(port, (TOPIC, "t"), "min.insync.replicas"), ("1".into(), OF_CLUSTER));

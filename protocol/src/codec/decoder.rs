@@ -17,11 +17,13 @@ pub struct DecodeLimits {
     pub floor: usize,
     /// Further bytes for each byte of the frame.
     pub factor: usize,
+    /// Elements of all its arrays together.
+    pub elements: usize,
 }
 
 impl Default for DecodeLimits {
     fn default() -> Self {
-        Self { floor: 1 << 20, factor: 8 }
+        Self { floor: 1 << 20, factor: 8, elements: usize::MAX }
     }
 }
 
@@ -33,6 +35,8 @@ pub struct Decoder {
     end: usize,
     /// Bytes that arrays may still take.
     array_bytes_left: usize,
+    elements: usize,
+    elements_max: usize,
 }
 
 impl Decoder {
@@ -45,7 +49,7 @@ impl Decoder {
     pub fn with_limits(frame: Bytes, limits: DecodeLimits) -> Self {
         let end = frame.len();
         let array_bytes_left = limits.floor.saturating_add(limits.factor.saturating_mul(end));
-        Self { frame, position: 0, end, array_bytes_left }
+        Self { frame, position: 0, end, array_bytes_left, elements: 0, elements_max: limits.elements }
     }
 
     /// How many bytes are left.
@@ -56,6 +60,11 @@ impl Decoder {
     /// How many bytes were read.
     pub fn position(&self) -> usize {
         self.position
+    }
+
+    /// How many elements the arrays that were read have together.
+    pub fn elements(&self) -> usize {
+        self.elements
     }
 
     fn advance(&mut self, length: usize) -> Result<usize, DecodeError> {
@@ -171,6 +180,10 @@ impl Decoder {
         let (offset, remaining) = (self.position, self.remaining());
         if count.saturating_mul(least_wire.max(1)) > remaining {
             return Err(DecodeError::ArrayTooLong { offset, claimed: count, remaining });
+        }
+        self.elements = self.elements.saturating_add(count);
+        if self.elements > self.elements_max {
+            return Err(DecodeError::TooManyElements { offset, limit: self.elements_max });
         }
         match self.array_bytes_left.checked_sub(count.saturating_mul(in_memory)) {
             Some(left) => self.array_bytes_left = left,

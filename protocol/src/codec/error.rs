@@ -45,6 +45,14 @@ pub enum DecodeError {
         /// Behind the count of the array that was one too many.
         offset: usize,
     },
+    /// The arrays of this frame have more elements than [`DecodeLimits`](super::DecodeLimits) allows.
+    #[error("at byte {offset}: the arrays of this frame have more than {limit} elements")]
+    TooManyElements {
+        /// Behind the count of the array that was one too many.
+        offset: usize,
+        /// How many they may have.
+        limit: usize,
+    },
     /// Text that is not UTF-8.
     #[error("at byte {offset}: text is not UTF-8")]
     InvalidUtf8 {

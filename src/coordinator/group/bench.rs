@@ -53,7 +53,7 @@ impl Bench {
     pub fn with(config: GroupConfig, limits: LoopLimits, seed: u64) -> Self {
         let now = Now { monotonic: Duration::ZERO, unix_ms: 1_700_000_000_000 };
         let shard = GroupShard::new(Arc::new(config.clone()), StdRng::seed_from_u64(seed));
-        let mut event_loop = EventLoop::new(shard, limits);
+        let mut event_loop = EventLoop::new(shard, limits.clone());
         event_loop.loaded(now);
         Self {
             event_loop,
@@ -166,7 +166,7 @@ impl Bench {
         self.seed += 1;
         self.fail_overs += 1;
         let shard = GroupShard::new(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed));
-        let old = std::mem::replace(&mut self.event_loop, EventLoop::new(shard, self.limits));
+        let old = std::mem::replace(&mut self.event_loop, EventLoop::new(shard, self.limits.clone()));
         for answer in old.end(CoordinatorError::NotCoordinator) {
             assert!(self.answers.insert(answer.request, answer.result).is_none(), "answered twice");
         }

@@ -28,6 +28,8 @@ pub struct GroupConfig {
     pub offset_commit_timeout: Duration,
     /// The largest record of one group, in bytes; just below the topic's `max.message.bytes`.
     pub group_record_bytes_max: usize,
+    /// For records that are read or written: the coordinators' part of `memory.budget`.
+    pub memory_bytes: usize,
 }
 
 impl Default for GroupConfig {
@@ -44,6 +46,7 @@ impl Default for GroupConfig {
             expirations_per_pass_max: 50_000,
             offset_commit_timeout: Duration::from_secs(5),
             group_record_bytes_max: (1 << 20) - 1024,
+            memory_bytes: 32 << 20,
         }
     }
 }

@@ -41,7 +41,7 @@ macro_rules! expect {
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Coordinates nothing yet. `random` seeds the member ids.
     pub fn new(config: GroupConfig, random: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        let mut runtime = RuntimeConfig::new(GROUP_METADATA_TOPIC);
+        let mut runtime = RuntimeConfig::new(GROUP_METADATA_TOPIC, config.memory_bytes);
         runtime.limits.write_timeout = config.offset_commit_timeout;
         let config = Arc::new(config);
         let factory = move |_partition| GroupShard::new(config.clone(), StdRng::seed_from_u64(random()));

@@ -102,6 +102,9 @@ pub enum GroupChange {
     },
 }
 
+/// Of an offset's record in a batch, beside its group, topic and metadata; at most.
+pub(super) const OFFSET_BYTES: usize = 96;
+
 /// The bytes of a change. Every string in it was bounded when the request came in, see `GroupRequest::is_well_formed`.
 pub(super) fn encode(change: &GroupChange) -> CoordinatorRecord {
     let (key, value) = match change {

@@ -6,8 +6,8 @@ use super::offset_store::OffsetStore;
 use super::rebalance::Context;
 use super::records::{self, GroupChange};
 use super::types::{
-    DescribedGroup, DescribedMember, GroupId, GroupRequest, GroupResponse, JoinGroupRequest, JoinGroupResponse,
-    ListGroupsFilter, ListedGroup, MemberId,
+    CommittedTopic, DescribedGroup, DescribedMember, GroupId, GroupRequest, GroupResponse, JoinGroupRequest,
+    JoinGroupResponse, ListGroupsFilter, ListedGroup, MemberId,
 };
 use crate::coordinator::{
     CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, Timers,
@@ -199,6 +199,18 @@ impl CoordinatorShard for GroupShard {
                 false
             }
         }
+    }
+
+    fn record_bytes(request: &GroupRequest) -> Option<usize> {
+        let GroupRequest::CommitOffsets(commit) = request else {
+            // That topics are gone is said only once.
+            return (!Self::only_reads(request) && !matches!(request, GroupRequest::TopicsDeleted(_))).then_some(0);
+        };
+        let of_topic = |topic: &CommittedTopic| {
+            let each = records::OFFSET_BYTES + commit.group_id.len() + topic.name.len();
+            topic.partitions.iter().map(|partition| each + partition.metadata.len()).sum::<usize>()
+        };
+        Some(commit.topics.iter().map(of_topic).sum())
     }
 
     fn encode(change: &GroupChange) -> CoordinatorRecord {

@@ -4,6 +4,7 @@ use super::bench::*;
 use super::*;
 use crate::coordinator::CoordinatorError::*;
 use crate::coordinator::{CoordinatorRecord, LoopLimits, RewriteLimits};
+use crate::memory::Pool;
 use bytes::Bytes;
 use rookery_raft::ids::{TopicId, TopicName};
 use std::time::Duration;
@@ -338,6 +339,27 @@ fn a_full_group_turns_newcomers_away() {
     bench.send(GroupRequest::Join(rejoin("g", &members[0].member_id)));
     assert_eq!(bench.ask_join(rejoin("g", &members[1].member_id)).error, Some(GroupMaxSizeReached));
     assert_eq!(bench.state("g"), "CompletingRebalance");
+}
+
+#[test]
+fn each_shard_whose_log_stood_still_kept_as_many_records_as_all_may() {
+    let limits = LoopLimits { memory: Pool::new("test", 100_000), ..LoopLimits::default() };
+    let [mut stalled, mut other] = [1, 2].map(|seed| Bench::with(GroupConfig::default(), limits.clone(), seed));
+    let large = || GroupRequest::CommitOffsets(commit(&"g".repeat(30_000), -1, "", "orders", 1));
+    stalled.held = true;
+    let sent = [(); 4].map(|()| stalled.send(large()));
+    assert_eq!(sent.map(|id| stalled.take(id)), [None, None, None, Some(Err(CoordinatorNotAvailable))]);
+    other.held = true;
+    let sent = [(); 2].map(|()| other.send(large()));
+    assert_eq!(sent.map(|id| other.take(id)), [None, Some(Err(CoordinatorNotAvailable))]);
+    other.release();
+
+    let all = limits.memory.try_take(100_000 - limits.memory.in_use()).unwrap();
+    assert!(other.ask(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 7))).is_ok(), "a little is its own");
+    assert_eq!(stalled.fetch("g", "orders", 0), -1, "who reads is answered");
+    drop(all);
+    stalled.release();
+    assert_eq!(limits.memory.in_use(), 0);
 }
 
 #[test]

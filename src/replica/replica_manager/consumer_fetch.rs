@@ -5,7 +5,8 @@
 
 use super::ReplicaManager;
 use super::fetch_clock::FetchClock;
-use crate::replica::answer_budget::{self, AnswerBytes};
+use crate::memory::Held;
+use crate::replica::answer_budget;
 use crate::replica::consumer_read::ConsumerRead;
 use crate::replica::error::ReplicaError;
 use crate::replica::fetch_session::{Asked, FetchContext};
@@ -44,7 +45,7 @@ pub struct ConsumerFetchAnswer {
     /// In the order in which they were read.
     pub reads: Vec<PartitionRead>,
     /// To be kept until the records have been sent.
-    pub memory: AnswerBytes,
+    pub memory: Held,
 }
 
 impl ReplicaManager {
@@ -57,7 +58,7 @@ impl ReplicaManager {
         let mut least = answer_budget::LEAST.min(bounds.max_bytes);
         loop {
             let mut memory = self.context.config.answer_budget.reserve(least, bounds.max_bytes).await;
-            let room = memory.room().min(bounds.max_bytes);
+            let room = memory.bytes().min(bounds.max_bytes);
             let all = !self.context.is_heard(self.clock.now());
             let asked = fetch.asked(all);
             // Nothing to wait for, or no room for more than there is already.
@@ -71,7 +72,7 @@ impl ReplicaManager {
             is_over |= reads.len() < count;
             let found = || reads.iter().filter_map(|read| Some((read, read.read.as_ref().ok()?)));
             let size = found().map(|(_, read)| read.size).sum();
-            if !memory.is_enough_for(size) {
+            if !memory.covers(size) {
                 least = size;
                 continue;
             }
@@ -92,7 +93,7 @@ impl ReplicaManager {
                 fetch.watch(watched.map(|(of, read)| (of.asked.slot, &read.seen)));
             }
             let Some(_permit) = permit else {
-                memory.settle(size);
+                memory.keep(size);
                 for (of, read) in found().filter(|(_, read)| read.size > 0) {
                     of.id.iter().for_each(|id| self.traffic.sent(id.topic_id, &read.batches));
                 }
@@ -116,9 +117,7 @@ impl ReplicaManager {
         let served = reads.iter().filter_map(|of| {
             let found = of.read.as_ref().ok().filter(|found| found.size > 0)?;
             let (read, max_bytes) = (found.from_disk?, of.asked.fetch.max_bytes.min(room));
-            // Batches that are larger than a fetch would be read for nothing.
-            let max_bytes = if found.size <= max_bytes { max_bytes } else { 0 };
-            Some(Served { read, log: self.partition(read.place.id)?.log(), max_bytes })
+            Some(Served { read, log: self.partition(read.place.id)?.log(), size: found.size, max_bytes })
         });
         self.context.read_ahead.go_on(served, &self.context.config.answer_budget);
     }

@@ -15,10 +15,6 @@ use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::ids::PartitionEpoch;
 use rookery_raft::record::{MetadataRecord, PartitionChange};
 
-fn named(name: &str) -> NamedPartition {
-    NamedPartition { topic: NamedTopic::Name(name.into()), partition: 0 }
-}
-
 fn from(offset: i64) -> ConsumerFetch {
     ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: usize::MAX }
 }
@@ -88,7 +84,7 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     store.commit();
     let small = waiting.await.unwrap();
     assert!(size_of(&small) > 0);
-    assert_eq!((small.memory.room(), budget.in_use()), (size_of(&small), size_of(&small)));
+    assert_eq!((small.memory.bytes(), budget.in_use()), (size_of(&small), size_of(&small)));
 
     // The rest is with others, but for one byte less than an answer may always have.
     let others = budget.reserve(budget.total() - budget.in_use() - answer_budget::LEAST + 1, 0).await;
@@ -96,7 +92,7 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     assert!(futures_util::poll!(&mut next).is_pending());
     drop(small);
     let answer = next.await;
-    assert_eq!(budget.in_use(), others.room() + size_of(&answer));
+    assert_eq!(budget.in_use(), others.bytes() + size_of(&answer));
     drop(answer);
 
     let mut large = RecordBatchBuilder::new();
@@ -108,7 +104,7 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     assert!(futures_util::poll!(&mut next).is_pending(), "its first batch is larger than what there is");
     drop(others);
     let answer = next.await;
-    assert!(size_of(&answer) > 2 * answer_budget::LEAST && answer.memory.room() == size_of(&answer));
+    assert!(size_of(&answer) > 2 * answer_budget::LEAST && answer.memory.bytes() == size_of(&answer));
 }
 
 #[tokio::test]

@@ -3,7 +3,6 @@
 use super::consumer_fetch::FetchBounds;
 use super::*;
 use crate::replica::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
-use crate::replica::named_topic::NamedPartition;
 use crate::replica::read_ahead::KEPT;
 use crate::replica::testing::*;
 use crate::storage::MemoryStore;
@@ -38,7 +37,7 @@ impl Behind {
     async fn fetch_at_least(&self, offset: i64, batches: usize, least: usize) -> Result<Vec<i64>, ReplicaError> {
         let (max_bytes, min_bytes) = (batches * self.batch_bytes, least * self.batch_bytes);
         let asked = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
-        let asked = vec![(NamedPartition { topic: NamedTopic::Name("t".into()), partition: 0 }, asked)];
+        let asked = vec![(named("t"), asked)];
         let mut sessions = FetchSessionCache::new(1, usize::MAX, Duration::ZERO);
         let fetch = sessions.begin((0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
         let bounds = FetchBounds { max_wait: KEPT / 2, min_bytes, max_bytes: 1 << 20 };
@@ -117,5 +116,5 @@ async fn nothing_is_read_ahead_at_the_end_or_while_answers_need_the_memory() {
     let budget = &behind.manager.context.config.answer_budget;
     let answers = budget.reserve(budget.total() / 4, 0).await;
     assert_eq!(behind.fetch(0, 2).await, Ok(vec![0, 1]));
-    assert_eq!(behind.held(), answers.room());
+    assert_eq!(behind.held(), answers.bytes());
 }

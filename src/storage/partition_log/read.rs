@@ -107,11 +107,17 @@ impl PartitionLog {
         let state = self.state.lock();
         state.check_range(from)?;
         let mut read = LogRead { next_offset: from, ..LogRead::default() };
-        if from < state.tail.start_offset() && from < upper_bound {
+        if from < state.tail.start_offset().min(upper_bound) {
             return Ok(None);
         }
         state.read_tail(&mut read, upper_bound, limit);
         Ok(Some(read))
+    }
+
+    /// Whether a read from there finds records below `upper_bound` that must come from disk.
+    pub fn is_on_disk(&self, from: i64, upper_bound: i64) -> bool {
+        let state = self.state.lock();
+        state.check_range(from).is_ok() && from < state.tail.start_offset().min(upper_bound)
     }
 
     /// Reads from memory or disk. **Blocks.** Returns whole batches that end below `upper_bound`. Every batch that comes

@@ -1,0 +1,178 @@
+//! Counts bytes against a part of `memory.budget`. Which parts there are, and how large, is in [`config::memory`](crate::config::memory).
+//!
+//! A [`Pool`] allocates nothing: who is about to hold bytes takes their number, and gives it back by dropping what it got. First come, first served.
+//!
+//! Two rules keep every wait finite, and each user of a pool says how it keeps them: nobody waits for a pool while holding bytes of the same one, and who holds
+//! bytes of a pool does not wait for those who wait for it. So what turns out larger than was taken is [tried](Held::try_grow_to); failing that it is let go of,
+//! and made again [when there is room](Held::wait_for).
+
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// So many bytes. Cloning shares them.
+#[derive(Clone, Debug)]
+pub struct Pool(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    part: &'static str,
+    free: Semaphore,
+    total: usize,
+    uncounted: usize,
+}
+
+/// Bytes taken; given back when dropped.
+#[derive(Debug)]
+pub struct Held {
+    pool: Pool,
+    bytes: usize,
+}
+
+impl Pool {
+    /// `part` is its name in metrics.
+    pub fn new(part: &'static str, total: usize) -> Self {
+        Self::above(0, part, total)
+    }
+
+    /// One in which up to `uncounted` bytes count as none, and so never wait: for where the number of those who ask has a bound of its own.
+    pub fn above(uncounted: usize, part: &'static str, total: usize) -> Self {
+        let total = total.min(Semaphore::MAX_PERMITS);
+        Self(Arc::new(Shared { part, free: Semaphore::new(total), total, uncounted }))
+    }
+
+    /// All of it.
+    pub fn total(&self) -> usize {
+        self.0.total
+    }
+
+    /// Bytes that are taken, or set aside for the first who waits.
+    pub fn in_use(&self) -> usize {
+        self.0.total - self.0.free.available_permits()
+    }
+
+    /// Nothing yet.
+    pub fn nothing(&self) -> Held {
+        Held { pool: self.clone(), bytes: 0 }
+    }
+
+    /// Waits until there is room for so many bytes. More than there are count as all of them: what is so large is alone.
+    pub async fn take(&self, bytes: usize) -> Held {
+        let bytes = self.counted(bytes);
+        if bytes > self.0.free.available_permits() {
+            self.was_spent();
+        }
+        if bytes > 0 {
+            self.0.free.acquire_many(bytes as u32).await.expect("the semaphore is never closed").forget();
+        }
+        Held { pool: self.clone(), bytes }
+    }
+
+    /// Never waits, nor goes before one who does.
+    pub fn try_take(&self, bytes: usize) -> Option<Held> {
+        let mut held = self.nothing();
+        held.try_grow_to(bytes).then_some(held)
+    }
+
+    fn counted(&self, bytes: usize) -> usize {
+        if bytes <= self.0.uncounted { 0 } else { bytes.min(self.0.total).min(u32::MAX as usize) }
+    }
+
+    fn was_spent(&self) {
+        metrics::counter!("rookery_memory_spent_total", "part" => self.0.part).increment(1);
+    }
+}
+
+impl Held {
+    /// How many they are.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether its holder may have so many bytes.
+    pub fn covers(&self, bytes: usize) -> bool {
+        self.pool.counted(bytes) <= self.bytes
+    }
+
+    /// Whether it [covers](Self::covers) so many afterwards; else it is as it was. Never waits, nor goes before one who does.
+    pub fn try_grow_to(&mut self, bytes: usize) -> bool {
+        let missing = self.pool.counted(bytes).saturating_sub(self.bytes);
+        if missing > 0 {
+            let Ok(more) = self.pool.0.free.try_acquire_many(missing as u32) else {
+                self.pool.was_spent();
+                return false;
+            };
+            more.forget();
+            self.bytes += missing;
+        }
+        true
+    }
+
+    /// Gives everything back, and waits for room for something of so many bytes that is to be made again. An eighth more: else what keeps growing would never fit.
+    pub async fn wait_for(&mut self, bytes: usize) {
+        self.keep(0);
+        *self = self.pool.take(bytes.saturating_add(bytes / 8)).await;
+    }
+
+    /// Gives back all that it does not need for so many bytes.
+    pub fn keep(&mut self, bytes: usize) {
+        let spare = self.bytes.saturating_sub(self.pool.counted(bytes));
+        if spare > 0 {
+            self.bytes -= spare;
+            self.pool.0.free.add_permits(spare);
+        }
+    }
+
+    /// The same `bytes`, which hold this until the last piece of them is gone.
+    pub fn attach(self, bytes: Bytes) -> Bytes {
+        struct Counted(Bytes, #[allow(dead_code, reason = "it is held")] Held);
+        impl AsRef<[u8]> for Counted {
+            fn as_ref(&self) -> &[u8] {
+                &self.0
+            }
+        }
+        Bytes::from_owner(Counted(bytes, self))
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.keep(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn who_waits_is_not_overtaken_but_by_what_is_not_counted() {
+        let pool = Pool::above(10, "test", 100);
+        let mut first = pool.try_take(60).unwrap();
+        let mut waits = Box::pin(pool.take(1000));
+        assert!((&mut waits).now_or_never().is_none());
+        assert!(pool.try_take(11).is_none() && !first.try_grow_to(61) && first.bytes() == 60);
+        assert_eq!(pool.take(10).now_or_never().unwrap().bytes(), 0);
+        first.keep(10);
+        let all = waits.now_or_never().unwrap();
+        assert!(all.bytes() == 100 && all.covers(1000));
+        drop(all);
+        assert_eq!(pool.in_use(), 0);
+    }
+
+    #[test]
+    fn what_is_held_grows_and_shrinks_and_who_gives_up_takes_nothing() {
+        let pool = Pool::new("test", 100);
+        let mut held = pool.nothing();
+        assert!(!held.covers(1) && held.try_grow_to(70) && held.try_grow_to(30) && !held.covers(71));
+        assert!(pool.take(31).now_or_never().is_none());
+        held.keep(80);
+        assert_eq!(pool.in_use(), 70, "no more than it has");
+        held.keep(20);
+        let piece = held.attach(Bytes::from_static(b"abc")).slice(2..);
+        assert_eq!((&piece[..], pool.in_use()), (&b"c"[..], 20));
+        drop(piece);
+        assert_eq!(pool.in_use(), 0);
+    }
+}
