@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has elected a controller {{ $value }} times within 15 minutes"
           what_to_do: "Voters lose sight of their leader: look at `rookery_quorum_write_seconds`, and at the network between them"
+      - alert: RookeryMemorySpent
+        expr: rate(rookery_memory_spent_total[1m]) > 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients of {{ $labels.instance }} have been waiting for memory for 15 minutes: {{ $labels.part }}"
+          what_to_do: "docs/memory.md says for each part whether a larger `memory.budget` helps, or a faster disk"
       - alert: RookerySlowCommits
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m

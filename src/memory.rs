@@ -60,7 +60,7 @@ impl Pool {
     pub async fn take(&self, bytes: usize) -> Held {
         let bytes = self.counted(bytes);
         if bytes > self.0.free.available_permits() {
-            self.was_spent();
+            was_spent(self.0.part);
         }
         if bytes > 0 {
             self.0.free.acquire_many(bytes as u32).await.expect("the semaphore is never closed").forget();
@@ -77,10 +77,11 @@ impl Pool {
     fn counted(&self, bytes: usize) -> usize {
         if bytes <= self.0.uncounted { 0 } else { bytes.min(self.0.total).min(u32::MAX as usize) }
     }
+}
 
-    fn was_spent(&self) {
-        metrics::counter!("rookery_memory_spent_total", "part" => self.0.part).increment(1);
-    }
+/// Counts that a part had no room for somebody.
+pub fn was_spent(part: &'static str) {
+    metrics::counter!("rookery_memory_spent_total", "part" => part).increment(1);
 }
 
 impl Held {
@@ -99,7 +100,7 @@ impl Held {
         let missing = self.pool.counted(bytes).saturating_sub(self.bytes);
         if missing > 0 {
             let Ok(more) = self.pool.0.free.try_acquire_many(missing as u32) else {
-                self.pool.was_spent();
+                was_spent(self.pool.0.part);
                 return false;
             };
             more.forget();

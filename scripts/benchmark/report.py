@@ -125,7 +125,7 @@ def markdown(figures, own, kinds, all_goals, heading, notes, calibration, pictur
     others = [c for c in figures.columns if c != own]
     lines = [f"# {heading}", "", *notes, "", "## Calibration", "", "| figure | median (lowest–highest) | unit |", "|---|---|---|"]
     lines += [f"| {figure} | {cell(values)} | {unit} |" for figure, (values, unit) in calibration.items()]
-    lines += ["", "## Figures", "", "Medians (lowest–highest); ratios are medians of the runs' own ratios.", ""]
+    lines += ["", "## Figures", "", "Medians (lowest–highest); ratios are medians of the runs' own ratios. *Reached* has a word for each goal of its row, in their order; one that is a bare number is in the row's unit.", ""]
     head = ["figure", "unit", "goal", *others, own, *(f"ratio to {c}" for c in others), "reached"]
     lines += ["| " + " | ".join(head) + " |", "|" + "---|" * len(head)]
     for figure in dict.fromkeys(figure for figure, _ in figures.values):

@@ -20,7 +20,6 @@ mod output;
 mod produce;
 mod reassign;
 mod server;
-mod size;
 mod topic;
 mod tries;
 mod why;

@@ -6,7 +6,7 @@
 use super::exit::Failure;
 use super::http::{CHANGE_MAX, HttpAddress, rows, segment, text};
 use super::output::{OutputArgument, progress, say, table};
-use super::size;
+use crate::config::size;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use indicatif::{BinaryBytes, DecimalBytes};

@@ -2,7 +2,7 @@
 
 use super::exit::WrongUsage;
 use super::output::Results;
-use crate::config::{ServerConfig, Settings, Source, definitions};
+use crate::config::{ServerConfig, Settings, Source, definitions, memory};
 use crate::server::Node;
 use crate::storage::open_files;
 use crate::telemetry::{self, LogFormat};
@@ -93,6 +93,15 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     telemetry::init_log(format, config.settings.text("log.level"))?;
     if let Some(told) = config.settings.without_effect() {
         tracing::warn!("settings of a Kafka broker that have no effect here: {told}");
+    }
+    let budget = config.limits.memory.budget;
+    match memory::machine_bytes().filter(|there| *there < budget) {
+        None => tracing::info!(mib = budget >> 20, "memory.budget"),
+        Some(there) => tracing::warn!(
+            mib = budget >> 20,
+            there = there >> 20,
+            "memory.budget is more than there is: under load this node may be killed"
+        ),
     }
     if let Err(error) = open_files::allow_most() {
         tracing::warn!(%error, "this process may open few files only");

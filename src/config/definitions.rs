@@ -80,20 +80,20 @@ pub const OWN: &[ConfigDef] = &[
         "memory.budget",
         Long(0, 1 << 45),
         "0",
-        "bytes of memory that this node may take; 64 MiB are its own, of the rest each kind of buffer or cache has its part, and waits or is refused when that is used up. \
-         0: 1,280 MiB, or half of the memory that there is, if that is less",
+        "bytes of memory that this node may take, also with a unit (512MiB); 64 MiB are its own, of the rest each kind of buffer or cache has its part, and waits or is refused when that is used up. \
+         0: 1,280 MiB, or half of the memory that there is, if that is less (docs/memory.md)",
     ),
     ConfigDef::setting(
         "queued.max.response.bytes",
         Long(1 << 20, u32::MAX as i64),
         "100663296",
-        "bytes of records that answers to consumers hold until they have been read; beyond it fetches wait (by default about a thirteenth of `memory.budget`)",
+        "bytes of records that answers to consumers hold until they have been read; beyond it fetches wait (by default its part of `memory.budget`)",
     ),
     ConfigDef::setting(
         "log.cache.bytes",
         Long(0, 1 << 40),
         "67108864",
-        "recent batches kept in memory for readers at the tail, in bytes (by default about a twentieth of `memory.budget`)",
+        "recent batches kept in memory for readers at the tail, in bytes (by default its part of `memory.budget`)",
     ),
     ConfigDef::setting(
         "log.dirs.free.bytes.soft",

@@ -1,34 +1,9 @@
 //! One number for memory: `memory.budget`, and what has which part of it.
 //!
-//! The first 64 MiB are the node's own: what it takes when it is idle (33 MB), the journal's buffers (11 MiB), RocksDB's caches (4 MiB), and the first 1,365 connections. The rest is
-//! shared out in the same proportions whatever it is:
-//!
-//! | what | of 1,280 MiB | when it is used up |
-//! |---|---|---|
-//! | frames of requests that are read or worked on (`queued.max.request.bytes`) | 224 | sockets are not read |
-//! | produces that wait for their answer, where they name many partitions for their size | 64 | they wait to be appended |
-//! | fetches, by the partitions that they name, also while they wait for records | 64 | further ones wait |
-//! | other requests, by what they name, and their answers until they are read | 64 | those of more than 4 KiB wait; commits and changes have a half of their own |
-//! | records that consumers have not taken yet, and what is read ahead for them (`queued.max.response.bytes`) | 96 | fetches wait |
-//! | further connections of clients, 12 KiB each (`max.connections`) | 64; at most 10,000 in all | they wait to be accepted |
-//! | consumers' fetch sessions | 32 | further ones fetch without |
-//! | records between leaders and followers: an equal part for each other broker and direction | 64 | never: the more brokers, the smaller their fetches, down to one batch |
-//! | requests of other nodes, and metadata on its way to them | 32 | their sockets are not read |
-//! | records of groups that are being read, or are not committed | 32 | reads wait; writes are refused, to be tried again |
-//! | the index and small batches, until they are flushed | 96; at most 256 | appends wait |
-//! | writes that wait for the disk | 128 | appends are refused, to be tried again |
-//! | recent batches for readers at the tail (`log.cache.bytes`) | 64 | the oldest go |
-//! | batches that are unpacked; one may unpack to half of it | 128 | they wait |
-//! | large requests and answers of the HTTP API | 64 | 503, to be tried again |
-//!
-//! So one kind of work cannot take the memory of another; and who holds what others wait for does not wait for them ([`crate::memory`]). What has a name of its own and is set by it is what it is
-//! set to; the others keep their parts.
-//!
-//! What the cluster knows is no buffer, and is neither refused nor forgotten: partitions (2 KiB each) and their producers' sequence numbers, groups with their members and offsets, other nodes with the
-//! connections to them, and the metadata with the last 20 MiB of its log come on top. So does the excess of one batch, request or answer that is larger than its whole part, and is alone in it.
+//! `docs/memory.md` has the parts, what happens when one is used up, and what comes on top. They are counted with [`crate::memory`].
 
 use super::sources::{Settings, Source};
-use super::{ConfigError, definitions};
+use super::{ConfigError, definitions, size};
 use std::fs;
 
 const MIB: u64 = 1 << 20;
@@ -38,6 +13,8 @@ const DEFAULT: u64 = 1280 * MIB;
 const OWN: u64 = 64 * MIB;
 /// With less, a usual fetch or a few producers would wait for each other.
 const LEAST: u64 = OWN + 64 * MIB;
+/// As its definition has it.
+const MOST: u64 = 1 << 45;
 /// More of them would only be written away later, and read again at a start.
 const WRITE_BUFFERS_MAX: usize = 256 << 20;
 /// What a connection takes beside its requests and answers.
@@ -51,6 +28,8 @@ const NAME: &str = "memory.budget";
 /// Bytes for each kind of buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryShares {
+    /// `memory.budget`: all of them, and the node's own.
+    pub budget: u64,
     /// `queued.max.request.bytes`.
     pub requests: usize,
     /// What waits of produces, beyond their frames.
@@ -94,7 +73,7 @@ impl MemoryShares {
         self.commit_queue / 4
     }
 
-    /// Makes the settings that are not set say what they are with these shares.
+    /// Makes the settings that are not set say what they are with these shares, and the budget its bytes.
     pub(super) fn set_defaults(&self, s: &mut Settings) -> Result<(), ConfigError> {
         let named = self.parts().into_iter().chain([("max.connections", self.connections_max())]);
         for (name, value) in named.filter(|(name, _)| definitions::find(name).is_some()) {
@@ -102,7 +81,7 @@ impl MemoryShares {
                 s.set(name, value.to_string(), Source::Default)?;
             }
         }
-        Ok(())
+        s.set(NAME, self.budget.to_string(), s.source(NAME).clone())
     }
 
     fn connections_max(&self) -> usize {
@@ -131,18 +110,16 @@ impl MemoryShares {
     }
 
     fn of_machine(s: &Settings, machine: Option<u64>) -> Result<Self, ConfigError> {
-        let budget = match s.number::<u64>(NAME)? {
-            0 => machine.map_or(DEFAULT, |bytes| DEFAULT.min(bytes / 2)).max(LEAST),
-            set if set < LEAST => return Err(s.invalid(NAME, format!("0, or at least {LEAST} bytes"))),
-            set => set,
-        };
+        let set = size::bytes(s.text(NAME).trim()).filter(|set| *set == 0 || (LEAST..=MOST).contains(set));
+        let set = set.ok_or_else(|| {
+            s.invalid(NAME, format!("bytes, such as 512MiB or 4GiB, and at least {}MiB; or 0", LEAST / MIB))
+        })?;
+        let budget = if set == 0 { machine.map_or(DEFAULT, |bytes| DEFAULT.min(bytes / 2)).max(LEAST) } else { set };
         // By its MiB of the default.
         let part = |mib: u64| usize::try_from((budget - OWN) / ((DEFAULT - OWN) / MIB) * mib).unwrap_or(usize::MAX);
-        let or_set = |name: &str, mib: u64| match s.source(name) {
-            Source::Default => Ok(part(mib)),
-            _ => s.number(name),
-        };
+        let or_set = |name: &str, mib: u64| if is_set(s, name) { s.number(name) } else { Ok(part(mib)) };
         let shares = Self {
+            budget,
             requests: or_set("queued.max.request.bytes", 224)?,
             produces: part(64),
             fetches: part(64),
@@ -160,18 +137,24 @@ impl MemoryShares {
             http: part(64),
         };
         let all = shares.parts().iter().fold(OWN as usize, |all, (_, bytes)| all.saturating_add(*bytes));
-        if s.number::<u64>(NAME)? != 0 && all as u64 > budget {
-            let parts = shares.parts().map(|(name, bytes)| format!("{name} {bytes}")).join(", ");
+        if set != 0 && all as u64 > budget {
+            let named = shares.parts().into_iter().filter(|(name, _)| is_set(s, name));
+            let named = named.map(|(name, bytes)| format!("{name} ({bytes})")).collect::<Vec<_>>().join(" and ");
             return Err(ConfigError::Conflict(format!(
-                "{NAME} ({budget}) is less than what its parts would take ({all}): {parts}, the node itself {OWN}: raise it, or lower what is set by name"
+                "{NAME} ({budget}) has no room for {named} beside its other parts: unset that, lower it by {} bytes, or raise the budget (docs/memory.md)",
+                all as u64 - budget
             )));
         }
         Ok(shares)
     }
 }
 
+fn is_set(s: &Settings, name: &str) -> bool {
+    definitions::find(name).is_some() && *s.source(name) != Source::Default
+}
+
 /// What this process may use: the machine's memory, or what its container is allowed, if that is less.
-fn machine_bytes() -> Option<u64> {
+pub fn machine_bytes() -> Option<u64> {
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()
@@ -210,7 +193,7 @@ mod tests {
             [82, 23, 23, 23, 35, 23, 11, 23, 11, 11, 35, 47, 23, 47, 23],
             "half of what there is"
         );
-        let large = shares(&[("memory.budget", "4294967296")], 1024).unwrap();
+        let large = shares(&[("memory.budget", "4GiB")], 1024).unwrap();
         assert_eq!(
             (mib(large), large.connections_max()),
             ([742, 212, 212, 212, 318, 101, 106, 212, 106, 106, 256, 424, 212, 424, 212], 10_000)
@@ -222,10 +205,10 @@ mod tests {
     #[test]
     fn a_budget_that_cannot_be_kept_is_refused() {
         let refused = shares(&[("memory.budget", "1000")], 64_000).unwrap_err();
-        assert!(refused.contains("memory.budget = `1000`") && refused.contains("at least 134217728"), "{refused}");
+        assert!(refused.contains("memory.budget = `1000`") && refused.contains("at least 128MiB"), "{refused}");
         let refused =
             shares(&[("memory.budget", "1073741824"), ("log.cache.bytes", "1073741824")], 64_000).unwrap_err();
-        assert!(refused.contains("log.cache.bytes 1073741824"), "{refused}");
+        assert!(refused.contains("no room for log.cache.bytes (1073741824) beside"), "{refused}");
         assert!(
             shares(&[("log.cache.bytes", "1073741824")], 64_000).is_ok(),
             "nobody asked for a bound on all of them"

@@ -8,6 +8,7 @@
 //! - [`properties`]: the format of Kafka's own file
 //! - [`sources`]: flags over environment over file over defaults, each value with its [`sources::Source`]
 //! - [`memory`]: `memory.budget`, and what has which part of it
+//! - [`size`]: bytes with a unit
 //! - [`listeners`]: `listeners` and `advertised.listeners`
 //! - [`server`]: the typed result, with the checks that need more than one setting
 
@@ -16,6 +17,7 @@ pub mod listeners;
 pub mod memory;
 pub mod properties;
 pub mod server;
+pub mod size;
 pub mod sources;
 
 pub use listeners::Listener;

@@ -213,16 +213,17 @@ impl<S: CoordinatorShard> EventLoop<S> {
     }
 
     fn admit(&mut self, request: &S::Request) -> Result<(), CoordinatorError> {
-        let has_room = match (S::record_bytes(request), self.limits.memory.total()) {
-            (None, _) => true,
-            (Some(brought), total) if brought > total => return Err(CoordinatorError::InvalidCommitOffsetSize),
-            (Some(brought), total) => {
-                let needed = (self.uncommitted_bytes + brought).saturating_sub(OWN_BYTES);
-                needed <= total && self.held.try_grow_to(needed)
-            }
-        };
-        let has_place = self.outstanding.len() < self.limits.outstanding_max;
-        (has_room && has_place).then_some(()).ok_or(CoordinatorError::CoordinatorNotAvailable)
+        if self.outstanding.len() >= self.limits.outstanding_max {
+            return Err(CoordinatorError::CoordinatorNotAvailable);
+        }
+        let (Some(brought), total) = (S::record_bytes(request), self.limits.memory.total()) else { return Ok(()) };
+        if brought > total {
+            return Err(CoordinatorError::InvalidCommitOffsetSize);
+        }
+        let needed = (self.uncommitted_bytes + brought).saturating_sub(OWN_BYTES);
+        (needed <= total && self.held.try_grow_to(needed))
+            .then_some(())
+            .ok_or(CoordinatorError::CoordinatorNotAvailable)
     }
 
     /// Whether the coordinator may speak now. While it may not, it refuses those who would say that they live, so no time passes for

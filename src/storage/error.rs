@@ -26,7 +26,9 @@ pub enum StorageError {
         current: StoreGeneration,
     },
     /// More is queued than the store's bound: try again once a commit has finished.
-    #[error("the commit queue is full ({queued_bytes} bytes)")]
+    #[error(
+        "more comes than the disk takes: the {queued_bytes} bytes that wait for it fill their part of memory.budget"
+    )]
     QueueFull {
         /// Bytes that wait for a commit.
         queued_bytes: usize,

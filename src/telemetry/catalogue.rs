@@ -75,7 +75,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_gossip_received_bytes_total", Counter, "", "bytes of gossip that came"),
     metric("rookery_gossip_sent_bytes_total", Counter, "", "bytes of gossip that went"),
     metric("rookery_gossip_unsent_datagrams_total", Counter, "", "gossip that the system did not take"),
-    metric("rookery_memory_spent_total", Counter, "part", "times that a part of memory.budget had no room for somebody, who waited or was refused"),
+    metric("rookery_memory_spent_total", Counter, "part", "times that a part of memory.budget had no room for somebody, who waited or was refused (docs/memory.md)"),
     metric("rookery_net_connections", Gauge, "", "client connections"),
     metric("rookery_net_connections_refused_total", Counter, "", "clients that were turned away for the bound of their address"),
     metric("rookery_net_queue_seconds", Histogram, "", "how long a request waited for memory before it was read (queued.max.request.bytes)"),

@@ -148,20 +148,23 @@ fn an_interrupted_run_tells_what_it_has_measured() {
 fn what_cannot_be_measured_is_refused_in_a_line() {
     let cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t", "--partitions", "2"], "");
-    for (command, more, part) in [
-        ("produce", &["--partitions", "3"] as &[&str], "topic t has 2 partitions, not 3"),
-        ("produce", &["--acks", "1", "--idempotent=true"], "needs --acks all"),
-        ("produce", &["--requests-in-flight", "6"], "need --idempotent=false"),
-        ("produce", &["--record-bytes", "23"], "at least 24 bytes"),
-        ("end-to-end", &["--acks", "0"], "needs --acks all or 1"),
-        ("consume", &["--tail"], "needs --records or --duration"),
-        ("produce", &["--broker-pids", "4294967295", "--records", "1"], "process 4294967295"),
+    for (code, command, more, part) in [
+        (1, "produce", &["--partitions", "3"] as &[&str], "topic t has 2 partitions, not 3"),
+        (2, "produce", &["--acks", "1", "--idempotent=true"], "needs --acks all"),
+        (2, "produce", &["--requests-in-flight", "6"], "need --idempotent=false"),
+        (2, "end-to-end", &["--acks", "0"], "needs --acks all or 1"),
+        (2, "consume", &["--tail"], "needs --records or --duration"),
+        (1, "produce", &["--broker-pids", "4294967295", "--records", "1"], "process 4294967295"),
     ] {
         let output = cluster.rookery_fallible(&arguments(command, "t", more), "");
         let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!((output.status.code(), said.lines().count()), (Some(1), 1), "{command} {more:?}: {said}");
+        assert_eq!((output.status.code(), said.lines().count()), (Some(code), 1), "{command} {more:?}: {said}");
         assert!(said.contains(part), "{command} {more:?}: {said}");
     }
-    let help = rookery(&["bench", "produce", "--rate", "0"], "");
-    assert_eq!(help.status.code(), Some(2));
+    for flag in ["--rate", "--record-bytes"] {
+        assert_eq!(rookery(&["bench", "produce", flag, "0"], "").status.code(), Some(2), "{flag}");
+    }
+    let other =
+        cluster.rookery_fallible(&arguments("produce", "t", &["--config", "durability=os", "--records", "1"]), "");
+    assert!(String::from_utf8(other.stderr).unwrap().contains("measured as it is"));
 }

@@ -60,11 +60,12 @@ fn is_let_in(port: u16, address: [u8; 4]) -> bool {
 fn settings_of_a_node_are_the_defaults_of_its_topics() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     let set = ["--set", "message.max.bytes=3000", "--set", "log.retention.hours=1", "--set", "min.insync.replicas=1"];
-    cluster.launch_with(0, &[&set[..], &["--set", "memory.budget=134217728"]].concat());
+    cluster.launch_with(0, &[&set[..], &["--set", "memory.budget=128MiB"]].concat());
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "t"], "");
     let port = cluster.nodes[0].kafka;
     assert_eq!(described(port, (BROKER, "1"), "max.connections"), ("1652".into(), DEFAULT), "by its budget");
+    assert_eq!(described(port, (BROKER, "1"), "memory.budget"), ("134217728".into(), OF_SETTINGS));
     assert_eq!(described(port, (TOPIC, "t"), "max.message.bytes"), ("3000".into(), OF_SETTINGS));
     assert_eq!(described(port, (TOPIC, "t"), "retention.ms"), ("3600000".into(), OF_SETTINGS));
     assert_eq!(described(port, (TOPIC, "t"), "min.insync.replicas"), ("1".into(), OF_CLUSTER));

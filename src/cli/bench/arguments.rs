@@ -1,8 +1,9 @@
 //! What can be asked for.
 
 use super::payload::{STAMP_BYTES, Shape};
+use crate::cli::exit::WrongUsage;
 use crate::cli::output::Output;
-use crate::cli::size;
+use crate::config::size;
 use anyhow::{Result, bail};
 use clap::Args;
 use rookery_protocol::compression::Compression;
@@ -71,7 +72,7 @@ pub struct LoadArguments {
     #[arg(long, default_value = "16MiB", value_name = "RECORDS|BYTES", value_parser = in_flight)]
     pub in_flight: InFlight,
     /// Bytes of each value
-    #[arg(long, default_value = "1024", value_name = "BYTES", value_parser = bytes)]
+    #[arg(long, default_value = "1024", value_name = "BYTES", value_parser = record_bytes)]
     pub record_bytes: u64,
     /// Bytes of each key; 0 is no key. Keys do not decide on the partition
     #[arg(long, default_value = "0", value_name = "BYTES", value_parser = bytes)]
@@ -128,23 +129,20 @@ impl LoadArguments {
     pub fn is_idempotent(&self) -> Result<bool> {
         let idempotent = self.idempotent.unwrap_or(self.acks == -1);
         if idempotent && self.acks != -1 {
-            bail!("--idempotent=true needs --acks all");
+            bail!(WrongUsage("--idempotent=true needs --acks all".to_owned()));
         }
         if idempotent && self.requests_in_flight > IDEMPOTENT_IN_FLIGHT_MAX {
-            bail!(
+            bail!(WrongUsage(format!(
                 "--requests-in-flight {}: brokers remember {IDEMPOTENT_IN_FLIGHT_MAX} batches of an idempotent producer; \
                  more need --idempotent=false",
                 self.requests_in_flight
-            );
+            )));
         }
         Ok(idempotent)
     }
 
     /// What the records look like.
     pub fn shape(&self) -> Result<Shape> {
-        if self.record_bytes < STAMP_BYTES as u64 {
-            bail!("--record-bytes {}: a value has at least {STAMP_BYTES} bytes", self.record_bytes);
-        }
         Ok(Shape {
             value_bytes: usize::try_from(self.record_bytes)?,
             key_bytes: usize::try_from(self.key_bytes)?,
@@ -187,6 +185,11 @@ const BYTES_MAX: u64 = i32::MAX as u64;
 fn bytes(text: &str) -> Result<u64, String> {
     let all = size::bytes(text).ok_or("expected bytes, such as 65536, 64KiB or 1MB")?;
     if all <= BYTES_MAX { Ok(all) } else { Err(format!("at most {BYTES_MAX} bytes")) }
+}
+
+fn record_bytes(text: &str) -> Result<u64, String> {
+    let all = bytes(text)?;
+    if all >= STAMP_BYTES as u64 { Ok(all) } else { Err(format!("a value has at least {STAMP_BYTES} bytes")) }
 }
 
 fn in_flight(text: &str) -> Result<InFlight, String> {
@@ -250,6 +253,7 @@ mod tests {
         assert_eq!(bytes("100"), Ok(100));
         assert_eq!((bytes("64KiB"), bytes("1MB"), bytes("1 GiB")), (Ok(65_536), Ok(1_000_000), Ok(1 << 30)));
         assert!(bytes("2GiB").is_err() && bytes("1.5MiB").is_err() && bytes("MiB").is_err() && bytes("-1").is_err());
+        assert!(record_bytes("0").is_err() && record_bytes("1KiB") == Ok(1024));
         assert_eq!(in_flight("20000"), Ok(InFlight::Records(20_000)));
         assert_eq!(in_flight("4MiB"), Ok(InFlight::Bytes(4 << 20)));
         assert!(in_flight("0").is_err() && in_flight("0MiB").is_err());

@@ -9,6 +9,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -59,19 +60,28 @@ pub struct Cost {
 }
 
 impl Monitor {
-    /// Until the run is `done`.
-    pub async fn run(self, done: CancellationToken) -> Result<Cost> {
+    /// Watches until the run is `done`. Without a warm-up the cost counts from now: the task may have its first turn only after much of the load.
+    pub fn start(self, done: CancellationToken) -> Result<JoinHandle<Result<Cost>>> {
+        let begun = (self.clock.now() >= self.measured_from).then(|| self.begin()).transpose()?;
+        Ok(tokio::spawn(self.run(begun, done)))
+    }
+
+    fn begin(&self) -> Result<(Usage, Option<Brokers>)> {
+        Ok((processes::own()?, Brokers::begin(&self.broker_pids)?))
+    }
+
+    async fn run(self, begun: Option<(Usage, Option<Brokers>)>, done: CancellationToken) -> Result<Cost> {
         let bar = self.bar()?;
         let began = self.clock.instant(self.measured_from);
         tokio::select! {
             () = sleep_until(began) => {}
             () = done.cancelled() => {}
         }
-        // It never got beyond the warm-up. A short run may be over before this task has its first turn.
+        // It never got beyond the warm-up.
         if self.clock.now() < self.measured_from {
             return Ok(Cost::default());
         }
-        let (before, mut brokers) = (processes::own()?, Brokers::begin(&self.broker_pids)?);
+        let (before, mut brokers) = begun.map_or_else(|| self.begin(), Ok)?;
         let mut ticks = interval_at(began + STEP, STEP);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut seconds = 0;

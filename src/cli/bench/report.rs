@@ -253,7 +253,9 @@ impl Report {
         row("topic", format!("{}, {} partitions", self.topic, self.partitions));
         if let Some(produced) = &self.produced {
             throughput(&mut row, "written", &produced.throughput);
-            latencies(&mut row, "acknowledged after", &produced.ack_ms);
+            if produced.throughput.records > 0 {
+                latencies(&mut row, "acknowledged after", &produced.ack_ms);
+            }
             if let Some(late) = &produced.late_ms {
                 latencies(&mut row, "of that made late by", late);
             }
@@ -290,7 +292,7 @@ impl Report {
             row(
                 "brokers",
                 format!(
-                    "{} s CPU, {} s/GB, {written} bytes written per byte, {} MB at most",
+                    "{} s CPU, {} s/GB, {written} bytes written per byte, {} MB of anonymous memory in the largest",
                     brokers.cpu_s, brokers.cpu_s_per_gb, brokers.anonymous_mb_max
                 ),
             );

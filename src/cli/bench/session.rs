@@ -13,6 +13,7 @@ use super::recorder::Recorder;
 use super::report::{ClientReport, ConsumedReport, LoadReport, ProducedReport, Report};
 use crate::cli::client::KafkaClient;
 use crate::cli::consume::list_offset;
+use crate::cli::exit::WrongUsage;
 use crate::cli::output::say;
 use crate::cli::produce::producer_id;
 use crate::cli::topic;
@@ -91,7 +92,7 @@ pub async fn write(
 ) -> Result<Report> {
     let load_report = LoadReport::of(load)?;
     if reading.is_some() && load.acks == 0 {
-        bail!("{command} needs --acks all or 1: otherwise nobody knows what there is to be read");
+        bail!(WrongUsage(format!("{command} needs --acks all or 1: otherwise nobody knows what there is to be read")));
     }
     Brokers::begin(&common.broker_pids)?; // the wrong ones are noticed before anything is done
     let (clock, run) = (Clock::start(), random());
@@ -143,7 +144,7 @@ pub async fn write(
         quiet: common.quiet,
     };
     let done = CancellationToken::new();
-    let monitoring = tokio::spawn(monitor.run(done.clone()));
+    let monitoring = monitor.start(done.clone())?;
 
     let until = duration.map(|duration| measured_from + nanos(duration));
     let mut produced = produce(producers, load, clock, start, measured_from, records, until, &signals).await?;
@@ -185,7 +186,7 @@ pub async fn write(
 /// Read a topic.
 pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Reading) -> Result<Report> {
     if reading.tail && reading.records.is_none() && reading.duration.is_none() {
-        bail!("--tail needs --records or --duration: there is no end otherwise");
+        bail!(WrongUsage("--tail needs --records or --duration: there is no end otherwise".to_owned()));
     }
     Brokers::begin(&common.broker_pids)?;
     let clock = Clock::start();
@@ -230,7 +231,7 @@ pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Re
         quiet: common.quiet,
     };
     let done = CancellationToken::new();
-    let monitoring = tokio::spawn(monitor.run(done.clone()));
+    let monitoring = monitor.start(done.clone())?;
     let lookup = Lookup::new(&common.topic, &common.cluster.bootstrap);
     let time_over = async {
         match reading.duration {
@@ -275,12 +276,18 @@ async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &Load
         configs: load.configs.iter().map(|c| topic::config(c)).collect::<Result<_>>()?,
         ..Default::default()
     };
-    topic::create(client, wanted, true).await.with_context(|| format!("topic {name}"))?;
-    let partitions = client.patiently(async |client| client.created_topic(name).await).await?.partitions.len();
+    let is_new = topic::create(client, wanted, true).await.with_context(|| format!("topic {name}"))?;
+    let found = client.patiently(async |client| client.created_topic(name).await).await?.partitions;
+    let (partitions, replicas) = (found.len(), found.first().map_or(0, |first| first.replica_nodes.len()));
     if let Some(asked) = load.partitions
         && usize::try_from(asked)? != partitions
     {
         bail!("topic {name} has {partitions} partitions, not {asked}: name another one (--topic), or delete it");
+    }
+    if !is_new && (!load.configs.is_empty() || usize::try_from(load.replication_factor) != Ok(replicas)) {
+        say(format_args!(
+            "topic {name} is there already, and is measured as it is: with {replicas} replicas and its own configs"
+        ));
     }
     Ok(partitions)
 }

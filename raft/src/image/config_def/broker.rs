@@ -221,7 +221,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("process.roles", List, "broker,controller", Does("what this node is: `broker`, `controller`, or both")),
     live("producer.id.expiration.ms", Int(1, INT), "86400000", Does("after how long without a record a producer id is forgotten, in milliseconds")),
     fixed("producer.purgatory.purge.interval.requests", ANY_INT, "1000", Nothing(PURGATORY)),
-    fixed("queued.max.request.bytes", Long(1 << 20, 1 << 40), "234881024", Does("bytes of requests being read or worked on in this node, half of them for requests of up to 1 MiB and half for larger ones; beyond it sockets are not read (by default about a sixth of `memory.budget`)")),
+    fixed("queued.max.request.bytes", Long(1 << 20, 1 << 40), "234881024", Does("bytes of requests being read or worked on in this node, half of them for requests of up to 1 MiB and half for larger ones; beyond it sockets are not read (by default its part of `memory.budget`)")),
     fixed("queued.max.requests", Int(1, INT), "500", Nothing("requests are bounded by their bytes, with queued.max.request.bytes")),
     fixed("quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
     fixed("quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
