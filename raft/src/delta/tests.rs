@@ -81,6 +81,19 @@ fn a_topic_made_again_in_the_batch_that_deletes_it_is_the_new_one() {
     assert_eq!((local.deleted.len(), local.leaders.len(), local.followers.len()), (2, 1, 0));
 }
 
+/// A broker that came back into the ISRs of a large topic kept the controller from its heartbeats for a second.
+#[test]
+fn a_change_of_one_partition_copied_the_list_of_all_of_its_topic() {
+    let before = image_of(&topic(1, "t", 1000));
+    let mut delta = MetadataDelta::new(before.clone());
+    let change = PartitionChange::new(topic_id(1), 0, PartitionEpoch(1));
+    delta.replay(MetadataOffset(before.offset.0 + 1), &MetadataRecord::PartitionChange(change)).unwrap();
+    let after = delta.apply();
+    let [before, after] = [&*before, &after].map(|image| image.topics.by_name("t").unwrap());
+    let copied = before.iter().zip(after.iter()).filter(|((_, old), (_, new))| !std::ptr::eq(*old, *new));
+    assert_eq!(copied.count(), 1);
+}
+
 #[test]
 fn what_is_impossible_is_fatal() {
     let image = image_of(&[topic(1, "t", 1), vec![register(1, 5)]].concat());

@@ -52,9 +52,8 @@ impl TopicDelta {
     fn apply(&self) -> TopicImage {
         let mut partitions = self.base.as_ref().map(|topic| topic.partitions.clone()).unwrap_or_default();
         for (partition, registration) in &self.changes {
-            match partitions.get_mut(*partition as usize) {
-                Some(old) => *old = registration.clone(),
-                None => partitions.push(registration.clone()),
+            if !partitions.set_mut(*partition as usize, registration.clone()) {
+                partitions.push_back_mut(registration.clone());
             }
         }
         TopicImage { name: self.name.clone(), id: self.id, partitions }

@@ -321,22 +321,20 @@ impl Builder {
         let id = TopicId(input.uuid()?);
         let count = input.u64()?;
         let missing = usize::try_from(count).map_err(|_| RecordError::TooLong(count))?;
-        // Partitions may lie in later chunks, so the count cannot be checked here: reserve little on its word.
-        let topic = TopicImage { name, id, partitions: Vec::with_capacity(missing.min(4096)) };
+        let topic = TopicImage { name, id, partitions: Default::default() };
         self.advance_topic(topic, missing);
         Ok(())
     }
 
     fn partition(&mut self, input: &mut Decoder<'_>) -> Result<(), SnapshotError> {
         let (mut topic, missing) = self.topic.take().expect("item() lets a partition through only inside a topic");
-        topic.partitions.push(Arc::new(PartitionRegistration::decode(input)?));
+        topic.partitions.push_back_mut(Arc::new(PartitionRegistration::decode(input)?));
         self.advance_topic(topic, missing - 1);
         Ok(())
     }
 
-    fn advance_topic(&mut self, mut topic: TopicImage, missing: usize) {
+    fn advance_topic(&mut self, topic: TopicImage, missing: usize) {
         if missing == 0 {
-            topic.partitions.shrink_to_fit();
             self.image.topics.insert(Arc::new(topic));
         } else {
             self.topic = Some((topic, missing));

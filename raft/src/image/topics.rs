@@ -2,7 +2,7 @@
 
 use crate::ids::{TopicId, TopicIdPartition, TopicName};
 use crate::record::PartitionRegistration;
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, VectorSync};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ pub struct TopicImage {
     pub name: TopicName,
     /// Its id.
     pub id: TopicId,
-    /// Its partitions; the position is the number, without gaps.
-    pub partitions: Vec<Arc<PartitionRegistration>>,
+    /// Its partitions; the position is the number, without gaps. Shared between images, too: the controller makes one for each partition that it changes.
+    pub partitions: VectorSync<Arc<PartitionRegistration>>,
 }
 
 impl TopicImage {
