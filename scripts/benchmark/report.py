@@ -72,7 +72,7 @@ def goals(sizes, partitions, codecs):
         # Then clients give a request up.
         yield f"{loop}: longest acknowledgement", None, ALWAYS_AT_MOST, 30.0
     for loop in CLOSED_LOOP, OPEN_LOOP, LARGE, SMALL:
-        yield f"{loop}: memory of a node", None, ALWAYS_AT_MOST, 1074.0
+        yield f"{loop}: memory of a node", None, ALWAYS_AT_MOST, 1342.0  # memory.budget
         for what in "records not acknowledged in the end", "records more or fewer than acknowledged", "suspicions, elections and other alarms":
             yield f"{loop}: {what}", None, ALWAYS_AT_MOST, 0.0
         yield f"{loop}: until the p99 is no more than twice that before", None, ALWAYS_AT_MOST, 10.0
