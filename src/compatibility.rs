@@ -188,8 +188,7 @@ fn difference(key: ApiKey) -> &'static str {
         }
         ApiKey::Produce => {
             "for ten minutes after an election, a producer that the partition does not know, and that does not begin at sequence 0, hears NOT_LEADER_OR_FOLLOWER once: its first batch may be under way. \
-             A batch's checksum and header are checked, its single records only for a compacted topic: elsewhere malformed records under a right checksum are stored, \
-             and of the times only the first and the largest have to be within bounds. What has to be unpacked may have a twentieth of `memory.budget` (64 MiB)"
+             Every record is validated. Unlike Kafka, the broker also refuses what it knows to stop a consumer, and limits decompression (see [validation](validation.md))"
         }
         ApiKey::IncrementalAlterConfigs => {
             "an unknown operation is INVALID_REQUEST, where Kafka says UNKNOWN_SERVER_ERROR"

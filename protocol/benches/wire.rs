@@ -1,13 +1,14 @@
 //! What the wire costs, on one core: `make bench-micro`.
 //!
-//! A batch of 64 KiB is what a busy producer sends. Its limit is the checksum, the only pass over all of its bytes; decoding and encoding
-//! hand its bytes on and do not touch them, so they cost the same for any size.
+//! A batch of 64 KiB is what a busy producer sends. The checksum and decompression pass over all of its
+//! bytes. Decoding and encoding do not touch them, so they cost the same for any size.
 
 use bytes::Bytes;
 use divan::counter::BytesCount;
 use divan::{Bencher, black_box};
 use rookery_protocol::batch::{ProduceRules, RecordBatch, RecordBatchBuilder};
 use rookery_protocol::codec::Decoder;
+use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, FetchableTopicResponse, PartitionData};
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_protocol::messages::{
@@ -54,7 +55,7 @@ fn decode_produce(bencher: Bencher<'_, '_>, partitions: i32) {
     bencher.counter(BytesCount::new(frame.len())).bench(|| decode(black_box(&frame)));
 }
 
-/// All that is looked at of a produced batch that is not compacted: the header, and the checksum of everything.
+/// The first step for a produced batch: its header and its checksum.
 #[divan::bench(args = [100, 1024])]
 fn validate_batch(bencher: Bencher<'_, '_>, record_bytes: usize) {
     let (records, rules) = (batch(record_bytes), ProduceRules::default());
@@ -62,13 +63,28 @@ fn validate_batch(bencher: Bencher<'_, '_>, record_bytes: usize) {
     bencher.counter(BytesCount::new(records.len())).bench(validate);
 }
 
-/// Where keys are required, every record is looked at.
+/// The whole validation of an uncompressed batch.
 #[divan::bench(args = [100, 1024])]
 fn validate_every_record(bencher: Bencher<'_, '_>, record_bytes: usize) {
     let records = batch(record_bytes);
     let rules = ProduceRules { every_record: true, ..Default::default() };
     let validate = || RecordBatch::from_produce(black_box(records.clone()), &rules).expect("it is sound");
     bencher.counter(BytesCount::new(records.len())).bench(validate);
+}
+
+/// The whole validation of a compressed batch, per decompressed byte.
+#[divan::bench(args = &Compression::ALL[1..])]
+fn validate_compressed(bencher: Bencher<'_, '_>, codec: &Compression) {
+    let mut batch = RecordBatchBuilder::new().compression(*codec);
+    while batch.plain_size() < BATCH_BYTES {
+        let user = crc32c::crc32c(&batch.len().to_be_bytes());
+        let value = format!(r#"{{"user":{user},"action":"view","page":"/items/{}","status":200}}"#, user % 1000);
+        batch.push(1_000, None, Some(value.as_bytes()), &[]);
+    }
+    let records = batch.build().expect("a batch").into_bytes();
+    let rules = ProduceRules { every_record: true, ..Default::default() };
+    let validate = || RecordBatch::from_produce(black_box(records.clone()), &rules).expect("it is valid");
+    bencher.counter(BytesCount::new(BATCH_BYTES)).bench(validate);
 }
 
 /// A client without a session names all its partitions each time.

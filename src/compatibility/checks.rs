@@ -97,6 +97,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         | "max.connections"
         | "max.connections.per.ip"
         | "max.connections.per.ip.overrides" => &["effects connections"],
+        "max.decompressed.message.bytes" => &["effects max-decompressed-bytes"],
         "max.message.bytes" => &["effects max-message-bytes"],
         "max.request.partition.size.limit" => &["effects partitions-of-a-page"],
         "message.timestamp.after.max.ms" => &["effects timestamp-after"],

@@ -12,20 +12,23 @@
 
 use super::endpoints::{alive_endpoint, leader_of};
 use super::memory::WAITING_BYTES;
-use super::packing::{self, Packing};
+use super::record_validation::{RecordRules, RecordValidator};
 use super::{Handlers, RequestContext};
 use crate::memory::Held;
 use crate::net::Handled;
-use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, ReplicaError, RequiredAcks};
+use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
 use crate::storage::{AppendInfo, AppendOrigin};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use rookery_protocol::batch::{BatchError, ProduceRules, TimestampType};
+use rookery_protocol::batch::{
+    BatchError, InvalidRecords, ProduceRules, RECORD_ERRORS_MAX, RecordBatch, TimestampType,
+};
 use rookery_protocol::codec::SmolStr;
-use rookery_protocol::compression::Compression;
+use rookery_protocol::compression::{Compression, CompressionError};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::produce::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse,
+    TopicProduceResponse,
 };
 use rookery_protocol::messages::{ProduceRequest, ProduceResponse};
 use rookery_protocol::topics::is_internal;
@@ -56,23 +59,51 @@ type Appended = Result<AppendOutcome, Refusal>;
 struct Refusal {
     code: i16,
     message: Option<String>,
+    /// The records that are at fault (KIP-467).
+    records: Vec<BatchIndexAndErrorMessage>,
+}
+
+impl Refusal {
+    fn new(code: ErrorCode, message: impl ToString) -> Self {
+        Self { message: Some(message.to_string()), ..code.into() }
+    }
 }
 
 impl From<ErrorCode> for Refusal {
     fn from(code: ErrorCode) -> Self {
-        Self { code: code.code(), message: None }
+        Self { code: code.code(), message: None, records: Vec::new() }
     }
 }
 
 impl From<BatchError> for Refusal {
     fn from(error: BatchError) -> Self {
-        Self { code: error.code().code(), message: Some(error.to_string()) }
+        let message = match error {
+            BatchError::Compression(CompressionError::TooLarge { limit: PLAIN_BYTES_MAX, .. }) => {
+                format!("the batch decompresses to more than {PLAIN_BYTES_MAX} bytes, the most that a broker accepts")
+            }
+            BatchError::Compression(CompressionError::TooLarge { compression, limit }) => format!(
+                "{compression}: the batch needs more than {limit} bytes of memory; \
+                 send smaller batches, lower the compression level, or raise the broker's memory.budget"
+            ),
+            _ => error.to_string(),
+        };
+        Self::new(error.code(), message)
+    }
+}
+
+impl From<InvalidRecords> for Refusal {
+    fn from(invalid: InvalidRecords) -> Self {
+        let named = invalid.records.into_iter().map(|(index, error)| BatchIndexAndErrorMessage {
+            batch_index: i32::try_from(index).unwrap_or(i32::MAX),
+            batch_index_error_message: Some(error.to_string().into()),
+        });
+        Self { records: named.collect(), ..invalid.error.into() }
     }
 }
 
 impl From<ReplicaError> for Refusal {
     fn from(error: ReplicaError) -> Self {
-        Self { code: error.kafka_code(), message: Some(error.to_string()) }
+        Self { code: error.kafka_code(), message: Some(error.to_string()), records: Vec::new() }
     }
 }
 
@@ -101,6 +132,8 @@ pub async fn handle(
     let mut topics = Vec::with_capacity(request.topic_data.len());
     // That of the slowest topic.
     let mut fsync = false;
+    let mut validator = RecordValidator::new(handlers.replicas.unpackers());
+    let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
         let found = named.find(&image).cloned();
@@ -108,14 +141,22 @@ pub async fn handle(
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let index = data.index;
-            let appended = match (&acks, &found) {
+            let mut appended = match (&acks, &found) {
                 (Err(error), _) => Err(Refusal::from(error.clone())),
                 (_, Err(unknown)) => {
                     without_replica(handlers, &named, &data, ReplicaError::UnknownTopicOrPartition);
                     Err(unknown.clone().into())
                 }
-                (Ok(acks), Ok(known)) => append(handlers, &image, context.version, (known, &named), *acks, data).await,
+                (Ok(acks), Ok(known)) => {
+                    append(handlers, &image, &mut validator, context.version, (known, &named), *acks, data).await
+                }
             };
+            if let Err(Refusal { records, .. }) = &mut appended {
+                // A few compressed bytes can hold thousands of invalid records.
+                records.truncate(record_errors_left.max(1));
+                records.shrink_to_fit();
+                record_errors_left = record_errors_left.saturating_sub(records.len());
+            }
             partitions.push((index, appended));
         }
         topics.push((topic.name, topic.topic_id, found.ok().map(|t| t.id), partitions));
@@ -180,6 +221,7 @@ fn without_replica(
 async fn append(
     handlers: &Handlers,
     image: &MetadataImage,
+    validator: &mut RecordValidator<'_>,
     version: i16,
     (topic, named): (&TopicImage, &NamedTopic),
     acks: RequiredAcks,
@@ -203,21 +245,22 @@ async fn append(
     };
     let rules = rules(configs, image, topic, timestamp_type);
     let records = data.records.map(|r| r.into_bytes()).unwrap_or_default();
-    let (unpackers, bytes_max) = (handlers.replicas.unpackers(), rules.batch_bytes_max);
-    // Nothing comes of it only when this process ends.
-    let mut batch = packing::check(unpackers, records, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
+    let header_rules = ProduceRules { batch_bytes_max: rules.batch_bytes_max, ..Default::default() };
+    let batch = RecordBatch::from_produce(records, &header_rules)?;
     if batch.header().is_transactional() {
-        return Err(Refusal {
-            code: ErrorCode::InvalidTxnState.code(),
-            message: Some("this version has no transactions yet".to_owned()),
-        });
+        return Err(Refusal::new(ErrorCode::InvalidTxnState, "this version has no transactions yet"));
     }
     if version < ZSTD_FROM && matches!(batch.header().compression(), Ok(Compression::Zstd)) {
         return Err(ErrorCode::UnsupportedCompressionType.into());
     }
-    if let Some(packing) = Packing::of(configs, image, &topic.name) {
-        batch = packing::pack(unpackers, batch, packing, bytes_max).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
+    if timestamp_type == TimestampType::LogAppendTime && batch.header().timestamp_type() == timestamp_type {
+        return Err(Refusal::new(
+            ErrorCode::InvalidTimestamp,
+            "a producer may not set the timestamp type LogAppendTime",
+        ));
     }
+    let rules = RecordRules::new(rules, configs, image, &topic.name);
+    let batch = validator.validate(batch, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
     let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
     let appended = partition.append_as_leader(batch.into_bytes(), how)?;
@@ -283,6 +326,7 @@ fn partition_response(
             index,
             error_code: refusal.code,
             base_offset: -1,
+            record_errors: refusal.records,
             error_message: refusal.message.map(SmolStr::new),
             current_leader: hint(handlers, version, id, index, refusal.code),
             ..Default::default()

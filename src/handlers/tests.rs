@@ -1,6 +1,9 @@
 //! Every API and version that is advertised, through the bytes: what a handler answers can be written in the version it was
 //! asked in, and read again.
 
+#[path = "produce_tests.rs"]
+mod produce_tests;
+
 use super::*;
 use crate::broker::{ControllerChannel, Departures, Metadata, MetadataCell, ProducerIds, QuorumAdmin, Registration};
 use crate::config::{ServerConfig, Settings};

@@ -7,11 +7,11 @@ use super::partition::{Partition, Role};
 use super::partition_leader::diverges;
 use super::read_ahead::{FromDisk, Place};
 use super::readers::Seen;
+use super::time_search;
 use crate::storage::{EpochEndOffset, PartitionLog, ReadLimit};
 use bytes::Bytes;
-use rookery_protocol::batch::{BatchError, RecordBatch};
+use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::LeaderEpoch;
-use std::ops::Range;
 use std::sync::Arc;
 
 /// One partition's part of a fetch answer.
@@ -144,22 +144,25 @@ impl Partition {
         self.find_offset(current_leader_epoch, |_, _| Ok(FoundOffset::NONE))
     }
 
-    /// ListOffsets for a timestamp, or the largest; a batch may unpack to `limit` bytes. **Blocks.**
+    /// ListOffsets for a timestamp, or the largest; a batch may decompress to `limit` bytes. **Blocks.**
     pub fn search_by_time(
         &self,
         current_leader_epoch: LeaderEpoch,
         spec: OffsetSpec,
         limit: usize,
     ) -> Result<FoundOffset, ReplicaError> {
+        self.search_by_time_within(current_leader_epoch, spec, DecompressionLimits::of(limit))
+    }
+
+    /// The same with separate limits on decompressed bytes and on memory. **Blocks.**
+    pub(super) fn search_by_time_within(
+        &self,
+        current_leader_epoch: LeaderEpoch,
+        spec: OffsetSpec,
+        limits: DecompressionLimits,
+    ) -> Result<FoundOffset, ReplicaError> {
         self.find_offset(current_leader_epoch, |log, end| {
-            let (end, log_start) = (end?, log.offsets().log_start);
-            match spec {
-                OffsetSpec::Timestamp(ms) => first_record_reaching(log, ms, log_start..end, limit),
-                _ => match log.find_batch_of_max_timestamp(end)? {
-                    Some(batch) => record_in(log, parsed(batch)?, spec, log_start, limit),
-                    None => Ok(FoundOffset::NONE),
-                },
-            }
+            time_search::search(log, spec, log.offsets().log_start..end?, limits)
         })
     }
 
@@ -204,58 +207,6 @@ impl Partition {
 fn found_at(log: &PartitionLog, offset: i64) -> FoundOffset {
     let epoch = log.epoch_of(offset).or_else(|| log.latest_epoch().map(|e| e.epoch));
     FoundOffset { offset, timestamp_ms: -1, leader_epoch: epoch.unwrap_or(LeaderEpoch::NONE) }
-}
-
-/// The first record with a timestamp at or after the given one. A batch that the log start lies in may have had it below.
-fn first_record_reaching(
-    log: &PartitionLog,
-    ms: i64,
-    mut offsets: Range<i64>,
-    limit: usize,
-) -> Result<FoundOffset, ReplicaError> {
-    while let Some(batch) = log.find_batch_by_timestamp(ms, offsets.clone())? {
-        let batch = parsed(batch)?;
-        let last_offset = batch.last_offset();
-        let found = record_in(log, batch, OffsetSpec::Timestamp(ms), offsets.start, limit)?;
-        if found != FoundOffset::NONE {
-            return Ok(found);
-        }
-        offsets.start = last_offset + 1;
-    }
-    Ok(FoundOffset::NONE)
-}
-
-fn corrupt(error: &BatchError) -> ReplicaError {
-    ReplicaError::Storage(crate::storage::StorageError::Corrupt(error.to_string().into()))
-}
-
-fn parsed(batch: Bytes) -> Result<RecordBatch, ReplicaError> {
-    RecordBatch::parse(batch).map_err(|e| corrupt(&e))
-}
-
-/// The record that was searched for, in the batch that holds it.
-fn record_in(
-    log: &PartitionLog,
-    batch: RecordBatch,
-    spec: OffsetSpec,
-    log_start: i64,
-    limit: usize,
-) -> Result<FoundOffset, ReplicaError> {
-    let leader_epoch = log.epoch_of(batch.last_offset()).unwrap_or(LeaderEpoch::NONE);
-    let unreadable = |e: BatchError| if e.is_beyond_limit() { ReplicaError::UnpacksToMore(limit) } else { corrupt(&e) };
-    let (plain, mut best) = (batch.plain_records(limit).map_err(unreadable)?, None::<FoundOffset>);
-    for record in batch.walk(&plain) {
-        let record = record.map_err(|e| corrupt(&e))?;
-        let (offset, timestamp_ms) = (record.offset(batch.header()), record.timestamp(batch.header()));
-        let this = FoundOffset { offset, timestamp_ms, leader_epoch };
-        match spec {
-            _ if offset < log_start => {}
-            OffsetSpec::Timestamp(ms) if timestamp_ms >= ms => return Ok(this),
-            OffsetSpec::MaxTimestamp if best.is_none_or(|best| timestamp_ms > best.timestamp_ms) => best = Some(this),
-            _ => {}
-        }
-    }
-    Ok(best.unwrap_or(FoundOffset::NONE))
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@
 //! | [`fetch_session`], [`readers`] | consumers' incremental fetch sessions (KIP-227); how a partition calls who reads it |
 //! | [`read_ahead`] | reads for consumers who catch up, begun before they ask |
 //! | [`purgatory`], [`answer_budget`] | produces that wait; what answers to consumers may hold |
+//! | `time_search` | ListOffsets by timestamp |
 //! | `unpackers` | threads and memory for looking into compressed batches |
 //! | [`named_topic`] | topics as clients name them |
 //! | [`message`] | the bytes between brokers |
@@ -55,6 +56,7 @@ mod strays;
 #[cfg(test)]
 pub(crate) mod testing;
 mod throttle;
+mod time_search;
 mod unknown_producers;
 mod unpackers;
 
@@ -81,4 +83,5 @@ pub use replica_manager::delete_records::RecordsDeleted;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};
 pub use replica_manager::{ReplicaCounts, ReplicaManager, ReplicaManagerConfig};
+pub(crate) use unpackers::PLAIN_BYTES_MAX;
 pub use unpackers::Unpackers;

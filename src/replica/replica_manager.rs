@@ -560,15 +560,9 @@ impl ReplicaManager {
         match spec {
             OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
                 let _turn = self.searches.acquire().await.expect("the semaphore is never closed");
-                let search = move |limit| partition.search_by_time(current_leader_epoch, spec, limit);
+                let search = move |limits| partition.search_by_time_within(current_leader_epoch, spec, limits);
                 let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::UnpacksToMore(_));
-                let found = self.unpackers().run(search, needs_more).await;
-                if let Some(Err(error @ ReplicaError::UnpacksToMore(_))) = &found {
-                    // Clients try again and again.
-                    static TOLD: std::sync::Once = std::sync::Once::new();
-                    TOLD.call_once(|| tracing::warn!(partition = %id, %error, "a search by time cannot be answered; this is said once"));
-                }
-                found.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
+                self.unpackers().stream(search, needs_more).await.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
             }
             OffsetSpec::Earliest => partition.earliest_offset(current_leader_epoch),
             OffsetSpec::Latest => partition.latest_offset(current_leader_epoch),

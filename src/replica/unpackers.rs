@@ -1,15 +1,28 @@
-//! Where batches are unpacked: for a search by time, for a compacted topic's keys, for another codec, for a reader over HTTP.
+//! Threads and memory for decompression: to validate produced batches, to search by time, and to show
+//! records over HTTP.
 //!
-//! A few kilobytes may unpack to gigabytes, and take a core meanwhile. So it is done on threads for such work, within one part of `memory.budget`, which has a
-//! **seat** for each core (4 to 16). Work is first tried with what one seat allows; the rare batch that needs more is tried again with all of them. First come, first
-//! served, and who has a seat waits for no other memory.
+//! A few kilobytes may decompress to gigabytes and occupy a core meanwhile, so this work runs on
+//! blocking threads, within one part of `memory.budget`. That part is divided into **seats**, one per
+//! core (4 to 16). Work first runs with one seat. The rare batch that needs more memory, or that
+//! decompresses to more than [`SEAT_PLAIN_BYTES`], runs again as **large work**.
+//!
+//! Invariants:
+//! - The limits of all running work add up to at most the memory of this part.
+//! - Large work runs one at a time. A large stream leaves one seat free, so that decompression bombs
+//!   delay each other and not ordinary batches.
+//! - Work that holds a seat waits for no other memory.
 
 use crate::storage::blocking;
+use rookery_protocol::compression::DecompressionLimits;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes of memory for each that is unpacked: itself, and the codec's window or what is made of it.
+/// The most that one batch may decompress to. It bounds the time that a decompression bomb takes.
+pub(crate) const PLAIN_BYTES_MAX: usize = 1 << 30;
+/// The most that a stream may decompress to with one seat.
+const SEAT_PLAIN_BYTES: usize = 16 << 20;
+/// Bytes of memory per byte decompressed into memory: itself, and the codec's window or the result.
 const COST: usize = 2;
 pub(super) const SEATS_MIN: usize = 4;
 const SEATS_MAX: usize = 16;
@@ -18,8 +31,9 @@ const SEATS_MAX: usize = 16;
 #[derive(Clone, Debug)]
 pub struct Unpackers {
     free: Arc<Semaphore>,
+    large_work: Arc<Semaphore>,
     seats: u32,
-    plain_bytes_max: usize,
+    seat_bytes: usize,
 }
 
 impl Default for Unpackers {
@@ -29,20 +43,53 @@ impl Default for Unpackers {
 }
 
 impl Unpackers {
-    /// With so many bytes of memory.
+    /// With `bytes` of memory.
     pub fn new(bytes: usize) -> Self {
         let seats = available_parallelism().map_or(1, usize::from).clamp(SEATS_MIN, SEATS_MAX);
-        Self { free: Arc::new(Semaphore::new(seats)), seats: seats as u32, plain_bytes_max: bytes / COST }
+        Self {
+            free: Arc::new(Semaphore::new(seats)),
+            large_work: Arc::new(Semaphore::new(1)),
+            seats: seats as u32,
+            seat_bytes: bytes / COST / seats,
+        }
     }
 
-    /// Runs `work`, which is told how many bytes it may unpack; once more with the most there is, if its error says that it `needs_more`. `None`: the process is ending.
+    /// Runs `work` that decompresses into memory, passing it the most bytes it may decompress. If its
+    /// error `needs_more`, runs it again with all seats. `None` means that the process is ending.
     pub async fn run<T: Send + 'static, E: Send + 'static>(
         &self,
         work: impl FnOnce(usize) -> Result<T, E> + Clone + Send + 'static,
         needs_more: fn(&E) -> bool,
     ) -> Option<Result<T, E>> {
-        match self.with_seats(1, work.clone()).await? {
-            Err(error) if needs_more(&error) => self.with_seats(self.seats, work).await,
+        self.with_retry(self.seats, move |bytes, _| work(bytes), needs_more).await
+    }
+
+    /// Like [`run`](Self::run), for `work` that decompresses as a stream. The second attempt may
+    /// decompress [`PLAIN_BYTES_MAX`], with all seats but one.
+    pub(crate) async fn stream<T: Send + 'static, E: Send + 'static>(
+        &self,
+        work: impl FnOnce(DecompressionLimits) -> Result<T, E> + Clone + Send + 'static,
+        needs_more: fn(&E) -> bool,
+    ) -> Option<Result<T, E>> {
+        let limited = move |bytes: usize, is_large| {
+            let plain_bytes = if is_large { PLAIN_BYTES_MAX } else { SEAT_PLAIN_BYTES };
+            work(DecompressionLimits { memory_bytes: bytes * COST, ..DecompressionLimits::of(plain_bytes) })
+        };
+        self.with_retry(self.seats - 1, limited, needs_more).await
+    }
+
+    /// `work` gets its memory limit and whether it runs as large work.
+    async fn with_retry<T: Send + 'static, E: Send + 'static>(
+        &self,
+        large_seats: u32,
+        work: impl FnOnce(usize, bool) -> Result<T, E> + Clone + Send + 'static,
+        needs_more: fn(&E) -> bool,
+    ) -> Option<Result<T, E>> {
+        match self.with_seats(1, None, work.clone()).await? {
+            Err(error) if needs_more(&error) => {
+                let turn = self.large_work.clone().acquire_owned().await.ok()?;
+                self.with_seats(large_seats, Some(turn), work).await
+            }
             done => Some(done),
         }
     }
@@ -50,14 +97,15 @@ impl Unpackers {
     async fn with_seats<T: Send + 'static>(
         &self,
         seats: u32,
-        work: impl FnOnce(usize) -> T + Send + 'static,
+        large_turn: Option<OwnedSemaphorePermit>,
+        work: impl FnOnce(usize, bool) -> T + Send + 'static,
     ) -> Option<T> {
         let taken = self.free.clone().acquire_many_owned(seats).await.ok()?;
-        let limit = self.plain_bytes_max / self.seats as usize * seats as usize;
+        let limit = self.seat_bytes * seats as usize;
         blocking(move || {
-            // Whoever has asked may have gone: the work goes on, and keeps its seats until it is done.
+            // If the caller is cancelled, the work still keeps its permits until it is done.
             let _taken = taken;
-            work(limit)
+            work(limit, large_turn.is_some())
         })
         .await
     }
@@ -85,5 +133,37 @@ mod tests {
         };
         let done = join_all([1, MOST, MOST + 1].repeat(30).into_iter().map(unpack)).await;
         assert_eq!(done, [Some(Ok(1)), Some(Ok(MOST)), Some(Err(MOST))].repeat(30));
+    }
+
+    #[tokio::test]
+    async fn an_ordinary_batch_passes_any_number_of_bombs() {
+        let unpackers = Unpackers::default();
+        let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+        let gate = Arc::new(parking_lot::RwLock::new(()));
+        let closed = gate.clone();
+        let (open, opened) = std::sync::mpsc::channel::<()>();
+        let (locked, is_locked) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || {
+            let _guard = closed.write();
+            locked.send(()).unwrap();
+            let _ = opened.recv();
+        });
+        is_locked.await.unwrap();
+        let bomb = move |limits: DecompressionLimits| {
+            if limits.plain_bytes == PLAIN_BYTES_MAX {
+                started.send(()).unwrap();
+                drop(gate.read());
+            }
+            Err::<(), _>(limits.plain_bytes)
+        };
+        let for_bombs = unpackers.clone();
+        let bombs =
+            tokio::spawn(async move { join_all((0..40).map(|_| for_bombs.stream(bomb.clone(), |_| true))).await });
+        starts.recv().await.unwrap();
+        let ordinary = unpackers.stream(|limits| Ok::<_, ()>(limits.plain_bytes), |_| true);
+        let ordinary = tokio::time::timeout(std::time::Duration::from_secs(60), ordinary).await;
+        drop(open);
+        assert_eq!(ordinary, Ok(Some(Ok(SEAT_PLAIN_BYTES))));
+        assert_eq!(bombs.await.unwrap(), [Some(Err(PLAIN_BYTES_MAX)); 40]);
     }
 }

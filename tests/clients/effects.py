@@ -193,6 +193,12 @@ def check_topics():
     too_old, too_new = (cluster.refuses("InvalidTimestampError", age=age) for age in (HOUR, -HOUR // 2))
     too_large = cluster.refuses("MessageSizeTooLargeError", bytes(3000))
     check("max-message-bytes", cluster.holds, "max.message.bytes", "message.max.bytes", 2000, too_large)
+    with closing(kafka.KafkaProducer(**cluster.base, enable_idempotence=False, retries=0, compression_type="gzip")) as gzip:
+
+        def too_large_inside(topic):
+            return error_of(lambda: gzip.send(topic, bytes(3000), partition=0).get(20)) == "InvalidRecordError"
+
+        check("max-decompressed-bytes", cluster.holds, *["max.decompressed.message.bytes"] * 2, 2000, too_large_inside)
     check("timestamp-type", cluster.holds, "message.timestamp.type", "log.message.timestamp.type", "LogAppendTime", has_brokers_time)
     check("timestamp-before", cluster.holds, "message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", MINUTE, too_old)
     check("timestamp-after", cluster.holds, "message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", MINUTE, too_new)

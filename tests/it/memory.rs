@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, Role, ask};
 use rookery::storage::open_files;
-use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordBatchHeader};
 use rookery_protocol::codec::Records;
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
@@ -84,12 +84,22 @@ fn most_within(cluster: &Cluster, time: Duration) -> usize {
     most
 }
 
-/// Writes a small batch that unpacks to so many zeros: the name of the error.
-fn produce_zeros(port: u16, topic: &str, bytes: usize) -> &'static str {
+/// A small zstd batch of `count` records that each have `bytes` zeros.
+fn zeros(count: i32, bytes: usize) -> bytes::Bytes {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-    let mut batch = RecordBatchBuilder::new().compression(Compression::Zstd);
-    batch.push(i64::try_from(now).unwrap(), Some(b"key"), Some(&vec![0; bytes]), &[]);
-    let records = Some(Records::from(batch.build().unwrap().into_bytes()));
+    let mut builder = RecordBatchBuilder::new().compression(Compression::Zstd);
+    builder.push(i64::try_from(now).unwrap(), Some(b"key"), Some(&vec![0; bytes]), &[]);
+    let one = builder.build().unwrap();
+    let (head, frame) = one.bytes().split_at(HEADER_BYTES);
+    let mut batch = [head, &frame.repeat(count as usize)].concat();
+    let mut header = RecordBatchHeader { records_count: count, last_offset_delta: count - 1, ..*one.header() };
+    header.seal(&mut batch).unwrap();
+    batch.into()
+}
+
+/// Returns the name of the error.
+fn produce(port: u16, topic: &str, batch: &bytes::Bytes) -> &'static str {
+    let records = Some(Records::from(batch.clone()));
     let partition_data = vec![PartitionProduceData { index: 0, records }];
     let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
     let answer = ask(port, 9, &ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data, ..Default::default() });
@@ -105,32 +115,34 @@ fn search_by_time(port: u16, topic: &str) -> &'static str {
 }
 
 #[test]
-fn small_batches_were_unpacked_to_many_times_the_budget() {
+fn batches_that_decompress_to_more_than_the_budget_are_stored_and_searched_within_it() {
+    let large = zeros(1, BUDGET + MIB);
+    let bomb = zeros(2_000, MIB);
     let cluster = node_with_the_least_budget();
     let port = cluster.nodes[0].kafka;
-    for (topic, config) in [
-        ("compacted", "cleanup.policy=compact"),
-        ("packed", "compression.type=lz4"),
-        ("fits", "retention.ms=-1"),
-        ("bomb", "retention.ms=-1"),
-    ] {
+    for (topic, config) in
+        [("compacted", "cleanup.policy=compact"), ("packed", "compression.type=lz4"), ("plain", "retention.ms=-1")]
+    {
         cluster.rookery(
             &["topic", "create", topic, "--partitions", "1", "--replication-factor", "1", "--config", config],
             "",
         );
         cluster.leader(topic, "0");
-        // Only with all seats.
-        let bytes = if topic == "bomb" { 60 * MIB } else { 3 * MIB };
-        cluster.until("it is written", || (produce_zeros(port, topic, bytes) == "NONE").then_some(()));
+        cluster.until("it is written", || (produce(port, topic, &large) == "NONE").then_some(()));
     }
-    assert_eq!(search_by_time(port, "fits"), "NONE");
     let most = std::thread::scope(|scope| {
+        let mut clients = Vec::new();
         for _ in 0..4 {
-            scope.spawn(|| assert_eq!(produce_zeros(port, "compacted", 60 * MIB), "INVALID_RECORD"));
-            scope.spawn(|| assert_eq!(produce_zeros(port, "packed", 60 * MIB), "INVALID_RECORD"));
-            scope.spawn(|| assert_eq!(search_by_time(port, "bomb"), "KAFKA_STORAGE_ERROR"));
+            clients.push(scope.spawn(|| assert_eq!(produce(port, "compacted", &large), "NONE")));
+            clients.push(scope.spawn(|| assert_eq!(produce(port, "packed", &large), "NONE")));
+            clients.push(scope.spawn(|| assert_eq!(produce(port, "plain", &bomb), "INVALID_RECORD")));
+            clients.push(scope.spawn(|| assert_eq!(search_by_time(port, "plain"), "NONE")));
         }
-        most_within(&cluster, Duration::from_secs(2))
+        let mut most = 0;
+        while clients.iter().any(|client| !client.is_finished()) {
+            most = most.max(most_within(&cluster, Duration::from_millis(50)));
+        }
+        most
     });
     assert!(most < BUDGET, "{} MiB", most / MIB);
 }

@@ -2,6 +2,7 @@
 
 use super::header::HEADER_BYTES;
 use super::record_batch::sealed;
+use super::record_format::put_varlong;
 use super::{
     BatchError, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, RecordBatch, RecordBatchHeader, TimestampType,
 };
@@ -190,15 +191,6 @@ impl RecordBatchBuilder {
         let bytes = sealed(&mut header, &records)?;
         Ok(RecordBatch::from_parts(header, bytes))
     }
-}
-
-fn put_varlong(out: &mut Vec<u8>, value: i64) {
-    let mut zigzag = (value << 1 ^ value >> 63) as u64;
-    while zigzag >= 0x80 {
-        out.push(zigzag as u8 | 0x80);
-        zigzag >>= 7;
-    }
-    out.push(zigzag as u8);
 }
 
 fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {

@@ -164,6 +164,19 @@ impl RecordBatchHeader {
         self.max_timestamp = max_timestamp;
     }
 
+    pub(super) fn set_create_time(&mut self, max_timestamp: i64) {
+        self.attributes &= !LOG_APPEND_TIME;
+        self.max_timestamp = max_timestamp;
+    }
+
+    /// The timestamp that a consumer sees for a record with this delta.
+    pub fn record_timestamp(&self, timestamp_delta: i64) -> i64 {
+        match self.timestamp_type() {
+            TimestampType::CreateTime => self.base_timestamp.wrapping_add(timestamp_delta),
+            TimestampType::LogAppendTime => self.max_timestamp,
+        }
+    }
+
     /// Bytes of the batch, header included.
     pub fn size(&self) -> usize {
         LENGTH_OVERHEAD + self.batch_length as usize

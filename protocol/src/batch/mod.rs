@@ -11,34 +11,38 @@
 //! 17 CRC-32C of 21.. u32        43 producer id i64
 //! ```
 //!
-//! A batch is opaque after validation: only the first 21 bytes, which the checksum does not cover, are rewritten (and
-//! the timestamps, with a new checksum, for LogAppendTime). Before it is appended its records may be packed anew, by the codec that its
-//! topic asks for ([`RecordBatch::repack`]).
+//! A batch is opaque once it is validated: the log rewrites only the first 21 bytes, which the checksum
+//! does not cover, and for LogAppendTime the timestamps and the checksum.
 //!
-//! What is checked when:
+//! | step | checks | used for |
+//! |---|---|---|
+//! | [`RecordBatch::parse`], [`RecordBatches`] | structure, offsets in range | every batch |
+//! | [`RecordBatch::check`] | checksum, codec | batches from a leader or the disk |
+//! | [`RecordBatch::from_produce`] | the above; one batch, size, counts, sequence | batches from a client |
+//! | [`RecordBatch::validate_records`] | every record; corrects the largest timestamp | batches from a client |
+//! | [`ValidatedBatch::into_stored`] | size, after changing the codec or the offset deltas | batches from a client |
 //!
-//! | | structure, offsets in range | checksum, codec | one batch, counts, sequence, time | every record |
-//! |---|---|---|---|---|
-//! | [`RecordBatch::parse`], [`RecordBatches`] | yes | | | |
-//! | [`RecordBatch::check`] (from a leader or the disk) | yes | yes | | |
-//! | [`RecordBatch::from_produce`] (from a client) | yes | yes | yes | if [`ProduceRules::every_record`] |
-//!
-//! Looking at every record costs a decompression and some ten nanoseconds a record, which Kafka always pays. What it
-//! catches is a client whose checksum is right and whose records are not: those harm that topic's readers, never the
-//! log. It is needed where keys are required (compaction) and where each timestamp counts.
+//! The broker takes all these steps for every produced batch, because one malformed record under a
+//! correct checksum stops every consumer of its partition.
 
 mod builder;
 mod error;
 mod header;
 mod record;
 mod record_batch;
+mod record_format;
+mod rewrite;
+mod scan;
 #[cfg(test)]
 mod tests;
 mod validation;
+#[cfg(test)]
+mod validation_tests;
 
 pub use builder::RecordBatchBuilder;
 pub use error::BatchError;
 pub use header::{HEADER_BYTES, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, RecordBatchHeader, TimestampType};
 pub use record::{ControlRecordType, Record, RecordHeader, RecordHeaders, RecordIter, RecordRef, RecordRefs};
 pub use record_batch::{RecordBatch, RecordBatches};
-pub use validation::ProduceRules;
+pub use scan::ScannedRecord;
+pub use validation::{InvalidRecords, ProduceRules, RECORD_ERRORS_MAX, ValidatedBatch};

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use super::{BatchError, RecordBatchHeader, TimestampType};
+use super::record_format::{Cursor, Fields, RecordInput, TRAILING_BYTES};
+use super::{BatchError, RecordBatchHeader};
 
 /// A record as a view of unpacked bytes. Nothing is allocated for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,26 +29,31 @@ impl RecordRef<'_> {
 
     /// Its time there, in milliseconds since 1970.
     pub fn timestamp(&self, batch: &RecordBatchHeader) -> i64 {
-        match batch.timestamp_type() {
-            TimestampType::CreateTime => batch.base_timestamp.wrapping_add(self.timestamp_delta),
-            TimestampType::LogAppendTime => batch.max_timestamp,
-        }
+        batch.record_timestamp(self.timestamp_delta)
     }
 }
 
-/// The headers of a record, in order.
+/// The headers of a record, in order. Kafka accepts a name that is not UTF-8; this iterator yields
+/// U+FFFD in its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeaders<'a> {
     left: usize,
     bytes: Cursor<'a>,
 }
 
+impl<'a> RecordHeaders<'a> {
+    fn next_raw(&mut self) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+        self.left = self.left.checked_sub(1)?;
+        Some(self.bytes.header().expect("headers were checked when the record was read"))
+    }
+}
+
 impl<'a> Iterator for RecordHeaders<'a> {
     type Item = (&'a str, Option<&'a [u8]>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.left = self.left.checked_sub(1)?;
-        Some(self.bytes.header().expect("headers were checked when the record was read"))
+        let (name, value) = self.next_raw()?;
+        Some((std::str::from_utf8(name).unwrap_or("\u{FFFD}"), value))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -73,7 +79,7 @@ pub struct Record {
 /// A header of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// Its name.
+    /// Its name, with U+FFFD for bytes that are not UTF-8.
     pub key: SmolStr,
     /// Its value.
     pub value: Option<Bytes>,
@@ -143,7 +149,7 @@ impl<'a> Iterator for RecordRefs<'a> {
             return None;
         }
         let record = match self.bytes.record() {
-            _ if at_end => Err(BatchError::MalformedRecord { index, what: "there are bytes behind the last record" }),
+            _ if at_end => Err(BatchError::MalformedRecord { index, what: TRAILING_BYTES }),
             Ok(record) => Ok(record),
             Err(what) => Err(BatchError::MalformedRecord { index, what }),
         };
@@ -198,79 +204,29 @@ impl Iterator for RecordIter {
     }
 }
 
-fn own(batch: &RecordBatchHeader, plain: &Bytes, record: RecordRef<'_>) -> Record {
+fn own(batch: &RecordBatchHeader, plain: &Bytes, mut record: RecordRef<'_>) -> Record {
     let slice = |part: Option<&[u8]>| part.map(|part| plain.slice_ref(part));
     Record {
         offset: record.offset(batch),
         timestamp: record.timestamp(batch),
         key: slice(record.key),
         value: slice(record.value),
-        headers: record.headers.map(|(key, value)| RecordHeader { key: key.into(), value: slice(value) }).collect(),
+        headers: std::iter::from_fn(|| record.headers.next_raw())
+            .map(|(key, value)| RecordHeader { key: String::from_utf8_lossy(key).into(), value: slice(value) })
+            .collect(),
     }
 }
 
-/// The rest of some unpacked bytes. Its errors say what is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Cursor<'a>(&'a [u8]);
-
-const TRUNCATED: &str = "it ends too early";
-
 impl<'a> Cursor<'a> {
-    fn take(&mut self, length: usize) -> Result<&'a [u8], &'static str> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(TRUNCATED)?;
-        self.0 = rest;
-        Ok(taken)
-    }
-
-    /// A zigzag number of at most 64 bits.
-    fn varlong(&mut self) -> Result<i64, &'static str> {
-        let mut value = 0u64;
-        for shift in (0..70).step_by(7) {
-            let byte = self.take(1)?[0];
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
-            }
-        }
-        Err("a variable-length number has too many bits")
-    }
-
-    /// A zigzag number of at most 32 bits.
-    fn varint(&mut self) -> Result<i32, &'static str> {
-        i32::try_from(self.varlong()?).map_err(|_| "a variable-length number has too many bits")
-    }
-
-    fn nullable(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
-        match self.varint()? {
-            -1 => Ok(None),
-            length => Ok(Some(self.take(usize::try_from(length).map_err(|_| "a length is negative")?)?)),
-        }
-    }
-
-    fn header(&mut self) -> Result<(&'a str, Option<&'a [u8]>), &'static str> {
-        let key = self.nullable()?.ok_or("a header has no name")?;
-        let key = std::str::from_utf8(key).map_err(|_| "the name of a header is not UTF-8")?;
-        Ok((key, self.nullable()?))
-    }
-
     fn record(&mut self) -> Result<RecordRef<'a>, &'static str> {
-        let length = usize::try_from(self.varint()?).map_err(|_| "its length is negative")?;
+        let length = self.record_length()?;
         let mut body = Cursor(self.take(length)?);
-        body.take(1)?; // attributes: none are defined
-        let timestamp_delta = body.varlong()?;
-        let offset_delta = body.varint()?;
+        let Fields { timestamp_delta, offset_delta, key, value, header_count } = body.fields()?;
         if offset_delta < 0 {
             return Err("its offset lies before its batch");
         }
-        let (key, value) = (body.nullable()?, body.nullable()?);
-        let left = usize::try_from(body.varint()?).map_err(|_| "the number of its headers is negative")?;
-        let headers = RecordHeaders { left, bytes: body };
-        for _ in 0..left {
-            body.header()?;
-        }
-        if !body.0.is_empty() {
-            return Err("it is shorter than its length");
-        }
+        let headers = RecordHeaders { left: header_count, bytes: body };
+        body.skip_headers(header_count)?;
         Ok(RecordRef { timestamp_delta, offset_delta, key, value, headers })
     }
 }

@@ -5,7 +5,6 @@ use bytes::{Bytes, BytesMut};
 use super::header::{ATTRIBUTES_AT, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT};
 use super::record::{RecordIter, RecordRefs};
 use super::{BatchError, RecordBatchHeader};
-use crate::compression::Compression;
 
 /// One batch: its header, read once, and all its bytes, header included.
 ///
@@ -102,21 +101,24 @@ impl RecordBatch {
     #[must_use]
     pub fn assign_append_time(mut self, timestamp: i64) -> Self {
         self.header.set_append_time(timestamp);
+        self.with_header_timestamps()
+    }
+
+    /// The batch marked as CreateTime, with this largest timestamp. It is copied only if that is a change.
+    pub(super) fn assign_create_time(mut self, max_timestamp: i64) -> Self {
+        let before = self.header;
+        self.header.set_create_time(max_timestamp);
+        if self.header == before { self } else { self.with_header_timestamps() }
+    }
+
+    /// Writes the header's timestamp type and largest timestamp into the bytes, with a new checksum.
+    fn with_header_timestamps(mut self) -> Self {
         let mut bytes = own(self.bytes);
         bytes[ATTRIBUTES_AT..][..2].copy_from_slice(&self.header.attributes.to_be_bytes());
-        bytes[MAX_TIMESTAMP_AT..][..8].copy_from_slice(&timestamp.to_be_bytes());
+        bytes[MAX_TIMESTAMP_AT..][..8].copy_from_slice(&self.header.max_timestamp.to_be_bytes());
         self.header.crc = crc32c::crc32c(&bytes[ATTRIBUTES_AT..]);
         bytes[CRC_AT..][..4].copy_from_slice(&self.header.crc.to_be_bytes());
         Self { bytes: bytes.freeze(), ..self }
-    }
-
-    /// The batch with its records packed by another codec, where they unpack to at most `limit` bytes. Everything else of it stays, and the
-    /// checksum is new.
-    pub fn repack(self, codec: Compression, level: Option<i32>, limit: usize) -> Result<Self, BatchError> {
-        let records = codec.compress_at(&self.plain_records(limit)?, level)?;
-        let mut header = self.header;
-        header.set_compression(codec);
-        Ok(Self { bytes: sealed(&mut header, &records)?, header })
     }
 
     /// The records, unpacked to at most `limit` bytes, each borrowed from them.

@@ -1,13 +1,19 @@
 //! What a batch from a client must hold (Kafka's `LogValidator` and `ProduceRequest.validateRecords`).
 
-use std::ops::RangeInclusive;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
+use thiserror::Error;
 
-use super::{BatchError, NO_SEQUENCE, RecordBatch, RecordBatches, TimestampType};
+use super::rewrite::Rewrite;
+use super::{BatchError, HEADER_BYTES, NO_SEQUENCE, RecordBatch, RecordBatches, TimestampType};
+use crate::compression::{Compression, DecompressionLimits};
 
 /// Timestamp of a record that has none: Kafka lets it pass every range.
 const NO_TIMESTAMP: i64 = -1;
+
+/// Validation stops at this many invalid records in one batch.
+pub const RECORD_ERRORS_MAX: usize = 1000;
 
 /// What the topic asks of a produced batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,8 +45,66 @@ impl Default for ProduceRules {
     }
 }
 
+/// Why [`RecordBatch::validate_records`] refuses a batch.
+#[derive(Debug, Error)]
+#[error("{error}")]
+#[non_exhaustive]
+pub struct InvalidRecords {
+    /// The error that decides the error code. As in Kafka, an invalid timestamp outranks a missing key.
+    pub error: BatchError,
+    /// The index in the batch and the error of each invalid record, in order (KIP-467). Empty if the
+    /// fault is not in one record.
+    pub records: Vec<(usize, BatchError)>,
+}
+
+impl From<BatchError> for InvalidRecords {
+    fn from(error: BatchError) -> Self {
+        Self { error, records: Vec::new() }
+    }
+}
+
+/// A produced batch whose records are all valid.
+#[derive(Clone, Debug)]
+pub struct ValidatedBatch {
+    /// Its header has the largest timestamp of its records.
+    batch: RecordBatch,
+    plain_bytes: usize,
+    has_consecutive_offsets: bool,
+}
+
+impl ValidatedBatch {
+    /// The size of the records when decompressed.
+    pub fn plain_bytes(&self) -> usize {
+        self.plain_bytes
+    }
+
+    /// Whether [`into_stored`](Self::into_stored) has to encode the records again.
+    pub fn needs_rewrite(&self, codec: Compression) -> bool {
+        !self.has_consecutive_offsets || self.batch.header().compression().ok() != Some(codec)
+    }
+
+    /// The batch as the log stores it: in `codec`, with the offset deltas 0, 1, 2 and so on. Like
+    /// Kafka, this renumbers records instead of refusing them, because some old clients get the deltas
+    /// wrong. A rewritten batch may have `batch_bytes_max` bytes.
+    pub fn into_stored(
+        self,
+        codec: Compression,
+        level: Option<i32>,
+        batch_bytes_max: usize,
+        limits: DecompressionLimits,
+    ) -> Result<RecordBatch, BatchError> {
+        if !self.needs_rewrite(codec) {
+            return Ok(self.batch);
+        }
+        let plain_bytes = self.has_consecutive_offsets.then_some(self.plain_bytes);
+        let renumber = !self.has_consecutive_offsets;
+        self.batch.rewrite(&Rewrite { codec, level, renumber, plain_bytes, batch_bytes_max, limits })
+    }
+}
+
 impl RecordBatch {
-    /// The one batch that a produce request carries for a partition, checked in one pass.
+    /// The one batch that a produce request carries for a partition, with its checksum and header
+    /// checked. If the rules ask for every record, the records must also be valid and numbered in order.
     pub fn from_produce(records: Bytes, rules: &ProduceRules) -> Result<Self, BatchError> {
         let mut batches = RecordBatches::new(records);
         let batch = batches.next().ok_or(BatchError::NotOneBatch)??;
@@ -55,7 +119,11 @@ impl RecordBatch {
         batch.check()?;
         batch.check_produced_header(rules)?;
         if rules.every_record || rules.keys_required {
-            batch.check_records(rules)?;
+            let limits = DecompressionLimits::of(rules.plain_bytes_max);
+            let scanned = batch.check_records(rules, limits).map_err(|invalid| invalid.error)?;
+            if let Some(index) = scanned.first_misnumbered {
+                return Err(BatchError::MalformedRecord { index, what: "its offset is not the next one" });
+            }
         }
         Ok(batch)
     }
@@ -83,27 +151,67 @@ impl RecordBatch {
         Ok(())
     }
 
-    /// Every record parses, offsets are 0, 1, 2, …, as many as the header says, nothing behind them, keys where
-    /// required.
-    fn check_records(&self, rules: &ProduceRules) -> Result<(), BatchError> {
-        let plain = self.plain_records(rules.plain_bytes_max)?;
-        let created = self.header().timestamp_type() == TimestampType::CreateTime;
-        let mut walk = self.walk(&plain);
-        let mut index = 0;
-        while let Some(record) = walk.next().transpose()? {
-            if record.offset_delta as usize != index {
-                return Err(BatchError::MalformedRecord { index, what: "its offset is not the next one" });
-            }
-            if rules.keys_required && record.key.is_none() {
-                return Err(BatchError::MissingKey { index });
-            }
-            if created {
-                check_timestamp(self.header().base_timestamp.wrapping_add(record.timestamp_delta), rules)?;
-            }
-            index += 1;
-        }
-        Ok(())
+    /// Checks every record of a produced batch, decompressing it as a stream within `limits`: the
+    /// framing is one that all clients read, each record parses, there are as many as the header says,
+    /// and keys and timestamps are as `rules` asks.
+    ///
+    /// Clients cannot be trusted with the header's largest timestamp and timestamp type. The result is
+    /// marked CreateTime and has the largest timestamp of its records.
+    pub fn validate_records(
+        self,
+        rules: &ProduceRules,
+        limits: DecompressionLimits,
+    ) -> Result<ValidatedBatch, InvalidRecords> {
+        let scanned = self.check_records(rules, limits)?;
+        Ok(ValidatedBatch {
+            batch: self.assign_create_time(scanned.max_timestamp),
+            plain_bytes: scanned.plain_bytes,
+            has_consecutive_offsets: scanned.first_misnumbered.is_none(),
+        })
     }
+
+    fn check_records(&self, rules: &ProduceRules, limits: DecompressionLimits) -> Result<Scanned, InvalidRecords> {
+        let header = self.header();
+        header.compression()?.check_framing(&self.bytes()[HEADER_BYTES..]).map_err(BatchError::from)?;
+        let mut max_timestamp = NO_TIMESTAMP;
+        let mut first_misnumbered = None;
+        let mut records = Vec::new();
+        let scanned = self.scan_records(limits, |record| {
+            let index = record.index;
+            let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
+            max_timestamp = max_timestamp.max(timestamp);
+            if usize::try_from(record.offset_delta) != Ok(index) {
+                first_misnumbered.get_or_insert(index);
+            }
+            if rules.keys_required && !record.has_key {
+                records.push((index, BatchError::MissingKey { index }));
+            } else if let Err(error) = check_timestamp(timestamp, rules) {
+                records.push((index, error));
+            }
+            if records.len() < RECORD_ERRORS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        let plain_bytes = scanned.map_err(|error| match error {
+            BatchError::MalformedRecord { index, what } if (index as i64) < i64::from(header.records_count) => {
+                InvalidRecords { error, records: vec![(index, BatchError::MalformedRecord { index, what })] }
+            }
+            error => error.into(),
+        })?;
+        let Some(&(index, _)) = records.first() else {
+            return Ok(Scanned { plain_bytes, max_timestamp, first_misnumbered });
+        };
+        let invalid_timestamp = records.iter().find_map(|(_, error)| match error {
+            BatchError::Timestamp(timestamp) => Some(BatchError::Timestamp(*timestamp)),
+            _ => None,
+        });
+        Err(InvalidRecords { error: invalid_timestamp.unwrap_or(BatchError::MissingKey { index }), records })
+    }
+}
+
+/// What a pass over valid records has found.
+struct Scanned {
+    plain_bytes: usize,
+    max_timestamp: i64,
+    first_misnumbered: Option<usize>,
 }
 
 fn check_timestamp(timestamp: i64, rules: &ProduceRules) -> Result<(), BatchError> {

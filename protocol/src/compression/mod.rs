@@ -1,16 +1,33 @@
 //! The four codecs of record batches, as Kafka's clients frame them.
 //!
-//! In: the records of one batch. Out: the same, smaller or larger; never more than the caller's limit, so that a few
-//! kilobytes cannot unfold into gigabytes. The broker stores batches as they were sent, unless their topic asks for another
-//! codec; it only unpacks for that, and where it must look inside.
+//! In: the records of one batch. Out: the same records compressed or decompressed, always as a stream
+//! and never beyond the caller's limits, so that a few kilobytes cannot take gigabytes of memory.
+//!
+//! | file | what |
+//! |---|---|
+//! | `decompressor` | the stream of decompressed chunks, and its limits |
+//! | `workspace` | the memory that it reuses |
+//! | `lz4`, `xerial`, `zstd_frames` | the framing of each codec |
 
+mod decompressor;
+mod lz4;
+#[cfg(test)]
+mod tests;
+mod workspace;
 mod xerial;
+mod zstd_frames;
 
-use std::io::{Read, Write};
+use std::io::{self, Write};
 
 use bytes::Bytes;
-use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use thiserror::Error;
+
+pub use decompressor::DecompressionLimits;
+pub(crate) use decompressor::Decompressor;
+
+/// A window of 2 MiB, as at zstd's default level. It bounds the encoder's memory at high levels.
+const ZSTD_WINDOW_LOG: u32 = 21;
 
 /// How the records of a batch are packed: the lowest three bits of its attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -77,118 +94,84 @@ impl Compression {
 
     /// Pack at a level, which only gzip (0 to 9) and zstd have; beyond their ranges the nearest counts.
     pub fn compress_at(self, plain: &[u8], level: Option<i32>) -> Result<Vec<u8>, CompressionError> {
-        let packed = match self {
-            Self::None => Ok(plain.to_vec()),
-            Self::Gzip => {
-                let level = level.map(|level| flate2::Compression::new(level.clamp(0, 9).unsigned_abs()));
-                gzip(plain, level.unwrap_or_default())
-            }
-            Self::Snappy => xerial::compress(plain),
-            Self::Lz4 => lz4(plain),
-            Self::Zstd => zstd::encode_all(plain, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)),
-        };
-        packed.map_err(|source| CompressionError::Codec { compression: self, source })
+        let mut compressed = Vec::new();
+        self.compress_into(&mut compressed, level, plain.len(), |encoder| encoder.write_all(plain))
+            .map_err(|source| CompressionError::Codec { compression: self, source })?;
+        Ok(compressed)
     }
 
-    /// Unpack to at most `limit` bytes. Uncompressed bytes come back as they are, whatever the limit.
-    ///
-    /// Memory stays within twice the limit and the codec's own window. For zstd that is what the frame declares, up to
-    /// 128 MiB of address space that is touched only as data fills it; a smaller cap would refuse what Kafka's
-    /// producers make at high levels.
-    pub fn decompress(self, packed: &Bytes, limit: usize) -> Result<Bytes, CompressionError> {
-        let codec_error = |source| CompressionError::Codec { compression: self, source };
-        let plain = match self {
-            Self::None => return Ok(packed.clone()),
-            Self::Gzip => read_bounded(flate2::bufread::MultiGzDecoder::new(&packed[..]), limit),
-            Self::Snappy => xerial::decompress(packed, limit),
-            Self::Lz4 => read_bounded(FrameDecoder::new(&packed[..]), limit),
-            Self::Zstd => zstd::Decoder::with_buffer(&packed[..]).and_then(|decoder| read_bounded(decoder, limit)),
-        };
-        match plain.map_err(codec_error)? {
-            Some(plain) => Ok(plain.into()),
-            None => Err(CompressionError::TooLarge { compression: self, limit }),
+    /// Compresses into `out` what `write` writes, which must be exactly `plain_bytes`.
+    pub(crate) fn compress_into(
+        self,
+        mut out: impl Write,
+        level: Option<i32>,
+        plain_bytes: usize,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
+        match self {
+            Self::None => write(&mut out),
+            Self::Gzip => {
+                let level = level.map(|level| flate2::Compression::new(level.clamp(0, 9).unsigned_abs()));
+                let mut encoder = flate2::write::GzEncoder::new(out, level.unwrap_or_default());
+                write(&mut encoder)?;
+                encoder.finish().map(drop)
+            }
+            Self::Snappy => {
+                let mut encoder = xerial::writer(out)?;
+                write(&mut encoder)?;
+                encoder.flush()
+            }
+            Self::Lz4 => {
+                // Kafka's own reader takes independent blocks only.
+                let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
+                let mut encoder = FrameEncoder::with_frame_info(frame, out);
+                write(&mut encoder)?;
+                Ok(encoder.try_finish()?)
+            }
+            Self::Zstd => {
+                let mut encoder = zstd::Encoder::new(out, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL))?;
+                // The encoder sizes its tables for the smaller of the input and the window.
+                encoder.set_pledged_src_size(Some(plain_bytes as u64))?;
+                encoder.window_log(ZSTD_WINDOW_LOG)?;
+                write(&mut encoder)?;
+                encoder.finish().map(drop)
+            }
         }
+    }
+
+    /// Decompresses into memory, to at most `limit` bytes. Uncompressed bytes come back as they are,
+    /// whatever the limit. Memory stays within twice the limit, plus the codec's buffer.
+    pub fn decompress(self, packed: &Bytes, limit: usize) -> Result<Bytes, CompressionError> {
+        if self == Self::None {
+            return Ok(packed.clone());
+        }
+        let mut decompressor = Decompressor::new(self, packed, DecompressionLimits::of(limit));
+        let mut plain = Vec::new();
+        loop {
+            let chunk = decompressor.chunk()?;
+            let length = chunk.len();
+            if length == 0 {
+                return Ok(plain.into());
+            }
+            plain.extend_from_slice(chunk);
+            decompressor.consume(length);
+        }
+    }
+
+    /// Fails for framing that this module can decompress but a Kafka client cannot.
+    pub(crate) fn check_framing(self, compressed: &[u8]) -> Result<(), CompressionError> {
+        let checked = match self {
+            Self::None | Self::Gzip => Ok(()),
+            Self::Snappy => xerial::check_version(compressed),
+            Self::Lz4 => lz4::Frame::parse(compressed).map(drop),
+            Self::Zstd => zstd_frames::window_bytes(compressed).map(drop),
+        };
+        checked.map_err(|source| CompressionError::Codec { compression: self, source })
     }
 }
 
 impl std::fmt::Display for Compression {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name())
-    }
-}
-
-fn gzip(plain: &[u8], level: flate2::Compression) -> std::io::Result<Vec<u8>> {
-    let mut out = flate2::write::GzEncoder::new(Vec::new(), level);
-    out.write_all(plain)?;
-    out.finish()
-}
-
-fn lz4(plain: &[u8]) -> std::io::Result<Vec<u8>> {
-    // Kafka's own reader takes independent blocks only.
-    let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
-    let mut out = FrameEncoder::with_frame_info(frame, Vec::new());
-    out.write_all(plain)?;
-    Ok(out.finish()?)
-}
-
-/// Everything that `source` gives, or None if that is more than `limit` bytes.
-fn read_bounded(source: impl Read, limit: usize) -> std::io::Result<Option<Vec<u8>>> {
-    let mut plain = Vec::new();
-    source.take(limit as u64 + 1).read_to_end(&mut plain)?;
-    Ok((plain.len() <= limit).then_some(plain))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn text() -> Vec<u8> {
-        (0..40_000u32).flat_map(|n| (n / 7).to_be_bytes()).collect()
-    }
-
-    #[test]
-    fn every_codec_gives_back_what_it_got() {
-        for compression in Compression::ALL {
-            for plain in [text(), b"short".to_vec(), vec![]] {
-                let packed = Bytes::from(compression.compress(&plain).expect("packs"));
-                let unpacked = compression.decompress(&packed, plain.len()).expect("unpacks");
-                assert_eq!(unpacked, plain, "{compression}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_bomb_stops_at_the_limit() {
-        let bomb = vec![0; 8 << 20];
-        for compression in &Compression::ALL[1..] {
-            let packed = Bytes::from(compression.compress(&bomb).expect("packs"));
-            let result = compression.decompress(&packed, 1 << 20);
-            assert!(matches!(result, Err(CompressionError::TooLarge { .. })), "{compression}: {result:?}");
-        }
-    }
-
-    #[test]
-    fn damage_is_an_error() {
-        for compression in &Compression::ALL[1..] {
-            let mut packed = compression.compress(&text()).expect("packs");
-            packed.truncate(packed.len() / 2);
-            let result = compression.decompress(&packed.into(), 1 << 20);
-            assert!(matches!(result, Err(CompressionError::Codec { .. })), "{compression}");
-            let garbage = compression.decompress(&Bytes::from_static(b"\x7f not packed at all"), 1 << 20);
-            assert!(garbage.is_err(), "{compression}");
-        }
-    }
-
-    #[test]
-    fn a_snappy_block_is_not_believed_beyond_what_it_can_hold() {
-        let claims_a_gigabyte = Bytes::from_static(&[0x80, 0x80, 0x80, 0x80, 0x04, 0, 0]);
-        let result = Compression::Snappy.decompress(&claims_a_gigabyte, usize::MAX);
-        assert!(matches!(result, Err(CompressionError::Codec { .. })), "{result:?}");
-    }
-
-    #[test]
-    fn snappy_without_framing_is_read_too() {
-        let raw = snap::raw::Encoder::new().compress_vec(&text()).expect("packs");
-        assert_eq!(Compression::Snappy.decompress(&raw.into(), 1 << 20).expect("unpacks"), text());
     }
 }

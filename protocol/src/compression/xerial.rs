@@ -4,10 +4,9 @@
 //! of four bytes and one raw snappy block of at most 32 KiB. Some clients send one raw block without framing; that is
 //! read as well.
 
-use std::io::{Error, ErrorKind};
+use std::io::{BufWriter, Error, ErrorKind, Write};
 
-use bytes::Buf;
-use snap::raw::{Decoder, Encoder, decompress_len};
+use snap::raw::{Encoder, decompress_len};
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const HEADER_BYTES: usize = 16;
@@ -15,55 +14,78 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// An element of a snappy block makes at most 64 bytes out of three: a block that claims more lies.
 const EXPANSION_MAX: usize = 32;
 
-/// Pack with framing.
-pub(super) fn compress(plain: &[u8]) -> Result<Vec<u8>, Error> {
-    let mut out = Vec::with_capacity(HEADER_BYTES + plain.len() / 2);
-    out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&1u32.to_be_bytes());
-    out.extend_from_slice(&1u32.to_be_bytes());
-    let mut encoder = Encoder::new();
-    for block in plain.chunks(BLOCK_BYTES) {
-        let packed = encoder.compress_vec(block)?;
-        out.extend_from_slice(&(packed.len() as u32).to_be_bytes());
-        out.extend_from_slice(&packed);
-    }
-    Ok(out)
+/// Writes the header to `out`, and returns a writer that turns its input into framed blocks.
+pub(super) fn writer<W: Write>(mut out: W) -> Result<BufWriter<BlockWriter<W>>, Error> {
+    out.write_all(&MAGIC)?;
+    out.write_all(&1u32.to_be_bytes())?;
+    out.write_all(&1u32.to_be_bytes())?;
+    Ok(BufWriter::with_capacity(BLOCK_BYTES, BlockWriter { out, encoder: Encoder::new() }))
 }
 
-/// Unpack with or without framing; None if more than `limit` bytes would come out.
-pub(super) fn decompress(packed: &[u8], limit: usize) -> Result<Option<Vec<u8>>, Error> {
-    let mut plain = Vec::new();
-    if !packed.starts_with(&MAGIC) {
-        return Ok(append_block(packed, &mut plain, limit)?.then_some(plain));
-    }
-    let truncated = || Error::new(ErrorKind::UnexpectedEof, "the xerial framing ends inside a block");
-    let mut rest = packed.get(HEADER_BYTES..).ok_or_else(truncated)?;
-    while !rest.is_empty() {
-        if rest.len() < 4 {
-            return Err(truncated());
-        }
-        let length = rest.get_u32() as usize;
-        let block = rest.get(..length).ok_or_else(truncated)?;
-        if !append_block(block, &mut plain, limit)? {
-            return Ok(None);
-        }
-        rest.advance(length);
-    }
-    Ok(Some(plain))
+/// Writes one block per call.
+pub(super) struct BlockWriter<W> {
+    out: W,
+    encoder: Encoder,
 }
 
-/// False if the block would go beyond the limit. It says its size in front, and is believed only as far as it can be
-/// true.
-fn append_block(block: &[u8], plain: &mut Vec<u8>, limit: usize) -> Result<bool, Error> {
-    let (start, length) = (plain.len(), decompress_len(block)?);
-    if length > block.len().saturating_mul(EXPANSION_MAX) {
-        return Err(Error::new(ErrorKind::InvalidData, "a snappy block claims more than it can hold"));
+impl<W: Write> Write for BlockWriter<W> {
+    fn write(&mut self, plain: &[u8]) -> Result<usize, Error> {
+        let plain = &plain[..plain.len().min(BLOCK_BYTES)];
+        let block = self.encoder.compress_vec(plain)?;
+        self.out.write_all(&(block.len() as u32).to_be_bytes())?;
+        self.out.write_all(&block)?;
+        Ok(plain.len())
     }
-    if length > limit - start {
-        return Ok(false);
+
+    fn flush(&mut self) -> Result<(), Error> {
+        self.out.flush()
     }
-    plain.resize(start + length, 0);
-    let written = Decoder::new().decompress(block, &mut plain[start..])?;
-    plain.truncate(start + written);
-    Ok(true)
+}
+
+/// Fails for a framing version that snappy-java refuses.
+pub(super) fn check_version(compressed: &[u8]) -> Result<(), Error> {
+    let version = compressed.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk).copied().map(i32::from_be_bytes);
+    if version.is_some_and(|version| version < 1) {
+        return Err(Error::new(ErrorKind::InvalidData, "the xerial framing has a version below 1"));
+    }
+    Ok(())
+}
+
+/// The raw blocks of snappy data, with or without framing.
+pub(super) enum Blocks<'a> {
+    Raw(Option<&'a [u8]>),
+    /// What follows the header; `None` if the header is truncated.
+    Framed(Option<&'a [u8]>),
+}
+
+impl<'a> Blocks<'a> {
+    pub fn new(compressed: &'a [u8]) -> Self {
+        if compressed.starts_with(&MAGIC) {
+            Self::Framed(compressed.get(HEADER_BYTES..))
+        } else {
+            Self::Raw(Some(compressed))
+        }
+    }
+
+    /// The next block and the size that it decompresses to.
+    pub fn next_block(&mut self) -> Result<Option<(&'a [u8], usize)>, Error> {
+        let truncated = || Error::new(ErrorKind::UnexpectedEof, "the xerial framing ends inside a block");
+        let block = match self {
+            Self::Raw(block) => block.take(),
+            Self::Framed(Some([])) => None,
+            Self::Framed(rest) => {
+                let (length, after) = rest.and_then(<[u8]>::split_first_chunk).ok_or_else(truncated)?;
+                let (block, after) =
+                    after.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(truncated)?;
+                *rest = Some(after);
+                Some(block)
+            }
+        };
+        let Some(block) = block else { return Ok(None) };
+        let length = decompress_len(block)?;
+        if length > block.len().saturating_mul(EXPANSION_MAX) {
+            return Err(Error::new(ErrorKind::InvalidData, "a snappy block claims more than it can hold"));
+        }
+        Ok(Some((block, length)))
+    }
 }

@@ -1,6 +1,6 @@
 //! ListOffsets by timestamp: the time index finds the chunk, the batches' headers find the batch.
 //!
-//! Answers are batches. Which record inside carries the timestamp is for whoever can decompress: the room of the wire.
+//! The results are batches. The caller decompresses them to find the record.
 
 use super::super::batch_header::header_of;
 use super::super::error::StorageError;
@@ -29,15 +29,31 @@ impl PartitionLog {
         timestamp_ms: i64,
         offsets: Range<i64>,
     ) -> Result<Option<Bytes>, StorageError> {
+        self.search_by_timestamp(timestamp_ms, offsets, |batch| {
+            header_of(batch).is_ok_and(|header| header.max_timestamp >= timestamp_ms).then(|| batch.clone())
+        })
+    }
+
+    /// Passes each batch within `offsets` that may have a record at or after the timestamp to `find`, until
+    /// that returns something. **Blocks.**
+    ///
+    /// Older releases stored the header's largest timestamp as the producer sent it. Some producers leave
+    /// it unset or send the last record's, so it alone does not rule a batch out.
+    pub(crate) fn search_by_timestamp<T>(
+        &self,
+        timestamp_ms: i64,
+        offsets: Range<i64>,
+        mut find: impl FnMut(&Bytes) -> Option<T>,
+    ) -> Result<Option<T>, StorageError> {
         let bounds = self.bounds(offsets)?;
         let from = self.first_chunk_reaching(timestamp_ms, bounds)?;
         let mut found = None;
         self.scan(from, bounds.upper, |header, batch| {
-            let reached = header.max_timestamp >= timestamp_ms;
-            if reached {
-                found = Some(batch.clone());
+            let is_understated = header.max_timestamp < header.record_timestamp(0);
+            if is_understated || header.max_timestamp >= timestamp_ms {
+                found = find(batch);
             }
-            !reached
+            found.is_none()
         })?;
         Ok(found)
     }

@@ -1,0 +1,243 @@
+//! [`Decompressor`]: the records of a batch as a stream of chunks, within limits on size and memory.
+//!
+//! | codec | memory besides a buffer of 1 MiB |
+//! |---|---|
+//! | none | nothing, not even the buffer |
+//! | gzip | a window of 32 KiB |
+//! | snappy | one block: 32 KiB with xerial framing, otherwise all the records |
+//! | lz4 | one block: at most 4 MiB |
+//! | zstd | the window that the frame declares, or the records if they are smaller |
+
+use std::io::{Error, ErrorKind, Read};
+use std::ops::Range;
+
+use lz4_flex::block::{DecompressError, decompress_into};
+use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name};
+
+use super::workspace::{BUFFER_BYTES, Workspace};
+use super::{Compression, CompressionError, lz4, xerial, zstd_frames};
+
+/// Small enough to stay in the processor's cache until it has been parsed.
+const READ_BYTES: usize = 64 << 10;
+
+/// What one decompression may cost. Uncompressed data is not limited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DecompressionLimits {
+    /// Bytes of output, which bounds the time. More is [`CompressionError::TooLarge`].
+    pub plain_bytes: usize,
+    /// Bytes of the codec's window or block. More is [`CompressionError::TooLarge`].
+    pub memory_bytes: usize,
+    /// Bytes of one record, where records are parsed (`max.decompressed.message.bytes`).
+    pub record_bytes: usize,
+}
+
+impl DecompressionLimits {
+    /// Allows any data that decompresses to at most `plain_bytes`.
+    pub const fn of(plain_bytes: usize) -> Self {
+        Self { plain_bytes, memory_bytes: plain_bytes, record_bytes: usize::MAX }
+    }
+}
+
+enum Source<'a> {
+    Finished,
+    Reader(Box<dyn Read + 'a>),
+    Snappy(xerial::Blocks<'a>),
+    Lz4(lz4::Frame<'a>),
+    Zstd { input: InBuffer<'a>, is_in_frame: bool },
+}
+
+/// Reads like a `BufRead`. It must not be used after an error.
+pub(crate) struct Decompressor<'a> {
+    compression: Compression,
+    limits: DecompressionLimits,
+    source: Source<'a>,
+    workspace: Workspace,
+    /// Output that has not been consumed is either a part of the input...
+    unread_input: &'a [u8],
+    /// ...or a part of the workspace's buffer.
+    unread_buffer: Range<usize>,
+    produced: usize,
+}
+
+impl<'a> Decompressor<'a> {
+    pub fn new(compression: Compression, compressed: &'a [u8], mut limits: DecompressionLimits) -> Self {
+        let source = match compression {
+            Compression::None => {
+                limits = DecompressionLimits::of(usize::MAX);
+                Source::Finished
+            }
+            Compression::Gzip => Source::Reader(Box::new(flate2::bufread::MultiGzDecoder::new(compressed))),
+            Compression::Snappy => Source::Snappy(xerial::Blocks::new(compressed)),
+            Compression::Lz4 => match lz4::Frame::parse(compressed) {
+                Ok(frame) => Source::Lz4(frame),
+                // Produce refuses such frames, but a log from an older release may contain them.
+                Err(_) => Source::Reader(Box::new(lz4_flex::frame::FrameDecoder::new(compressed))),
+            },
+            Compression::Zstd => {
+                if zstd_frames::window_bytes(compressed).unwrap_or(usize::MAX) > limits.memory_bytes {
+                    // Only as much of the window is touched as there is output.
+                    limits.plain_bytes = limits.plain_bytes.min(limits.memory_bytes);
+                }
+                Source::Zstd { input: InBuffer::around(compressed), is_in_frame: false }
+            }
+        };
+        let (workspace, unread_input) = match compression {
+            Compression::None => (Workspace::default(), compressed),
+            _ => (Workspace::acquire(), &[][..]),
+        };
+        Self { compression, limits, source, workspace, unread_input, unread_buffer: 0..0, produced: unread_input.len() }
+    }
+
+    /// The next bytes of output; empty at the end.
+    #[inline]
+    pub fn chunk(&mut self) -> Result<&[u8], CompressionError> {
+        if self.unread().is_empty() {
+            self.refill()?;
+        }
+        Ok(self.unread())
+    }
+
+    /// Drops the first `bytes` of the last [`chunk`](Self::chunk).
+    #[inline]
+    pub fn consume(&mut self, bytes: usize) {
+        if self.unread_input.is_empty() {
+            self.unread_buffer.start += bytes;
+        } else {
+            self.unread_input = &self.unread_input[bytes..];
+        }
+    }
+
+    /// The largest record that the limits allow.
+    pub fn record_bytes_max(&self) -> usize {
+        self.limits.record_bytes
+    }
+
+    /// Bytes of output consumed so far.
+    pub fn position(&self) -> usize {
+        self.produced - self.unread().len()
+    }
+
+    /// Fails at once if `bytes` more of output would exceed the limit.
+    pub fn expect(&self, bytes: usize) -> Result<(), CompressionError> {
+        if self.position().saturating_add(bytes) > self.limits.plain_bytes {
+            return Err(self.too_large(self.limits.plain_bytes));
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn unread(&self) -> &[u8] {
+        if self.unread_input.is_empty() {
+            &self.workspace.buffer[self.unread_buffer.clone()]
+        } else {
+            self.unread_input
+        }
+    }
+
+    fn refill(&mut self) -> Result<(), CompressionError> {
+        while self.unread().is_empty() && !matches!(self.source, Source::Finished) {
+            self.unread_buffer = 0..0;
+            match self.decode() {
+                Ok(true) => self.produced += self.unread().len(),
+                Ok(false) => self.source = Source::Finished,
+                Err(error) if error.kind() == ErrorKind::OutOfMemory => {
+                    return Err(self.too_large(self.limits.memory_bytes));
+                }
+                Err(source) => {
+                    // The context may have filled its window without reporting any output.
+                    self.workspace.zstd = None;
+                    return Err(CompressionError::Codec { compression: self.compression, source });
+                }
+            }
+        }
+        if self.produced > self.limits.plain_bytes {
+            return Err(self.too_large(self.limits.plain_bytes));
+        }
+        Ok(())
+    }
+
+    /// Decodes the next piece, which may be empty. False at the end of the input.
+    fn decode(&mut self) -> Result<bool, Error> {
+        let Workspace { buffer, zstd } = &mut self.workspace;
+        let buffer_bytes_max = self.limits.memory_bytes.max(BUFFER_BYTES);
+        let length = match &mut self.source {
+            Source::Finished => return Ok(false),
+            Source::Reader(reader) => match reader.read(&mut buffer[..READ_BYTES])? {
+                0 => return Ok(false),
+                length => length,
+            },
+            Source::Snappy(blocks) => {
+                let Some((block, length)) = blocks.next_block()? else { return Ok(false) };
+                grow(buffer, length, buffer_bytes_max)?;
+                snap::raw::Decoder::new().decompress(block, buffer)?
+            }
+            Source::Lz4(frame) => match frame.next_block()? {
+                None => return frame.finish().map(|()| false),
+                Some(lz4::Block::Uncompressed(block)) => {
+                    frame.add_content(block);
+                    self.unread_input = block;
+                    0
+                }
+                Some(lz4::Block::Compressed(block)) => {
+                    let length = lz4_block(block, frame.block_bytes_max, buffer, buffer_bytes_max)?;
+                    frame.add_content(&buffer[..length]);
+                    length
+                }
+            },
+            Source::Zstd { input, is_in_frame } => {
+                let failed = |code| Error::new(ErrorKind::InvalidData, get_error_name(code));
+                let is_input_read = input.pos() == input.src.len();
+                if is_input_read && !*is_in_frame {
+                    return Ok(false);
+                }
+                let context = zstd.get_or_insert_with(DCtx::create);
+                if input.pos() == 0 {
+                    context.reset(ResetDirective::SessionOnly).map_err(failed)?;
+                }
+                let mut output = OutBuffer::around(&mut buffer[..]);
+                *is_in_frame = context.decompress_stream(&mut output, input).map_err(failed)? != 0;
+                if is_input_read && *is_in_frame && output.pos() == 0 {
+                    return Err(Error::new(ErrorKind::UnexpectedEof, "a frame is truncated"));
+                }
+                output.pos()
+            }
+        };
+        self.unread_buffer = 0..length;
+        Ok(true)
+    }
+
+    fn too_large(&self, limit: usize) -> CompressionError {
+        CompressionError::TooLarge { compression: self.compression, limit }
+    }
+}
+
+impl Drop for Decompressor<'_> {
+    fn drop(&mut self) {
+        std::mem::take(&mut self.workspace).release(self.produced);
+    }
+}
+
+/// Makes `buffer` at least `bytes` long, discarding its content.
+fn grow(buffer: &mut Vec<u8>, bytes: usize, bytes_max: usize) -> Result<(), Error> {
+    if bytes > bytes_max {
+        return Err(ErrorKind::OutOfMemory.into());
+    }
+    if bytes > buffer.len() {
+        drop(std::mem::take(buffer));
+        *buffer = vec![0; bytes];
+    }
+    Ok(())
+}
+
+/// Many producers declare blocks of 4 MiB and send far less, so the buffer grows only on demand.
+fn lz4_block(block: &[u8], block_bytes_max: usize, buffer: &mut Vec<u8>, bytes_max: usize) -> Result<usize, Error> {
+    loop {
+        let capacity = buffer.len().min(block_bytes_max);
+        match decompress_into(block, &mut buffer[..capacity]) {
+            Err(DecompressError::OutputTooSmall { .. }) if capacity < block_bytes_max => {
+                grow(buffer, block_bytes_max.min(bytes_max).max(capacity + 1), bytes_max)?;
+            }
+            result => return result.map_err(|error| Error::new(ErrorKind::InvalidData, error)),
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Validates the records of produced batches, and converts them to the topic's `compression.type`.
+//!
+//! A small batch is validated on the connection's task, which costs less than a change of thread. The
+//! others go to the node's [`Unpackers`]. The connection waits meanwhile, because its appends must keep
+//! their order.
+
+use crate::replica::Unpackers;
+use rookery_protocol::batch::{BatchError, InvalidRecords, ProduceRules, RecordBatch, ValidatedBatch};
+use rookery_protocol::compression::{Compression, DecompressionLimits};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::image::topic_configs::TopicConfigs;
+
+/// The largest uncompressed batch that is validated on the connection's task.
+const INLINE_BYTES: usize = 2 << 20;
+/// The largest compressed batch that is tried there, and the most that it may decompress to.
+const INLINE_COMPRESSED_BYTES: usize = 64 << 10;
+const INLINE_PLAIN_BYTES: usize = 512 << 10;
+
+/// What a topic's configs require of the records of a batch.
+#[derive(Clone, Debug)]
+pub struct RecordRules {
+    rules: ProduceRules,
+    /// `max.decompressed.message.bytes`.
+    record_bytes_max: usize,
+    /// `None` keeps the producer's codec.
+    codec: Option<Compression>,
+    level: Option<i32>,
+}
+
+impl RecordRules {
+    /// Adds the topic's compression configs to `rules`.
+    pub fn new(rules: ProduceRules, configs: &TopicConfigs, image: &MetadataImage, topic: &str) -> Self {
+        let number = |name| configs.number(image, topic, name);
+        let codec = match configs.text(image, topic, "compression.type") {
+            "producer" => None,
+            "uncompressed" => Some(Compression::None),
+            name => Compression::ALL.into_iter().find(|codec| codec.name() == name),
+        };
+        let level = match codec {
+            Some(Compression::Gzip) => i32::try_from(number("compression.gzip.level")).ok().filter(|level| *level >= 0),
+            Some(Compression::Zstd) => i32::try_from(number("compression.zstd.level")).ok(),
+            _ => None,
+        };
+        let record_bytes_max = usize::try_from(number("max.decompressed.message.bytes")).unwrap_or(0);
+        Self { rules, record_bytes_max, codec, level }
+    }
+
+    fn validate(&self, batch: RecordBatch, limits: DecompressionLimits) -> Result<ValidatedBatch, InvalidRecords> {
+        batch.validate_records(&self.rules, DecompressionLimits { record_bytes: self.record_bytes_max, ..limits })
+    }
+}
+
+/// Validates the batches of one request.
+pub struct RecordValidator<'a> {
+    unpackers: &'a Unpackers,
+    /// Bytes of records parsed on this task since it last yielded.
+    inline_bytes: usize,
+}
+
+impl<'a> RecordValidator<'a> {
+    pub fn new(unpackers: &'a Unpackers) -> Self {
+        Self { unpackers, inline_bytes: 0 }
+    }
+
+    /// The batch as the log stores it. `None` means that the process is ending.
+    pub async fn validate(
+        &mut self,
+        batch: RecordBatch,
+        rules: RecordRules,
+    ) -> Option<Result<RecordBatch, InvalidRecords>> {
+        let sent = match batch.header().compression() {
+            Ok(codec) => codec,
+            Err(error) => return Some(Err(error.into())),
+        };
+        let codec = rules.codec.unwrap_or(sent);
+        let (level, batch_bytes_max) = (rules.level, rules.rules.batch_bytes_max);
+        let store =
+            move |valid: ValidatedBatch, limits| Ok(valid.into_stored(codec, level, batch_bytes_max, limits)?);
+        let needs_more = |invalid: &InvalidRecords| BatchError::is_beyond_limit(&invalid.error);
+
+        let inline_max = if sent == Compression::None { INLINE_BYTES } else { INLINE_COMPRESSED_BYTES };
+        if codec == sent && batch.size() <= inline_max {
+            // One request can hold thousands of batches that each decompress to the limit.
+            if self.inline_bytes >= INLINE_BYTES {
+                self.inline_bytes = 0;
+                tokio::task::yield_now().await;
+            }
+            let limits = DecompressionLimits::of(INLINE_PLAIN_BYTES);
+            let validated = rules.validate(batch.clone(), limits);
+            self.inline_bytes += validated.as_ref().map_or(INLINE_BYTES, ValidatedBatch::plain_bytes);
+            match validated {
+                Ok(valid) if !valid.needs_rewrite(codec) => return Some(store(valid, limits)),
+                Err(invalid) if !needs_more(&invalid) => return Some(Err(invalid)),
+                _ => {}
+            }
+        }
+        self.unpackers.stream(move |limits| store(rules.validate(batch, limits)?, limits), needs_more).await
+    }
+}
