@@ -1,7 +1,7 @@
 //! What the wire costs, on one core: `make bench-micro`.
 //!
-//! A batch of 64 KiB is what a busy producer sends. The checksum and decompression pass over all of its
-//! bytes. Decoding and encoding do not touch them, so they cost the same for any size.
+//! A batch of 64 KiB is what a busy producer sends. The checksum and decompression pass over all of
+//! its bytes. Decoding and encoding do not touch them, so they cost the same for any size.
 
 use bytes::Bytes;
 use divan::counter::BytesCount;

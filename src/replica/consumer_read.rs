@@ -144,7 +144,8 @@ impl Partition {
         self.find_offset(current_leader_epoch, |_, _| Ok(FoundOffset::NONE))
     }
 
-    /// ListOffsets for a timestamp, or the largest; a batch may decompress to `limit` bytes. **Blocks.**
+    /// ListOffsets for a timestamp, or the largest; a batch may decompress to `limit` bytes.
+    /// **Blocks.**
     pub fn search_by_time(
         &self,
         current_leader_epoch: LeaderEpoch,

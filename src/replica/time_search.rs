@@ -1,9 +1,10 @@
 //! ListOffsets by time: finds the record in the batches that the log's time index points to.
 //!
-//! Batches are decompressed as streams. Produce validates every batch, but a log from an older release
-//! may hold one that is malformed, exceeds [`PLAIN_BYTES_MAX`], or has no largest timestamp in its
-//! header. A search does not fail for these: it looks inside a batch without that timestamp, and where
-//! it cannot read the records, it returns the batch's first offset, so that no record is skipped.
+//! Batches are decompressed as streams. Produce validates every batch, but a log from an older
+//! release may hold one that is malformed, exceeds [`PLAIN_BYTES_MAX`], or has no largest timestamp
+//! in its header. A search does not fail for these: it looks inside a batch without that timestamp,
+//! and where it cannot read the records, it returns the batch's first offset, so that no record is
+//! skipped.
 
 use super::consumer_read::{FoundOffset, OffsetSpec};
 use super::error::ReplicaError;
@@ -15,8 +16,8 @@ use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::LeaderEpoch;
 use std::ops::{ControlFlow, Range};
 
-/// The first record in `offsets` that reaches a timestamp, or the first with the largest one. Fails with
-/// [`ReplicaError::UnpacksToMore`] if higher `limits` could give an exact result. **Blocks.**
+/// The first record in `offsets` that reaches a timestamp, or the first with the largest one. Fails
+/// with [`ReplicaError::UnpacksToMore`] if higher `limits` could give an exact result. **Blocks.**
 pub(super) fn search(
     log: &PartitionLog,
     spec: OffsetSpec,

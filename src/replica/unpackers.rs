@@ -1,15 +1,15 @@
-//! Threads and memory for decompression: to validate produced batches, to search by time, and to show
-//! records over HTTP.
+//! Threads and memory for decompression: to validate produced batches, to search by time, and to
+//! show records over HTTP.
 //!
 //! A few kilobytes may decompress to gigabytes and occupy a core meanwhile, so this work runs on
-//! blocking threads, within one part of `memory.budget`. That part is divided into **seats**, one per
-//! core (4 to 16). Work first runs with one seat. The rare batch that needs more memory, or that
-//! decompresses to more than [`SEAT_PLAIN_BYTES`], runs again as **large work**.
+//! blocking threads, within one part of `memory.budget`. That part is divided into **seats**, one
+//! per core (4 to 16). Work first runs with one seat. The rare batch that needs more memory, or
+//! that decompresses to more than [`SEAT_PLAIN_BYTES`], runs again as **large work**.
 //!
 //! Invariants:
 //! - The limits of all running work add up to at most the memory of this part.
-//! - Large work runs one at a time. A large stream leaves one seat free, so that decompression bombs
-//!   delay each other and not ordinary batches.
+//! - Large work runs one at a time. A large stream leaves one seat free, so that decompression
+//!   bombs delay each other and not ordinary batches.
 //! - Work that holds a seat waits for no other memory.
 
 use crate::storage::blocking;
@@ -54,8 +54,9 @@ impl Unpackers {
         }
     }
 
-    /// Runs `work` that decompresses into memory, passing it the most bytes it may decompress. If its
-    /// error `needs_more`, runs it again with all seats. `None` means that the process is ending.
+    /// Runs `work` that decompresses into memory, passing it the most bytes it may decompress. If
+    /// its error `needs_more`, runs it again with all seats. `None` means that the process is
+    /// ending.
     pub async fn run<T: Send + 'static, E: Send + 'static>(
         &self,
         work: impl FnOnce(usize) -> Result<T, E> + Clone + Send + 'static,

@@ -11,8 +11,8 @@
 //! 17 CRC-32C of 21.. u32        43 producer id i64
 //! ```
 //!
-//! A batch is opaque once it is validated: the log rewrites only the first 21 bytes, which the checksum
-//! does not cover, and for LogAppendTime the timestamps and the checksum.
+//! A batch is opaque once it is validated: the log rewrites only the first 21 bytes, which the
+//! checksum does not cover, and for LogAppendTime the timestamps and the checksum.
 //!
 //! | step | checks | used for |
 //! |---|---|---|

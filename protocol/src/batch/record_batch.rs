@@ -104,14 +104,16 @@ impl RecordBatch {
         self.with_header_timestamps()
     }
 
-    /// The batch marked as CreateTime, with this largest timestamp. It is copied only if that is a change.
+    /// The batch marked as CreateTime, with this largest timestamp. It is copied only if that is a
+    /// change.
     pub(super) fn assign_create_time(mut self, max_timestamp: i64) -> Self {
         let before = self.header;
         self.header.set_create_time(max_timestamp);
         if self.header == before { self } else { self.with_header_timestamps() }
     }
 
-    /// Writes the header's timestamp type and largest timestamp into the bytes, with a new checksum.
+    /// Writes the header's timestamp type and largest timestamp into the bytes, with a new
+    /// checksum.
     fn with_header_timestamps(mut self) -> Self {
         let mut bytes = own(self.bytes);
         bytes[ATTRIBUTES_AT..][..2].copy_from_slice(&self.header.attributes.to_be_bytes());

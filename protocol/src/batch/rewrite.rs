@@ -13,7 +13,8 @@ pub(super) struct Rewrite {
     pub level: Option<i32>,
     /// Give the records the offset deltas 0, 1, 2 and so on.
     pub renumber: bool,
-    /// The size of the rewritten records before compression. If it is unknown, an extra pass finds it.
+    /// The size of the rewritten records before compression. If it is unknown, an extra pass finds
+    /// it.
     pub plain_bytes: Option<usize>,
     /// The size of the new batch, header included.
     pub batch_bytes_max: usize,
@@ -22,8 +23,8 @@ pub(super) struct Rewrite {
 }
 
 impl RecordBatch {
-    /// The batch with its records compressed by another codec, if they decompress to at most `limit`
-    /// bytes. Only the codec, the length and the checksum of its header change.
+    /// The batch with its records compressed by another codec, if they decompress to at most
+    /// `limit` bytes. Only the codec, the length and the checksum of its header change.
     pub fn repack(self, codec: Compression, level: Option<i32>, limit: usize) -> Result<Self, BatchError> {
         let limits = DecompressionLimits { plain_bytes: limit, ..DecompressionLimits::of(usize::MAX) };
         self.rewrite(&Rewrite { codec, level, renumber: false, plain_bytes: None, batch_bytes_max: usize::MAX, limits })

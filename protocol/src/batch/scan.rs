@@ -1,4 +1,5 @@
-//! [`RecordBatch::scan_records`]: walks a batch's records as a stream, without holding any in memory.
+//! [`RecordBatch::scan_records`]: walks a batch's records as a stream, without holding any in
+//! memory.
 
 use std::ops::ControlFlow;
 
@@ -23,8 +24,8 @@ pub struct ScannedRecord {
 }
 
 impl RecordBatch {
-    /// Calls `visit` for each record until it breaks, and returns the decompressed size of the records
-    /// visited. It is an error if there are more or fewer records than the header says.
+    /// Calls `visit` for each record until it breaks, and returns the decompressed size of the
+    /// records visited. It is an error if there are more or fewer records than the header says.
     pub fn scan_records(
         &self,
         limits: DecompressionLimits,

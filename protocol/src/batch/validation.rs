@@ -50,10 +50,11 @@ impl Default for ProduceRules {
 #[error("{error}")]
 #[non_exhaustive]
 pub struct InvalidRecords {
-    /// The error that decides the error code. As in Kafka, an invalid timestamp outranks a missing key.
+    /// The error that decides the error code. As in Kafka, an invalid timestamp outranks a missing
+    /// key.
     pub error: BatchError,
-    /// The index in the batch and the error of each invalid record, in order (KIP-467). Empty if the
-    /// fault is not in one record.
+    /// The index in the batch and the error of each invalid record, in order (KIP-467). Empty if
+    /// the fault is not in one record.
     pub records: Vec<(usize, BatchError)>,
 }
 
@@ -84,8 +85,8 @@ impl ValidatedBatch {
     }
 
     /// The batch as the log stores it: in `codec`, with the offset deltas 0, 1, 2 and so on. Like
-    /// Kafka, this renumbers records instead of refusing them, because some old clients get the deltas
-    /// wrong. A rewritten batch may have `batch_bytes_max` bytes.
+    /// Kafka, this renumbers records instead of refusing them, because some old clients get the
+    /// deltas wrong. A rewritten batch may have `batch_bytes_max` bytes.
     pub fn into_stored(
         self,
         codec: Compression,
@@ -104,7 +105,8 @@ impl ValidatedBatch {
 
 impl RecordBatch {
     /// The one batch that a produce request carries for a partition, with its checksum and header
-    /// checked. If the rules ask for every record, the records must also be valid and numbered in order.
+    /// checked. If the rules ask for every record, the records must also be valid and numbered in
+    /// order.
     pub fn from_produce(records: Bytes, rules: &ProduceRules) -> Result<Self, BatchError> {
         let mut batches = RecordBatches::new(records);
         let batch = batches.next().ok_or(BatchError::NotOneBatch)??;
@@ -152,11 +154,11 @@ impl RecordBatch {
     }
 
     /// Checks every record of a produced batch, decompressing it as a stream within `limits`: the
-    /// framing is one that all clients read, each record parses, there are as many as the header says,
-    /// and keys and timestamps are as `rules` asks.
+    /// framing is one that all clients read, each record parses, there are as many as the header
+    /// says, and keys and timestamps are as `rules` asks.
     ///
-    /// Clients cannot be trusted with the header's largest timestamp and timestamp type. The result is
-    /// marked CreateTime and has the largest timestamp of its records.
+    /// Clients cannot be trusted with the header's largest timestamp and timestamp type. The result
+    /// is marked CreateTime and has the largest timestamp of its records.
     pub fn validate_records(
         self,
         rules: &ProduceRules,

@@ -1,4 +1,5 @@
-//! [`Decompressor`]: the records of a batch as a stream of chunks, within limits on size and memory.
+//! [`Decompressor`]: the records of a batch as a stream of chunks, within limits on size and
+//! memory.
 //!
 //! | codec | memory besides a buffer of 1 MiB |
 //! |---|---|

@@ -1,8 +1,8 @@
 //! The LZ4 frame format, restricted to what every Kafka client can read.
 //!
-//! That is one frame of independent blocks, without a dictionary, with an end mark and nothing after
-//! it. The Java client fails on linked blocks and on a missing end mark, and librdkafka fails on a
-//! wrong content checksum and on trailing bytes, so a broker must not store such frames.
+//! That is one frame of independent blocks, without a dictionary, with an end mark and nothing
+//! after it. The Java client fails on linked blocks and on a missing end mark, and librdkafka fails
+//! on a wrong content checksum and on trailing bytes, so a broker must not store such frames.
 //!
 //! This module parses the framing and `lz4_flex` decompresses the blocks. Its own frame decoder
 //! accepts more than the clients do, and zeroes up to 4 MiB for every frame.

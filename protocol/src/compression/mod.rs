@@ -1,7 +1,8 @@
 //! The four codecs of record batches, as Kafka's clients frame them.
 //!
-//! In: the records of one batch. Out: the same records compressed or decompressed, always as a stream
-//! and never beyond the caller's limits, so that a few kilobytes cannot take gigabytes of memory.
+//! In: the records of one batch. Out: the same records compressed or decompressed, always as a
+//! stream and never beyond the caller's limits, so that a few kilobytes cannot take gigabytes of
+//! memory.
 //!
 //! | file | what |
 //! |---|---|
@@ -139,8 +140,8 @@ impl Compression {
         }
     }
 
-    /// Decompresses into memory, to at most `limit` bytes. Uncompressed bytes come back as they are,
-    /// whatever the limit. Memory stays within twice the limit, plus the codec's buffer.
+    /// Decompresses into memory, to at most `limit` bytes. Uncompressed bytes come back as they
+    /// are, whatever the limit. Memory stays within twice the limit, plus the codec's buffer.
     pub fn decompress(self, packed: &Bytes, limit: usize) -> Result<Bytes, CompressionError> {
         if self == Self::None {
             return Ok(packed.clone());

@@ -28,7 +28,8 @@ impl Workspace {
         idle.unwrap_or_else(|| Self { buffer: vec![0; BUFFER_BYTES], zstd: None })
     }
 
-    /// Keeps the workspace for the next batch, unless decompressing `plain_bytes` has made it large.
+    /// Keeps the workspace for the next batch, unless decompressing `plain_bytes` has made it
+    /// large.
     pub fn release(mut self, plain_bytes: usize) {
         if self.buffer.len() != BUFFER_BYTES {
             return;

@@ -1,4 +1,5 @@
-//! The frame headers of zstd data (RFC 8878, section 3.1), which say how much memory decoding takes.
+//! The frame headers of zstd data (RFC 8878, section 3.1), which say how much memory decoding
+//! takes.
 
 use std::io::{Error, ErrorKind};
 
@@ -10,8 +11,8 @@ const SINGLE_SEGMENT: u8 = 0x20;
 /// Streaming decoders, Kafka's among them, refuse a larger window.
 const WINDOW_BYTES_MAX: u64 = 128 << 20;
 
-/// The largest window of any frame, in bytes. Fails unless `frames` is a sequence of whole frames that
-/// Kafka's clients can decode.
+/// The largest window of any frame, in bytes. Fails unless `frames` is a sequence of whole frames
+/// that Kafka's clients can decode.
 pub(super) fn window_bytes(mut frames: &[u8]) -> Result<usize, Error> {
     let invalid = |reason| Error::new(ErrorKind::InvalidData, reason);
     let mut largest = 0;

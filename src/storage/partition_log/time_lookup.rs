@@ -34,11 +34,11 @@ impl PartitionLog {
         })
     }
 
-    /// Passes each batch within `offsets` that may have a record at or after the timestamp to `find`, until
-    /// that returns something. **Blocks.**
+    /// Passes each batch within `offsets` that may have a record at or after the timestamp to
+    /// `find`, until that returns something. **Blocks.**
     ///
-    /// Older releases stored the header's largest timestamp as the producer sent it. Some producers leave
-    /// it unset or send the last record's, so it alone does not rule a batch out.
+    /// Older releases stored the header's largest timestamp as the producer sent it. Some producers
+    /// leave it unset or send the last record's, so it alone does not rule a batch out.
     pub(crate) fn search_by_timestamp<T>(
         &self,
         timestamp_ms: i64,
