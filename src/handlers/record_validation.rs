@@ -9,12 +9,15 @@ use rookery_protocol::batch::{BatchError, InvalidRecords, ProduceRules, RecordBa
 use rookery_protocol::compression::{Compression, DecompressionLimits};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use std::time::{Duration, Instant};
 
 /// The largest uncompressed batch that is validated on the connection's task.
 const INLINE_BYTES: usize = 2 << 20;
 /// The largest compressed batch that is tried there, and the most that it may decompress to.
 const INLINE_COMPRESSED_BYTES: usize = 64 << 10;
 const INLINE_PLAIN_BYTES: usize = 512 << 10;
+/// The task yields after validating for this long.
+const INLINE_TIME: Duration = Duration::from_millis(1);
 
 /// What a topic's configs require of the records of a batch.
 #[derive(Clone, Debug)]
@@ -53,13 +56,13 @@ impl RecordRules {
 /// Validates the batches of one request.
 pub struct RecordValidator<'a> {
     unpackers: &'a Unpackers,
-    /// Bytes of records parsed on this task since it last yielded.
-    inline_bytes: usize,
+    /// Time spent validating on this task since it last yielded.
+    inline_time: Duration,
 }
 
 impl<'a> RecordValidator<'a> {
     pub fn new(unpackers: &'a Unpackers) -> Self {
-        Self { unpackers, inline_bytes: 0 }
+        Self { unpackers, inline_time: Duration::ZERO }
     }
 
     /// The batch as the log stores it. `None` means that the process is ending.
@@ -80,20 +83,22 @@ impl<'a> RecordValidator<'a> {
 
         let inline_max = if sent == Compression::None { INLINE_BYTES } else { INLINE_COMPRESSED_BYTES };
         if codec == sent && batch.size() <= inline_max {
-            // One request can hold thousands of batches that each decompress to the limit.
-            if self.inline_bytes >= INLINE_BYTES {
-                self.inline_bytes = 0;
+            // One request can hold thousands of batches. Their sizes do not predict their cost: a
+            // gzip stream of empty blocks takes long and decompresses to nothing.
+            if self.inline_time >= INLINE_TIME {
+                self.inline_time = Duration::ZERO;
                 tokio::task::yield_now().await;
             }
             let limits = DecompressionLimits::of(INLINE_PLAIN_BYTES);
+            let started = Instant::now();
             let validated = rules.validate(batch.clone(), limits);
-            self.inline_bytes += validated.as_ref().map_or(INLINE_BYTES, ValidatedBatch::plain_bytes);
+            self.inline_time += started.elapsed();
             match validated {
                 Ok(valid) if !valid.needs_rewrite(codec) => return Some(store(valid, limits)),
                 Err(invalid) if !needs_more(&invalid) => return Some(Err(invalid)),
                 _ => {}
             }
         }
-        self.unpackers.stream(move |limits| store(rules.validate(batch, limits)?, limits), needs_more).await
+        self.unpackers.stream(None, move |limits| store(rules.validate(batch, limits)?, limits), needs_more).await
     }
 }

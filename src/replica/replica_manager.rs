@@ -559,10 +559,13 @@ impl ReplicaManager {
         let partition = self.partition(id).ok_or(ReplicaError::NotLeaderOrFollower)?;
         match spec {
             OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
-                let _turn = self.searches.acquire().await.expect("the semaphore is never closed");
+                let turn = self.searches.acquire().await.expect("the semaphore is never closed");
                 let search = move |limits| partition.search_by_time_within(current_leader_epoch, spec, limits);
                 let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::UnpacksToMore(_));
-                self.unpackers().stream(search, needs_more).await.unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
+                self.unpackers()
+                    .stream(Some(turn), search, needs_more)
+                    .await
+                    .unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
             }
             OffsetSpec::Earliest => partition.earliest_offset(current_leader_epoch),
             OffsetSpec::Latest => partition.latest_offset(current_leader_epoch),

@@ -65,7 +65,12 @@ fn record_in(
         }
         Err(error) => {
             tracing::debug!(offset = header.base_offset, %error, "searching a batch by its header alone");
-            let _ = consider(header.base_offset.max(log_start), header.max_timestamp.max(header.base_timestamp));
+            let largest = match spec {
+                // The header's value is wrong, so the records may have any timestamp.
+                OffsetSpec::Timestamp(ms) if header.max_timestamp < header.base_timestamp => ms,
+                _ => header.max_timestamp,
+            };
+            let _ = consider(header.base_offset.max(log_start), largest.max(header.base_timestamp));
         }
     }
     Ok(best)
@@ -77,6 +82,8 @@ mod tests {
     use crate::replica::testing::*;
     use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordBatchHeader};
     use rookery_protocol::compression::Compression;
+    use std::sync::Arc;
+    use std::time::Duration;
 
     /// The batch as a release without validation could have stored it.
     fn unvalidated(batch: Bytes, change: impl FnOnce(&mut RecordBatchHeader, &mut [u8])) -> Bytes {
@@ -89,8 +96,14 @@ mod tests {
 
     /// The offsets that searches for these timestamps find in a log of these batches.
     async fn offsets(batches: Vec<Bytes>, timestamps: &[i64]) -> Vec<i64> {
+        offsets_for(batches, timestamps.iter().map(|ms| OffsetSpec::Timestamp(*ms))).await
+    }
+
+    async fn offsets_for(batches: Vec<Bytes>, specs: impl IntoIterator<Item = OffsetSpec>) -> Vec<i64> {
         let (store, mut log) = (store(), Log::new());
-        let manager = start(&store);
+        let clock = Arc::new(TestClock::default());
+        clock.advance(Duration::from_secs(10));
+        let manager = start_with_clock(&store, clock);
         log.register(&manager, 1);
         log.tell(&manager, &alone("t", TOPIC));
         for batch in batches {
@@ -98,8 +111,8 @@ mod tests {
         }
         store.commit();
         let mut found = Vec::new();
-        for ms in timestamps {
-            found.push(manager.find_offset(P, LeaderEpoch::NONE, OffsetSpec::Timestamp(*ms)).await.unwrap().offset);
+        for spec in specs {
+            found.push(manager.find_offset(P, LeaderEpoch::NONE, spec).await.unwrap().offset);
         }
         found
     }
@@ -118,6 +131,19 @@ mod tests {
     async fn a_stored_batch_that_is_malformed_is_found_by_its_header() {
         let malformed = unvalidated(batch(&[20, 30]), |_, records| records.fill(0xFF));
         assert_eq!(offsets(vec![batch(&[10]), malformed, batch(&[40])], &[25, 35]).await, [1, 3]);
+        let unset = unvalidated(batch(&[20, 30]), |header, records| {
+            header.max_timestamp = -1;
+            records.fill(0xFF);
+        });
+        assert_eq!(offsets(vec![batch(&[10]), unset, batch(&[40])], &[25]).await, [1]);
+    }
+
+    #[tokio::test]
+    async fn the_largest_timestamp_is_found_beside_batches_whose_header_has_none() {
+        let largest = async |batches| offsets_for(batches, [OffsetSpec::MaxTimestamp]).await[0];
+        assert_eq!(largest(vec![batch(&[10, 20]), batch(&[-1])]).await, 1);
+        let unset = unvalidated(batch(&[30, 40]), |header, _| header.max_timestamp = -1);
+        assert_eq!(largest(vec![batch(&[10, 20]), unset]).await, 3);
     }
 
     #[tokio::test]

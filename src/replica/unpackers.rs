@@ -16,7 +16,7 @@ use crate::storage::blocking;
 use rookery_protocol::compression::DecompressionLimits;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// The most that one batch may decompress to. It bounds the time that a decompression bomb takes.
 pub(crate) const PLAIN_BYTES_MAX: usize = 1 << 30;
@@ -62,13 +62,15 @@ impl Unpackers {
         work: impl FnOnce(usize) -> Result<T, E> + Clone + Send + 'static,
         needs_more: fn(&E) -> bool,
     ) -> Option<Result<T, E>> {
-        self.with_retry(self.seats, move |bytes, _| work(bytes), needs_more).await
+        self.with_retry(None, self.seats, move |bytes, _| work(bytes), needs_more).await
     }
 
     /// Like [`run`](Self::run), for `work` that decompresses as a stream. The second attempt may
-    /// decompress [`PLAIN_BYTES_MAX`], with all seats but one.
+    /// decompress [`PLAIN_BYTES_MAX`], with all seats but one. `first_attempt` is released before
+    /// that, so that large work does not delay the others who wait for the caller's semaphore.
     pub(crate) async fn stream<T: Send + 'static, E: Send + 'static>(
         &self,
+        first_attempt: Option<SemaphorePermit<'_>>,
         work: impl FnOnce(DecompressionLimits) -> Result<T, E> + Clone + Send + 'static,
         needs_more: fn(&E) -> bool,
     ) -> Option<Result<T, E>> {
@@ -76,18 +78,20 @@ impl Unpackers {
             let plain_bytes = if is_large { PLAIN_BYTES_MAX } else { SEAT_PLAIN_BYTES };
             work(DecompressionLimits { memory_bytes: bytes * COST, ..DecompressionLimits::of(plain_bytes) })
         };
-        self.with_retry(self.seats - 1, limited, needs_more).await
+        self.with_retry(first_attempt, self.seats - 1, limited, needs_more).await
     }
 
     /// `work` gets its memory limit and whether it runs as large work.
     async fn with_retry<T: Send + 'static, E: Send + 'static>(
         &self,
+        first_attempt: Option<SemaphorePermit<'_>>,
         large_seats: u32,
         work: impl FnOnce(usize, bool) -> Result<T, E> + Clone + Send + 'static,
         needs_more: fn(&E) -> bool,
     ) -> Option<Result<T, E>> {
         match self.with_seats(1, None, work.clone()).await? {
             Err(error) if needs_more(&error) => {
+                drop(first_attempt);
                 let turn = self.large_work.clone().acquire_owned().await.ok()?;
                 self.with_seats(large_seats, Some(turn), work).await
             }
@@ -158,10 +162,15 @@ mod tests {
             Err::<(), _>(limits.plain_bytes)
         };
         let for_bombs = unpackers.clone();
-        let bombs =
-            tokio::spawn(async move { join_all((0..40).map(|_| for_bombs.stream(bomb.clone(), |_| true))).await });
+        static TURNS: Semaphore = Semaphore::const_new(1);
+        let bombs = tokio::spawn(async move {
+            let run = async |bomb| for_bombs.stream(TURNS.acquire().await.ok(), bomb, |_| true).await;
+            join_all(vec![bomb; 40].into_iter().map(run)).await
+        });
         starts.recv().await.unwrap();
-        let ordinary = unpackers.stream(|limits| Ok::<_, ()>(limits.plain_bytes), |_| true);
+        let ordinary = async {
+            unpackers.stream(TURNS.acquire().await.ok(), |limits| Ok::<_, ()>(limits.plain_bytes), |_| true).await
+        };
         let ordinary = tokio::time::timeout(std::time::Duration::from_secs(60), ordinary).await;
         drop(open);
         assert_eq!(ordinary, Ok(Some(Ok(SEAT_PLAIN_BYTES))));

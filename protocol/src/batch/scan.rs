@@ -29,9 +29,16 @@ impl RecordBatch {
     pub fn scan_records(
         &self,
         limits: DecompressionLimits,
+        visit: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+    ) -> Result<usize, BatchError> {
+        self.scan_stream(&mut self.decompressor(limits)?, visit)
+    }
+
+    pub(super) fn scan_stream(
+        &self,
+        stream: &mut Decompressor<'_>,
         mut visit: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<usize, BatchError> {
-        let mut stream = self.decompressor(limits)?;
         let count = usize::try_from(self.header().records_count).unwrap_or(0);
         let record_bytes_max = stream.record_bytes_max();
         let mut index = 0;
@@ -56,7 +63,7 @@ impl RecordBatch {
             }
             match chunk.len() - rest.0.len() {
                 0 => {
-                    flow = visit(StreamedRecord::parse(&mut stream, index, |record| scan(record, index))?);
+                    flow = visit(StreamedRecord::parse(stream, index, |record| scan(record, index))?);
                     index += 1;
                 }
                 parsed => stream.consume(parsed),

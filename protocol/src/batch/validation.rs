@@ -71,6 +71,8 @@ pub struct ValidatedBatch {
     batch: RecordBatch,
     plain_bytes: usize,
     has_consecutive_offsets: bool,
+    /// Whether every client can decompress it as it is.
+    is_portable: bool,
 }
 
 impl ValidatedBatch {
@@ -81,7 +83,7 @@ impl ValidatedBatch {
 
     /// Whether [`into_stored`](Self::into_stored) has to encode the records again.
     pub fn needs_rewrite(&self, codec: Compression) -> bool {
-        !self.has_consecutive_offsets || self.batch.header().compression().ok() != Some(codec)
+        !self.has_consecutive_offsets || !self.is_portable || self.batch.header().compression().ok() != Some(codec)
     }
 
     /// The batch as the log stores it: in `codec`, with the offset deltas 0, 1, 2 and so on. Like
@@ -169,6 +171,7 @@ impl RecordBatch {
             batch: self.assign_create_time(scanned.max_timestamp),
             plain_bytes: scanned.plain_bytes,
             has_consecutive_offsets: scanned.first_misnumbered.is_none(),
+            is_portable: scanned.is_portable,
         })
     }
 
@@ -178,7 +181,9 @@ impl RecordBatch {
         let mut max_timestamp = NO_TIMESTAMP;
         let mut first_misnumbered = None;
         let mut records = Vec::new();
-        let scanned = self.scan_records(limits, |record| {
+        let mut stream = self.decompressor(limits)?;
+        stream.check_portability();
+        let scanned = self.scan_stream(&mut stream, |record| {
             let index = record.index;
             let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
             max_timestamp = max_timestamp.max(timestamp);
@@ -199,7 +204,7 @@ impl RecordBatch {
             error => error.into(),
         })?;
         let Some(&(index, _)) = records.first() else {
-            return Ok(Scanned { plain_bytes, max_timestamp, first_misnumbered });
+            return Ok(Scanned { plain_bytes, max_timestamp, first_misnumbered, is_portable: stream.is_portable() });
         };
         let invalid_timestamp = records.iter().find_map(|(_, error)| match error {
             BatchError::Timestamp(timestamp) => Some(BatchError::Timestamp(*timestamp)),
@@ -214,6 +219,7 @@ struct Scanned {
     plain_bytes: usize,
     max_timestamp: i64,
     first_misnumbered: Option<usize>,
+    is_portable: bool,
 }
 
 fn check_timestamp(timestamp: i64, rules: &ProduceRules) -> Result<(), BatchError> {

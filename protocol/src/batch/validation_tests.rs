@@ -150,6 +150,65 @@ fn wrong_offset_deltas_are_renumbered() {
     }
 }
 
+/// One record without a key whose value is `a` 39 times: 46 bytes, of which the last is a zero.
+fn repetitive_record() -> Vec<u8> {
+    [&[90, 0, 0, 0, 1, 78][..], &[b'a'; 39], &[0]].concat()
+}
+
+#[test]
+fn an_encoding_that_some_client_misreads_is_compressed_again() {
+    let plain = repetitive_record();
+    let gzip = |parts: &[&[u8]]| parts.iter().flat_map(|part| Compression::Gzip.compress(part).unwrap()).collect();
+    let lz4 = |blocks: &[(u32, &[u8])]| {
+        let mut frame = vec![0x04, 0x22, 0x4D, 0x18, 0x60, 0x40, 0x82];
+        for (flag, block) in blocks {
+            frame.extend((flag | block.len() as u32).to_le_bytes());
+            frame.extend(*block);
+        }
+        [frame, vec![0; 4]].concat()
+    };
+    // Literals, one match of `matched` bytes (4 to 18), and `last` literals.
+    let block = |matched: usize, last: usize| {
+        let first = plain.len() - matched - last;
+        let token = [0xF0 | (matched - 4) as u8, (first - 15) as u8];
+        [&token[..], &plain[..first], &[1, 0, (last as u8) << 4], &plain[plain.len() - last..]].concat()
+    };
+    const RAW: u32 = 1 << 31;
+    for (what, codec, compressed, is_portable) in [
+        ("one member", Compression::Gzip, gzip(&[&plain]), true),
+        ("two members", Compression::Gzip, gzip(&[&plain[..9], &plain[9..]]), false),
+        ("an empty member", Compression::Gzip, gzip(&[b"", &plain]), false),
+        ("the shortest standard end", Compression::Lz4, lz4(&[(0, &block(7, 5))]), true),
+        ("four last literals", Compression::Lz4, lz4(&[(0, &block(18, 4))]), false),
+        ("a late match", Compression::Lz4, lz4(&[(0, &block(6, 5))]), false),
+        ("an empty block", Compression::Lz4, lz4(&[(RAW, b""), (RAW, &plain)]), false),
+    ] {
+        let validate = |batch: RecordBatch| {
+            batch.validate_records(&ProduceRules::default(), DecompressionLimits::of(1 << 20)).unwrap()
+        };
+        let batch = batch_of_bytes(codec, 1, &compressed);
+        assert_eq!(validate(batch.clone()).needs_rewrite(codec), !is_portable, "{what}");
+        let batch = stored(batch, codec);
+        assert_eq!(records(&batch)[0].value.as_deref(), Some(&[b'a'; 39][..]), "{what}");
+        assert!(!validate(batch).needs_rewrite(codec), "{what}");
+    }
+}
+
+#[test]
+fn a_gzip_match_that_starts_before_the_data_is_refused() {
+    // Compressing with a dictionary produces such matches. A lenient decoder reads zeros for them.
+    let plain = [&[90, 0, 0, 0, 1, 78][..], &[0; 40]].concat();
+    let mut encoder = flate2::Compress::new(flate2::Compression::best(), false);
+    encoder.set_dictionary(&[0; 300]).unwrap();
+    let mut deflated = Vec::with_capacity(200);
+    encoder.compress_vec(&plain, &mut deflated, flate2::FlushCompress::Finish).unwrap();
+    let valid = Compression::Gzip.compress(&plain).unwrap();
+    let compressed = [&valid[..10], &deflated, &valid[valid.len() - 8..]].concat();
+    assert_eq!(records(&stored(batch_of_bytes(Compression::Gzip, 1, &valid), Compression::Gzip)).len(), 1);
+    let refused = refusal(batch_of_bytes(Compression::Gzip, 1, &compressed), &ProduceRules::default());
+    assert_eq!(refused.0, ErrorCode::InvalidRecord);
+}
+
 #[test]
 fn a_header_name_that_is_not_utf8_is_accepted_and_readable() {
     let batch = batch_of_plain(Compression::None, 1, &[22, 0, 0, 0, 1, 2, b'v', 2, 4, b'a', 0xE9, 1]);

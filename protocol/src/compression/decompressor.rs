@@ -12,6 +12,7 @@
 use std::io::{Error, ErrorKind, Read};
 use std::ops::Range;
 
+use flate2::bufread::GzDecoder;
 use lz4_flex::block::{DecompressError, decompress_into};
 use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
@@ -42,6 +43,7 @@ impl DecompressionLimits {
 enum Source<'a> {
     Finished,
     Reader(Box<dyn Read + 'a>),
+    Gzip(Box<GzDecoder<&'a [u8]>>),
     Snappy(xerial::Blocks<'a>),
     Lz4(lz4::Frame<'a>),
     Zstd { input: InBuffer<'a>, is_in_frame: bool },
@@ -58,6 +60,8 @@ pub(crate) struct Decompressor<'a> {
     /// ...or a part of the workspace's buffer.
     unread_buffer: Range<usize>,
     produced: usize,
+    /// See [`check_portability`](Self::check_portability). False if it is not being checked.
+    is_portable: bool,
 }
 
 impl<'a> Decompressor<'a> {
@@ -67,7 +71,7 @@ impl<'a> Decompressor<'a> {
                 limits = DecompressionLimits::of(usize::MAX);
                 Source::Finished
             }
-            Compression::Gzip => Source::Reader(Box::new(flate2::bufread::MultiGzDecoder::new(compressed))),
+            Compression::Gzip => Source::Gzip(Box::new(GzDecoder::new(compressed))),
             Compression::Snappy => Source::Snappy(xerial::Blocks::new(compressed)),
             Compression::Lz4 => match lz4::Frame::parse(compressed) {
                 Ok(frame) => Source::Lz4(frame),
@@ -86,7 +90,20 @@ impl<'a> Decompressor<'a> {
             Compression::None => (Workspace::default(), compressed),
             _ => (Workspace::acquire(), &[][..]),
         };
-        Self { compression, limits, source, workspace, unread_input, unread_buffer: 0..0, produced: unread_input.len() }
+        let produced = unread_input.len();
+        Self { compression, limits, source, workspace, unread_input, unread_buffer: 0..0, produced, is_portable: false }
+    }
+
+    /// Watches for encodings that some clients misread. librdkafka reads only the first member of a
+    /// gzip stream, the Java client takes an empty LZ4 block for the end mark, and both fail on an
+    /// LZ4 block that ends too soon after a match. Call this before the first read.
+    pub fn check_portability(&mut self) {
+        self.is_portable = true;
+    }
+
+    /// Whether portability is being checked, and every client can read the data decoded so far.
+    pub fn is_portable(&self) -> bool {
+        self.is_portable
     }
 
     /// The next bytes of output; empty at the end.
@@ -167,6 +184,15 @@ impl<'a> Decompressor<'a> {
                 0 => return Ok(false),
                 length => length,
             },
+            Source::Gzip(member) => match (member.read(&mut buffer[..READ_BYTES])?, *member.get_ref()) {
+                (0, []) => return Ok(false),
+                (0, rest) => {
+                    **member = GzDecoder::new(rest);
+                    self.is_portable = false;
+                    0
+                }
+                (length, _) => length,
+            },
             Source::Snappy(blocks) => {
                 let Some((block, length)) = blocks.next_block()? else { return Ok(false) };
                 grow(buffer, length, buffer_bytes_max)?;
@@ -175,12 +201,14 @@ impl<'a> Decompressor<'a> {
             Source::Lz4(frame) => match frame.next_block()? {
                 None => return frame.finish().map(|()| false),
                 Some(lz4::Block::Uncompressed(block)) => {
+                    self.is_portable &= !block.is_empty();
                     frame.add_content(block);
                     self.unread_input = block;
                     0
                 }
                 Some(lz4::Block::Compressed(block)) => {
                     let length = lz4_block(block, frame.block_bytes_max, buffer, buffer_bytes_max)?;
+                    self.is_portable = self.is_portable && length > 0 && lz4::has_standard_end(block);
                     frame.add_content(&buffer[..length]);
                     length
                 }

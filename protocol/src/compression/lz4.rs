@@ -81,7 +81,7 @@ impl<'a> Frame<'a> {
             return Ok(None);
         }
         let length = (word & !UNCOMPRESSED_BLOCK) as usize;
-        if length == 0 || length > self.block_bytes_max {
+        if length > self.block_bytes_max {
             return Err(invalid("a block has an invalid length"));
         }
         let block = self.rest.split_off(..length).ok_or_else(truncated)?;
@@ -111,6 +111,42 @@ impl<'a> Frame<'a> {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether a block that decompresses without error also keeps the format's rules for its end: the
+/// last 5 bytes are literals, and the last match starts at least 12 bytes before the end. The
+/// reference decoder relies on these rules, and `lz4_flex` does not check them.
+pub(super) fn has_standard_end(block: &[u8]) -> bool {
+    const LAST_LITERALS_MIN: usize = 5;
+    const LAST_MATCH_DISTANCE_MIN: usize = 12;
+    const MATCH_BYTES_MIN: usize = 4;
+    const MATCH_OFFSET_BYTES: usize = 2;
+    // A length of 15 continues in the following bytes, up to the first one below 255.
+    let length = |nibble: u8, at: &mut usize| {
+        let mut length = usize::from(nibble);
+        let mut continues = nibble == 15;
+        while continues {
+            let byte = block.get(*at).copied().unwrap_or(0);
+            *at += 1;
+            length += usize::from(byte);
+            continues = byte == 255;
+        }
+        length
+    };
+    let mut at = 0;
+    let mut last_match = None;
+    while let Some(&token) = block.get(at) {
+        at += 1;
+        let literals = length(token >> 4, &mut at);
+        at += literals;
+        if at >= block.len() {
+            return last_match
+                .is_none_or(|matched| literals >= LAST_LITERALS_MIN && matched + literals >= LAST_MATCH_DISTANCE_MIN);
+        }
+        at += MATCH_OFFSET_BYTES;
+        last_match = Some(MATCH_BYTES_MIN + length(token & 15, &mut at));
+    }
+    false
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Error> {

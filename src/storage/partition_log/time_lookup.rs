@@ -62,23 +62,28 @@ impl PartitionLog {
     pub fn find_batch_of_max_timestamp(&self, upper_bound: i64) -> Result<Option<Bytes>, StorageError> {
         let bounds = self.bounds(0..upper_bound)?;
         let remembered = self.state.lock().chunk.running_max_offset();
-        let from = if remembered >= bounds.start && remembered < bounds.upper {
-            remembered
-        } else {
-            self.chunk_with_max_timestamp(bounds)?
-        };
-        let mut best: Option<(i64, Bytes)> = None;
+        // The index counts a batch without a timestamp at the time of its append, so the batch that
+        // it remembers may not be the one.
+        if (bounds.start..bounds.upper).contains(&remembered)
+            && let Some(batch) = self.batch_of_max_timestamp_in(remembered..remembered + 1)?
+        {
+            return Ok(Some(batch));
+        }
+        let from = self.chunk_with_max_timestamp(bounds)?;
         // From the chunk with the largest timestamp it is enough to read that chunk; the rest of the log is read only
         // where the index does not reach yet.
-        let mut stop_after = self.index_entries(from..bounds.settled, 1)?.first().map(|e| e.last_offset);
-        if remembered >= bounds.start && remembered < bounds.upper {
-            stop_after = Some(remembered);
-        }
-        self.scan(from, bounds.upper, |header, batch| {
-            if best.as_ref().is_none_or(|(timestamp, _)| header.max_timestamp > *timestamp) {
-                best = Some((header.max_timestamp, batch.clone()));
+        let chunk_end = self.index_entries(from..bounds.settled, 1)?.first().map(|e| e.last_offset + 1);
+        self.batch_of_max_timestamp_in(from..chunk_end.unwrap_or(bounds.upper).min(bounds.upper))
+    }
+
+    fn batch_of_max_timestamp_in(&self, offsets: Range<i64>) -> Result<Option<Bytes>, StorageError> {
+        let mut best: Option<(i64, Bytes)> = None;
+        self.scan(offsets.start, offsets.end, |header, batch| {
+            let largest = header.max_timestamp.max(header.record_timestamp(0));
+            if best.as_ref().is_none_or(|(timestamp, _)| largest > *timestamp) {
+                best = Some((largest, batch.clone()));
             }
-            stop_after.is_none_or(|last| header.last_offset() < last)
+            true
         })?;
         Ok(best.filter(|(timestamp, _)| *timestamp >= 0).map(|(_, batch)| batch))
     }
