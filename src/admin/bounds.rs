@@ -9,6 +9,7 @@
 
 use super::Problem;
 use super::memory::{BODY_COST, Held, Memory};
+use crate::storage::open_files::ListenerShares;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -38,6 +39,17 @@ impl Default for Bounds {
             head_time: Duration::from_secs(30),
             body_time: Duration::from_secs(30),
             unread_time: Duration::from_secs(30),
+        }
+    }
+}
+
+impl Bounds {
+    /// Lowers the connection limits to the HTTP listener's share of file descriptors.
+    pub fn within(self, shares: ListenerShares) -> Self {
+        Self {
+            connections: self.connections.min(shares.http),
+            connections_for_probes: self.connections_for_probes.min(shares.http_probes),
+            ..self
         }
     }
 }

@@ -51,6 +51,7 @@ pub use time::parse_rfc3339;
 
 use crate::broker::VoterChange;
 use crate::replica::Unpackers;
+use crate::storage::open_files::ListenerShares;
 use axum::http::StatusCode;
 use axum::{Router, middleware};
 use bounds::Bounds;
@@ -133,7 +134,8 @@ pub async fn serve(
     actions: Arc<dyn NodeActions>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    let bounds = Bounds::default();
+    let shares = ListenerShares::current();
+    let bounds = Bounds::default().within(shares);
     connections::serve(listener, router(config, bounds, view, actions), bounds, stop).await;
     Ok(())
 }

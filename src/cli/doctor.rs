@@ -28,7 +28,7 @@ const SYNC_SLOW: Duration = Duration::from_millis(20);
 /// A commit that takes so long costs a broker its leaderships.
 const SYNC_HANGS: Duration = Duration::from_secs(1);
 /// Connections and the files of the store, with room.
-const OPEN_FILES_MIN: u64 = 10_000;
+const OPEN_FILES_MIN: u64 = 16_384;
 /// Below it records are refused, unless the settings say otherwise.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 /// Machines that let NTP set their clocks are milliseconds apart.

@@ -1,16 +1,51 @@
 //! Holds the listeners to what the configs say about connections, whenever they change.
+//! The limit on open files caps those settings, and the connections of the peer listener.
 
 use crate::net::{Admission, ConnectionBounds};
+use crate::peer::PeerConfig;
+use crate::storage::open_files::ListenerShares;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::address_counts;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The default peer settings, within the peer listener's share of file descriptors.
+pub fn peer_defaults() -> PeerConfig {
+    let shares = ListenerShares::current();
+    let defaults = PeerConfig::default();
+    PeerConfig {
+        connections_max: defaults.connections_max.min(shares.peers),
+        handshakes_max: defaults.handshakes_max.min(shares.peer_handshakes),
+        ..defaults
+    }
+}
 
 /// From the metadata log to the listeners.
 pub struct FollowedBounds {
-    pub configs: Arc<BrokerConfigs>,
-    pub admission: Arc<Admission>,
+    configs: Arc<BrokerConfigs>,
+    admission: Arc<Admission>,
+    shares: ListenerShares,
+    /// The last value of `max.connections`, to warn once per value.
+    configured: AtomicUsize,
+}
+
+impl FollowedBounds {
+    pub fn new(configs: Arc<BrokerConfigs>, admission: Arc<Admission>) -> Self {
+        Self { configs, admission, shares: ListenerShares::current(), configured: AtomicUsize::new(0) }
+    }
+
+    fn connections_max(&self, configured: usize) -> usize {
+        let ListenerShares { limit, kafka, .. } = self.shares;
+        if self.configured.swap(configured, Ordering::Relaxed) != configured && configured > kafka {
+            tracing::warn!(
+                "the limit of {limit} open files allows {kafka} client connections, fewer than max.connections \
+                 ({configured}); further clients wait. Raise the hard limit (`ulimit -Hn`, or LimitNOFILE in systemd)"
+            );
+        }
+        configured.min(kafka)
+    }
 }
 
 impl MetadataPublisher for FollowedBounds {
@@ -23,7 +58,7 @@ impl MetadataPublisher for FollowedBounds {
         let count = |name| usize::try_from(number(name)).unwrap_or(0);
         let overrides = self.configs.text(image, "max.connections.per.ip.overrides");
         self.admission.bound(ConnectionBounds {
-            connections: count("max.connections"),
+            connections: self.connections_max(count("max.connections")),
             per_address: count("max.connections.per.ip"),
             overrides: address_counts(overrides).flatten().collect(),
             per_second: u32::try_from(number("max.connection.creation.rate")).unwrap_or(u32::MAX),

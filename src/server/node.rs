@@ -1,6 +1,6 @@
 //! [`Node`]: everything that runs, from the first port to the last goodbye.
 
-use super::connection_bounds::FollowedBounds;
+use super::connection_bounds::{FollowedBounds, peer_defaults};
 use super::hooks::{DirectoryReports, Hooks};
 use super::identity_check::IdentityCheck;
 use super::peer_services::peer_services;
@@ -204,7 +204,7 @@ impl Node {
         let book = AddressBook::new();
         let events = PeerEvents::new();
         let runtimes = Some(Runtimes { control: control.clone(), data: Handle::current() });
-        let peer_config = PeerConfig { runtimes, memory_bytes: config.limits.memory.peers, ..PeerConfig::default() };
+        let peer_config = PeerConfig { runtimes, memory_bytes: config.limits.memory.peers, ..peer_defaults() };
         let jitter = Arc::new(rand::random::<f64>);
         let pool = PeerPool::new(identity.clone(), book.clone(), peer_config.clone(), events.clone(), jitter);
 
@@ -431,7 +431,7 @@ impl Node {
         self.replica_lane.open(replicas.clone());
         let elections = Arc::new(GroupElections::new(replicas.clone(), groups.clone()));
         let admission = Admission::new(ConnectionBounds::default());
-        let bounds = FollowedBounds { configs: self.config.broker_configs.clone(), admission: admission.clone() };
+        let bounds = FollowedBounds::new(self.config.broker_configs.clone(), admission.clone());
         self.publishers.begin(vec![replicas.clone(), elections.clone(), Arc::new(bounds)]);
 
         let (stop, tracker, vital) = (&self.stop, &self.tracker, &self.vital);
