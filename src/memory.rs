@@ -5,9 +5,15 @@
 //! Two rules keep every wait finite, and each user of a pool says how it keeps them: nobody waits for a pool while holding bytes of the same one, and who holds
 //! bytes of a pool does not wait for those who wait for it. So what turns out larger than was taken is [tried](Held::try_grow_to); failing that it is let go of,
 //! and made again [when there is room](Held::wait_for).
+//!
+//! A task can record which pools it holds bytes of (`track_holdings`) and check whether any of them
+//! has a waiter (`holdings_are_awaited`). A connection uses this to decide whether its slow client
+//! delays others.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Semaphore;
 
 /// So many bytes. Cloning shares them.
@@ -20,6 +26,7 @@ struct Shared {
     free: Semaphore,
     total: usize,
     uncounted: usize,
+    waiting: AtomicUsize,
 }
 
 /// Bytes taken; given back when dropped.
@@ -27,6 +34,41 @@ struct Shared {
 pub struct Held {
     pool: Pool,
     bytes: usize,
+    /// Lists `pool` once while `bytes` is not zero, if the task that took them is tracked.
+    listed_in: Option<Holdings>,
+}
+
+/// The pool of each non-empty [`Held`] that one task has taken.
+type Holdings = Arc<Mutex<Vec<Pool>>>;
+
+tokio::task_local! {
+    static HOLDINGS: Holdings;
+}
+
+/// Runs `work` and attributes to it all bytes that it takes from any pool, until they are released.
+pub(crate) fn track_holdings<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    HOLDINGS.scope(Holdings::default(), work)
+}
+
+/// Whether the caller holds bytes of a pool that has a waiter. False outside [`track_holdings`].
+pub(crate) fn holdings_are_awaited() -> bool {
+    HOLDINGS.try_with(|pools| pools.lock().iter().any(|pool| pool.waiting() > 0)).unwrap_or(false)
+}
+
+/// Counts a waiter until it is served or cancelled.
+struct Waiter<'a>(&'a AtomicUsize);
+
+impl<'a> Waiter<'a> {
+    fn begin(waiting: &'a AtomicUsize) -> Self {
+        waiting.fetch_add(1, Ordering::Relaxed);
+        Self(waiting)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Pool {
@@ -38,7 +80,7 @@ impl Pool {
     /// One in which up to `uncounted` bytes count as none, and so never wait: for where the number of those who ask has a bound of its own.
     pub fn above(uncounted: usize, part: &'static str, total: usize) -> Self {
         let total = total.min(Semaphore::MAX_PERMITS);
-        Self(Arc::new(Shared { part, free: Semaphore::new(total), total, uncounted }))
+        Self(Arc::new(Shared { part, free: Semaphore::new(total), total, uncounted, waiting: AtomicUsize::new(0) }))
     }
 
     /// All of it.
@@ -51,21 +93,26 @@ impl Pool {
         self.0.total - self.0.free.available_permits()
     }
 
+    /// The number of callers that wait in [`take`](Self::take).
+    pub fn waiting(&self) -> usize {
+        self.0.waiting.load(Ordering::Relaxed)
+    }
+
     /// Nothing yet.
     pub fn nothing(&self) -> Held {
-        Held { pool: self.clone(), bytes: 0 }
+        Held { pool: self.clone(), bytes: 0, listed_in: None }
     }
 
     /// Waits until there is room for so many bytes. More than there are count as all of them: what is so large is alone.
     pub async fn take(&self, bytes: usize) -> Held {
-        let bytes = self.counted(bytes);
-        if bytes > self.0.free.available_permits() {
-            was_spent(self.0.part);
-        }
-        if bytes > 0 {
+        let mut held = self.nothing();
+        if !held.try_grow_to(bytes) {
+            let bytes = self.counted(bytes);
+            let _waiter = Waiter::begin(&self.0.waiting);
             self.0.free.acquire_many(bytes as u32).await.expect("the semaphore is never closed").forget();
+            held.add(bytes);
         }
-        Held { pool: self.clone(), bytes }
+        held
     }
 
     /// Never waits, nor goes before one who does.
@@ -104,9 +151,19 @@ impl Held {
                 return false;
             };
             more.forget();
-            self.bytes += missing;
+            self.add(missing);
         }
         true
+    }
+
+    fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.listed_in.is_none()
+            && let Ok(holdings) = HOLDINGS.try_with(Arc::clone)
+        {
+            holdings.lock().push(self.pool.clone());
+            self.listed_in = Some(holdings);
+        }
     }
 
     /// Gives everything back, and waits for room for something of so many bytes that is to be made again. An eighth more: else what keeps growing would never fit.
@@ -121,6 +178,12 @@ impl Held {
         if spare > 0 {
             self.bytes -= spare;
             self.pool.0.free.add_permits(spare);
+        }
+        if let Some(holdings) = self.listed_in.take_if(|_| self.bytes == 0) {
+            let mut pools = holdings.lock();
+            if let Some(index) = pools.iter().position(|pool| Arc::ptr_eq(&pool.0, &self.pool.0)) {
+                pools.swap_remove(index);
+            }
         }
     }
 
@@ -160,6 +223,27 @@ mod tests {
         assert!(all.bytes() == 100 && all.covers(1000));
         drop(all);
         assert_eq!(pool.in_use(), 0);
+    }
+
+    #[tokio::test]
+    async fn holdings_are_awaited_only_while_the_task_holds_bytes_of_a_pool_with_a_waiter() {
+        let (pool, other_pool) = (Pool::new("test", 100), Pool::new("test", 100));
+        let _of_other_tasks = (pool.try_take(50).unwrap(), other_pool.try_take(100).unwrap());
+        track_holdings(async {
+            let first = pool.take(10).await;
+            let mut second = pool.try_take(10).unwrap();
+            let mut unrelated = Box::pin(other_pool.take(1));
+            assert!((&mut unrelated).now_or_never().is_none() && !holdings_are_awaited());
+            assert!(pool.take(100).now_or_never().is_none() && !holdings_are_awaited(), "it was cancelled");
+            let mut waiter = Box::pin(pool.take(100));
+            assert!((&mut waiter).now_or_never().is_none() && holdings_are_awaited());
+            drop(first);
+            second.keep(1);
+            assert!(holdings_are_awaited());
+            second.keep(0);
+            assert!(pool.waiting() == 1 && !holdings_are_awaited());
+        })
+        .await;
     }
 
     #[test]

@@ -120,6 +120,12 @@ pub async fn handle(
     (response, Some(answer.memory))
 }
 
+/// The bytes of records in a response.
+pub fn record_bytes(response: &FetchResponse) -> usize {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions.filter_map(|partition| partition.records.as_ref()).map(Records::len).sum()
+}
+
 fn consumer_fetch(p: &FetchPartition) -> ConsumerFetch {
     ConsumerFetch {
         offset: p.fetch_offset,

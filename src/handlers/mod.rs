@@ -142,20 +142,22 @@ impl Handlers {
             let (context, request) = self.read(connection, (key, frame, frame.len()), &mut held).await?;
             let may_repeat =
                 memory::only_reads(key) || matches!(&request, RequestKind::CreateTopics(tried) if tried.validate_only);
-            let (response, records) = match request {
+            let (response, record_bytes, records) = match request {
                 RequestKind::Fetch(mut fetch) => {
                     fetch.max_wait_ms = self.memory.wait_ms(&held, fetch.max_wait_ms);
                     let (response, records) = fetch::handle(self, &context, fetch).await;
-                    (Some(response.into()), records)
+                    let record_bytes = fetch::record_bytes(&response);
+                    (Some(response.into()), record_bytes, records)
                 }
-                other => (self.answer(&context, other).await, None),
+                other => (self.answer(&context, other).await, 0, None),
             };
             let response = response.ok_or_else(|| Handled::Close(format!("{} has no handler", key.name())))?;
             let answer = match context.reply(response) {
                 Handled::Reply(reply) => reply.frame,
                 unwritten => return Err(unwritten),
             };
-            let bytes = answer.len().saturating_sub(records.as_ref().map_or(0, Held::bytes));
+            // Records never count here: one oversized batch would take the pool from all fetches.
+            let bytes = answer.len().saturating_sub(record_bytes);
             if held.try_grow_to(bytes) || !may_repeat {
                 held.keep(bytes);
                 return Ok(Reply { frame: answer, held: Some(Box::new((held, records))) });

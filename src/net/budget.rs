@@ -14,8 +14,6 @@
 //! can wait in a circle.
 
 use crate::memory::{Held, Pool};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A frame of more than this is a large one. Of a large one, so much must have arrived before there is room for the rest of it.
 pub(super) const FRAME_STEP_BYTES: usize = 1 << 20;
@@ -30,7 +28,6 @@ pub struct RequestBudget {
     small: Pool,
     first_steps: Pool,
     large: Pool,
-    waiting: Arc<AtomicUsize>,
 }
 
 impl RequestBudget {
@@ -43,12 +40,11 @@ impl RequestBudget {
 
     pub(super) fn of_parts(parts: [usize; 4]) -> Self {
         let [tiny, small, first_steps, large] = parts.map(|bytes| Pool::new("requests", bytes));
-        Self { tiny, small, first_steps, large, waiting: Arc::default() }
+        Self { tiny, small, first_steps, large }
     }
 
     /// Waits until there is room for a whole frame of so many bytes, and takes it. First come, first served.
     pub async fn take(&self, bytes: usize) -> Held {
-        let _waits = Waits::begin(&self.waiting);
         let part = if bytes <= FRAME_STEP_BYTES { &self.small } else { &self.large };
         tokio::select! {
             biased;
@@ -59,7 +55,6 @@ impl RequestBudget {
 
     /// Waits until there is room for the first step of a large frame, and takes it.
     pub(super) async fn take_first_step(&self) -> Held {
-        let _waits = Waits::begin(&self.waiting);
         self.first_steps.take(FRAME_STEP_BYTES).await
     }
 
@@ -70,23 +65,8 @@ impl RequestBudget {
 
     /// Frames that wait for room now.
     pub fn waiting(&self) -> usize {
-        self.waiting.load(Ordering::Relaxed)
-    }
-}
-
-/// Counts who waits, also where that is given up.
-struct Waits<'a>(&'a AtomicUsize);
-
-impl<'a> Waits<'a> {
-    fn begin(waiting: &'a AtomicUsize) -> Self {
-        waiting.fetch_add(1, Ordering::Relaxed);
-        Self(waiting)
-    }
-}
-
-impl Drop for Waits<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        // A frame that waits for `tiny` also waits for `small`.
+        [&self.small, &self.first_steps, &self.large].map(Pool::waiting).iter().sum()
     }
 }
 

@@ -4,9 +4,10 @@ use super::activity::{Activity, Due};
 use super::backlog::{Backlog, Unanswered};
 use super::budget::{FRAME_STEP_BYTES, RequestBudget, TINY_BYTES};
 use super::outgoing::Outgoing;
+use super::pace::{Pace, TooSlow};
 use super::request_clock::{RequestClock, waited_for_room};
 use super::{ConnectionInfo, Handled, Reply, RequestHandler};
-use crate::memory::Held;
+use crate::memory::{self, Held};
 use bytes::{Buf, Bytes, BytesMut};
 use std::future::pending;
 use std::io;
@@ -31,16 +32,10 @@ pub struct ConnectionLimits {
 
 /// Requests of one connection that are appended or parked and not yet answered. Clients keep 5 or fewer in flight.
 const IN_FLIGHT_MAX: usize = 64;
-/// Within this time the first [`FRAME_STEP_BYTES`] of a frame must arrive, or all of a smaller one, and a frame finds room in the
-/// budget. Whoever takes longer for one request has been given up by its own client: Kafka's clients wait 30 s for an answer unless
-/// told otherwise (`request.timeout.ms`), sending included.
-const FRAME_STEP_MAX: Duration = Duration::from_secs(30);
-/// So much longer may a large frame take for each further [`FRAME_STEP_BYTES`]: see [`Pace`].
-const FRAME_PACE: Duration = Duration::from_secs(1);
-/// An answer that has begun must be read on: each step of it within this time. A client that reads byte by byte holds as much
-/// as one that does not read.
-const WRITE_STEP_MAX: Duration = Duration::from_secs(30);
-/// A step of an answer.
+/// The longest wait of a frame for memory. By default its client has timed out by then
+/// (`request.timeout.ms`).
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Each such part of a response has its own [`Pace`].
 const WRITE_STEP_BYTES: usize = 1 << 20;
 /// Small frames and length prefixes of several requests come in one read.
 const READ_BUFFER_BYTES: usize = 8 << 10;
@@ -55,12 +50,12 @@ type Answered<'a> = (Handled, RequestClock, Due<'a>, Option<Unanswered<'a>>);
 enum Ended {
     #[error("a frame of {0} bytes was announced; the bound is {1} (socket.request.max.bytes)")]
     FrameLength(i32, usize),
-    #[error("of a frame of {length} bytes only {arrived} had arrived after {} s", .after.as_secs())]
-    Stalled { length: usize, arrived: usize, after: Duration },
-    #[error("there was no room for {bytes} bytes of a frame for {} s (queued.max.request.bytes)", FRAME_STEP_MAX.as_secs())]
+    #[error("only {arrived} of a request's {length} bytes arrived in {} s, and {cause}", .after.as_secs())]
+    SlowRequest { length: usize, arrived: usize, after: Duration, cause: TooSlow },
+    #[error("{bytes} bytes of a request waited {} s for memory (queued.max.request.bytes)", MEMORY_WAIT_MAX.as_secs())]
     Crowded { bytes: usize },
-    #[error("an answer was not read for {} s", WRITE_STEP_MAX.as_secs())]
-    Unread,
+    #[error("the client read less than 1 MiB of a response in {} s, and {cause}", .after.as_secs())]
+    SlowResponse { after: Duration, cause: TooSlow },
     #[error("no request for {} s", .0.as_secs())]
     Idle(Duration),
     #[error("{0}")]
@@ -94,7 +89,7 @@ pub async fn run(
     let write = async {
         let mut result = Ok(());
         while let Some((handled, clock, _due, _unanswered)) = responses.recv().await {
-            result = write_response(&mut output, handled, &clock).await;
+            result = write_response(&mut output, handled, &clock, limits.idle_max).await;
             if result.is_err() {
                 break;
             }
@@ -106,7 +101,7 @@ pub async fn run(
         tokio::time::sleep(DRAIN_MAX).await;
     };
     let result = tokio::select! {
-        result = both(read, write) => result,
+        result = memory::track_holdings(both(read, write)) => result,
         () = drained => Ok(()),
     };
     let _ = output.shutdown().await;
@@ -197,8 +192,10 @@ async fn read_frame(
             Err(_) => return Err(Ended::Idle(limits.idle_max)),
         }
     }
-    let mut pace = Pace::begin();
-    timeout_at(pace.next_by(0), input.read_exact(&mut prefix[1..])).await.map_err(|_| pace.missed(4, 1))??;
+    let mut pace = Pace::begin(limits.idle_max);
+    let too_slow =
+        |pace: &Pace, length, arrived, cause| Ended::SlowRequest { length, arrived, after: pace.elapsed(), cause };
+    pace.transfer(0, input.read_exact(&mut prefix[1..])).await.map_err(|cause| too_slow(&pace, 4, 1, cause))??;
     let announced = i32::from_be_bytes(prefix);
     let length = usize::try_from(announced)
         .ok()
@@ -223,8 +220,8 @@ async fn read_frame(
         }
         let space = (frame.capacity() - frame.len()).min(counted - frame.len());
         let mut limited = (&mut *input).take(space as u64);
-        let read = timeout_at(pace.next_by(frame.len()), limited.read_buf(&mut frame)).await;
-        if read.map_err(|_| pace.missed(length, frame.len()))?? == 0 {
+        let read = pace.transfer(frame.len(), limited.read_buf(&mut frame)).await;
+        if read.map_err(|cause| too_slow(&pace, length, frame.len(), cause))?? == 0 {
             return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into()));
         }
     }
@@ -234,44 +231,18 @@ async fn read_frame(
 /// Waits for a part of the budget; the client is not to blame for how long.
 async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) -> Result<Held, Ended> {
     let asked = Instant::now();
-    let held = timeout(FRAME_STEP_MAX, taken).await.map_err(|_| Ended::Crowded { bytes })?;
+    let held = timeout(MEMORY_WAIT_MAX, taken).await.map_err(|_| Ended::Crowded { bytes })?;
     let waited = asked.elapsed();
     waited_for_room(waited);
-    pace.began += waited;
+    pace.exclude(waited);
     Ok(held)
-}
-
-/// How fast a frame must arrive: by [`FRAME_STEP_MAX`] its first step, and by [`FRAME_PACE`] later each further one.
-///
-/// Not a time for each read: one byte now and then would hold a frame's part of the budget for ever. Nor a time for the whole of
-/// a large frame from its beginning: so much would be held by whoever announces it and sends nothing more. What a large frame
-/// has sent in time is credited to it, so its client may pause, and a connection of 1 MiB/s is fast enough for any size. A slower
-/// one is cut off only after 30 s, when its client has given up by its own defaults. Whoever sends the first MiB of 100 MB and
-/// stops holds 100 MB for 31 s at most; whoever keeps to the pace, for 130 s, and has sent them.
-struct Pace {
-    began: Instant,
-}
-
-impl Pace {
-    fn begin() -> Self {
-        Self { began: Instant::now() }
-    }
-
-    /// When more than `arrived` bytes must have come.
-    fn next_by(&self, arrived: usize) -> Instant {
-        let steps = u32::try_from(arrived / FRAME_STEP_BYTES).unwrap_or(u32::MAX);
-        self.began + FRAME_STEP_MAX + FRAME_PACE * steps
-    }
-
-    fn missed(&self, length: usize, arrived: usize) -> Ended {
-        Ended::Stalled { length, arrived, after: self.began.elapsed() }
-    }
 }
 
 async fn write_response(
     output: &mut (impl AsyncWriteExt + Unpin),
     mut handled: Handled,
     clock: &RequestClock,
+    idle_max: Duration,
 ) -> Result<(), Ended> {
     loop {
         match handled {
@@ -285,8 +256,7 @@ async fn write_response(
                 metrics::counter!("rookery_net_response_bytes_total").increment(frame.len() as u64);
                 let (turn, mut outgoing) = (Instant::now(), Outgoing::from(frame));
                 while outgoing.has_remaining() {
-                    let step = timeout(WRITE_STEP_MAX, write_step(output, &mut outgoing)).await;
-                    step.map_err(|_| Ended::Unread)??;
+                    write_step(output, &mut outgoing, Pace::begin(idle_max)).await?;
                 }
                 clock.sent(turn);
                 drop(held);
@@ -297,11 +267,16 @@ async fn write_response(
 }
 
 /// Writes up to [`WRITE_STEP_BYTES`], or a little more.
-async fn write_step(output: &mut (impl AsyncWriteExt + Unpin), outgoing: &mut Outgoing) -> io::Result<()> {
+async fn write_step(
+    output: &mut (impl AsyncWriteExt + Unpin),
+    outgoing: &mut Outgoing,
+    pace: Pace,
+) -> Result<(), Ended> {
     let rest = outgoing.remaining().saturating_sub(WRITE_STEP_BYTES);
     while outgoing.remaining() > rest {
-        if output.write_buf(outgoing).await? == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
+        let written = pace.transfer(0, output.write_buf(outgoing)).await;
+        if written.map_err(|cause| Ended::SlowResponse { after: pace.elapsed(), cause })?? == 0 {
+            return Err(Ended::Io(io::ErrorKind::WriteZero.into()));
         }
     }
     Ok(())
@@ -309,6 +284,7 @@ async fn write_step(output: &mut (impl AsyncWriteExt + Unpin), outgoing: &mut Ou
 
 #[cfg(test)]
 mod tests {
+    use super::super::pace::{REQUEST_TIME_PER_MIB, STEP_TIME};
     use super::super::{Admission, BoundListener, ConnectionBounds, NetConfig};
     use super::*;
     use futures_util::FutureExt;
@@ -319,7 +295,7 @@ mod tests {
     use tokio_util::task::TaskTracker;
 
     /// Answers with the frame; `p` parks until released and holds nothing meanwhile, `k` keeps its part of the budget, `n` has no answer, `x` closes, `!` panics, `h` answers with more than any socket
-    /// takes, and holds something.
+    /// takes, and holds its part of the budget until that is written.
     #[derive(Default)]
     struct Echo {
         held: Arc<()>,
@@ -361,7 +337,7 @@ mod tests {
                     }
                     Some(b'h') => match reply(&vec![b'h'; HUGE].into()) {
                         Handled::Reply(Reply { frame, .. }) => {
-                            Handled::Reply(Reply { frame, held: Some(Box::new(self.held.clone())) })
+                            Handled::Reply(Reply { frame, held: Some(Box::new((self.held.clone(), held))) })
                         }
                         other => other,
                     },
@@ -384,7 +360,7 @@ mod tests {
     }
 
     async fn start() -> Fixture {
-        start_with(Duration::from_secs(60)).await
+        start_with(Duration::from_secs(86_400)).await
     }
 
     async fn start_with(idle_max: Duration) -> Fixture {
@@ -490,17 +466,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_read_a_little_now_and_then_held_its_answer_for_ever() {
+    async fn a_slow_reader_is_disconnected_only_when_its_memory_is_awaited() {
         let f = start().await;
         let mut client = TcpStream::connect(f.address).await.unwrap();
-        send(&mut client, b"h").await;
-        let mut little = vec![0; WRITE_STEP_BYTES / 16];
-        let began = Instant::now();
-        while Arc::strong_count(&f.echo.held) > 1 || f.echo.order.lock().is_empty() {
-            assert!(client.read(&mut little).await.is_ok_and(|read| read > 0), "it is cut off only when it is over");
-            tokio::time::sleep(WRITE_STEP_MAX / 3).await;
-            assert!(began.elapsed() < WRITE_STEP_MAX * 100);
+        send(&mut client, &vec![b'h'; LARGE]).await;
+        until(|| Arc::strong_count(&f.echo.held) == 2).await;
+        let mut little = vec![0; WRITE_STEP_BYTES / 64];
+        for _ in 0..30 {
+            tokio::time::sleep(STEP_TIME / 3).await;
+            client.read_exact(&mut little).await.unwrap();
         }
+        assert_eq!(Arc::strong_count(&f.echo.held), 2, "the response is still being written");
+        timeout(2 * STEP_TIME, f.budget.take(LARGE)).await.expect("the slow reader releases its memory");
+        assert_eq!(Arc::strong_count(&f.echo.held), 1);
     }
 
     #[tokio::test]
@@ -596,51 +574,50 @@ mod tests {
         until(|| f.budget.in_use() == 0).await;
     }
 
-    /// Sends a little, again and again, until it is cut off; after how long that is.
-    async fn trickle(client: &mut TcpStream) -> Duration {
-        let began = Instant::now();
-        loop {
-            let _ = client.write_all(b"l").await; // it may be over by now
-            match timeout(FRAME_STEP_MAX / 3, client.read(&mut [0; 1])).await {
-                Err(_) => assert!(began.elapsed() < FRAME_STEP_MAX * 10, "it is never cut off"),
-                Ok(ended) => {
-                    assert_eq!(ended.unwrap_or(0), 0);
-                    return began.elapsed();
-                }
-            }
+    /// Sends `bytes` bytes one at a time, three in each [`STEP_TIME`].
+    async fn trickle(client: &mut TcpStream, bytes: usize) {
+        for _ in 0..bytes {
+            tokio::time::sleep(STEP_TIME / 3).await;
+            client.write_all(b"l").await.unwrap();
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_frame_that_came_byte_by_byte_held_its_part_of_the_budget_for_ever() {
+    async fn a_slow_sender_is_disconnected_only_when_its_memory_is_awaited() {
         let f = start().await;
-        let mut small = TcpStream::connect(f.address).await.unwrap();
-        small.write_all(&1000u32.to_be_bytes()).await.unwrap();
-        assert!(trickle(&mut small).await < FRAME_STEP_MAX * 2);
         let mut large = begin_large(&f).await;
-        assert!(trickle(&mut large).await < FRAME_STEP_MAX * 2);
-        until(|| f.budget.in_use() == 0).await;
+        let mut small = TcpStream::connect(f.address).await.unwrap();
+        small.write_all(&30u32.to_be_bytes()).await.unwrap();
+        tokio::join!(trickle(&mut large, 20), trickle(&mut small, 20));
+        assert_eq!(f.budget.in_use(), LARGE_HALF + 30);
+        timeout(STEP_TIME, f.budget.take(LARGE)).await.expect("the large frame releases its memory");
+        assert_eq!(large.read(&mut [0; 1]).await.unwrap_or(0), 0);
+        trickle(&mut small, 10).await;
+        assert_eq!(receive(&mut small).await, [b'l'; 30], "its pool had no waiter");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_client_is_served_and_a_wait_for_room_is_not_its_fault() {
         let f = start().await;
-        for waits in [Duration::ZERO, FRAME_STEP_MAX / 2] {
+        for waits in [Duration::ZERO, MEMORY_WAIT_MAX / 2] {
             let mut holder = TcpStream::connect(f.address).await.unwrap();
             send(&mut holder, &[b'k'; LARGE]).await;
             until(|| f.echo.parked.lock().len() == 1).await;
             let mut slow = TcpStream::connect(f.address).await.unwrap();
             slow.write_all(&(LARGE as u32).to_be_bytes()).await.unwrap();
             until(|| f.budget.in_use() == LARGE_HALF + FRAME_STEP_BYTES).await;
-            tokio::time::sleep(FRAME_STEP_MAX - FRAME_PACE / 2).await;
+            tokio::time::sleep(STEP_TIME - REQUEST_TIME_PER_MIB / 2).await;
             slow.write_all(&[b's'; FRAME_STEP_BYTES]).await.unwrap();
             until(|| f.budget.waiting() == 1).await;
             tokio::time::sleep(waits).await;
             f.echo.parked.lock().pop().unwrap().send(()).unwrap();
             receive(&mut holder).await;
             until(|| f.budget.in_use() == LARGE_HALF).await;
+            // With a waiter, falling behind the pace would end the connection.
+            let mut waiter = Box::pin(f.budget.take(LARGE));
+            assert!(futures_util::poll!(&mut waiter).is_pending());
             for _ in 1..LARGE / FRAME_STEP_BYTES {
-                tokio::time::sleep(FRAME_PACE).await;
+                tokio::time::sleep(REQUEST_TIME_PER_MIB).await;
                 slow.write_all(&[b's'; FRAME_STEP_BYTES]).await.unwrap();
             }
             assert_eq!(receive(&mut slow).await, vec![b's'; LARGE]);

@@ -28,13 +28,13 @@
 //!
 //! # What one client can take from others
 //!
-//! A frame that has begun must arrive at a pace: 30 s for the first MiB, one second more for each further one (`Pace` in `connection.rs`
-//! says why so much). So a part of the budget that a reader holds comes back within that time, however its client sends, and large frames
-//! that trickle in hold up other large frames at most.
+//! A client that sends a request or reads a response slowly holds memory meanwhile. It is
+//! disconnected only when it is behind its pace and another request waits for a pool of which its
+//! connection holds bytes, or when it transfers nothing for `connections.max.idle.ms` (`pace.rs`).
+//! Large frames that trickle in delay other large frames at most.
 //!
-//! Bounds: connections of the node, bytes of a frame, bytes of all requests, requests in flight on a connection, time a
-//! frame may take to arrive and to find room, time each MiB of an answer may take to be read, time without a request or an answer that is
-//! due.
+//! Bounds: connections of the node, bytes of a frame, bytes of all requests, requests in flight on
+//! a connection, the time that a frame waits for memory, and idle time.
 
 mod activity;
 mod admission;
@@ -43,6 +43,7 @@ mod budget;
 mod connection;
 mod listener;
 mod outgoing;
+mod pace;
 mod request_clock;
 
 pub use admission::{Admission, ConnectionBounds};

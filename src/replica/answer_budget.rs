@@ -6,16 +6,31 @@
 //! budget of the node before it reads, gives back what it did not need, and the rest when it has been written or given up.
 //! A fetch that waits for records holds nothing.
 //!
-//! How much an answer may take: what it asks for, but no more than [`SHARE`] of what is free, and never less than [`LEAST`],
-//! for which it waits, first come, first served. So answers get smaller as the budget is used up, and one consumer cannot take it all.
-//! An answer always has its first batch (KIP-74); where that is larger than what was taken, it lets go of everything, waits for
-//! as much, and reads again. Nobody waits while holding a part, and who holds one is being written: that ends by itself, since a
-//! client that reads too slowly is cut off. What is [read ahead](super::read_ahead) gets only what can be spared, and gives it back within seconds.
+//! The budget has three pools, so that slow readers of large batches cannot delay other consumers.
+//! A response takes the first pool that accepts it and has capacity. If none has, it waits for all
+//! that accept it; each is first come, first served.
+//!
+//! | pool | share | accepts a first batch of | size of the response |
+//! |---|---|---|---|
+//! | general | 3/4 | any size | a sixteenth of the free budget, or [`LEAST`] if that is more |
+//! | medium | 3/16 | the default `max.message.bytes` | [`LEAST`] |
+//! | small | 1/16 | [`SMALL`] | [`SMALL`] |
+//!
+//! A response always has its first batch (KIP-74). If that is larger than the reservation, the
+//! fetch releases everything, reserves the batch's size and reads again. No fetch waits while it
+//! holds bytes, and every wait ends, because a slow client is disconnected when its pool has a
+//! waiter. [Read-ahead](super::read_ahead) uses only spare capacity, for a few seconds.
 
 use crate::memory::{Held, Pool};
+use futures_util::future::select_all;
 
-/// What an answer can always have, once it is its turn.
+/// The smallest limit on a response while the general or the medium pool has capacity.
 pub const LEAST: usize = 1 << 20;
+/// The limit on a response from the small pool. A socket's send buffer usually takes this much at
+/// once, so slow readers do not hold that pool.
+pub const SMALL: usize = 64 << 10;
+/// The largest batch in the medium pool. The default `max.message.bytes` is just above 1 MiB.
+const MEDIUM_BATCH_MAX: usize = LEAST + (1 << 10);
 /// The part of what is free that one answer may take.
 const SHARE: usize = 16;
 /// Nothing is spared where more than this part of the budget would be in use.
@@ -29,33 +44,53 @@ pub(super) fn is_full(bytes: usize, room: usize) -> bool {
 
 /// One for a node; cloning shares it.
 #[derive(Clone, Debug)]
-pub struct AnswerBudget(Pool);
+pub struct AnswerBudget {
+    general: Pool,
+    medium: Pool,
+    small: Pool,
+}
 
 impl AnswerBudget {
     /// So many bytes.
     pub fn new(total: usize) -> Self {
-        Self(Pool::new("answers", total))
+        let small = total / 16;
+        let medium = 3 * small;
+        let pool = |bytes| Pool::new("answers", bytes);
+        Self { general: pool(total - medium - small), medium: pool(medium), small: pool(small) }
     }
 
     /// All of it.
     pub fn total(&self) -> usize {
-        self.0.total()
+        self.general.total() + self.medium.total() + self.small.total()
     }
 
     /// Bytes in use now.
     pub fn in_use(&self) -> usize {
-        self.0.in_use()
+        self.general.in_use() + self.medium.in_use() + self.small.in_use()
     }
 
-    /// Takes room for an answer of at most `wanted` bytes, and of at least `least` or everything there is; waits where there is none.
+    /// Reserves up to `wanted` bytes, and at least `least` bytes or a whole pool. Waits if no pool
+    /// that accepts `least` bytes has capacity.
     pub async fn reserve(&self, least: usize, wanted: usize) -> Held {
         let share = (self.total() - self.in_use()) / SHARE;
-        self.0.take(wanted.min(share).max(least)).await
+        let pools = [
+            (&self.general, usize::MAX, share.max(LEAST)),
+            (&self.medium, MEDIUM_BATCH_MAX, LEAST),
+            (&self.small, SMALL, SMALL),
+        ];
+        let offers =
+            pools.map(|(pool, batch_max, limit)| (least <= batch_max).then_some((pool, wanted.min(limit).max(least))));
+        // Waiters disconnect slow clients, so wait only if no pool has capacity.
+        if let Some(held) = offers.iter().flatten().find_map(|(pool, bytes)| pool.try_take(*bytes)) {
+            return held;
+        }
+        let waits: Vec<_> = offers.iter().flatten().map(|(pool, bytes)| Box::pin(pool.take(*bytes))).collect();
+        select_all(waits).await.0
     }
 
     /// Takes so many bytes if answers have plenty without them. Never waits, nor goes before one that does.
     pub fn spare(&self, bytes: usize) -> Option<Held> {
-        (self.in_use().saturating_add(bytes) <= self.total() / SPARED).then(|| self.0.try_take(bytes))?
+        (self.in_use().saturating_add(bytes) <= self.total() / SPARED).then(|| self.general.try_take(bytes))?
     }
 }
 
@@ -79,13 +114,30 @@ mod tests {
             assert!((MIB..=held.last().unwrap().bytes()).contains(&more.bytes()));
             held.push(more);
         }
-        assert!(budget.total() - budget.in_use() < MIB);
-        held.pop();
+        assert!(budget.general.try_take(MIB).is_none() && budget.medium.try_take(MIB).is_none());
         let mut first = Box::pin(budget.reserve(10 * MIB, 10 * MIB));
         assert!((&mut first).now_or_never().is_none());
-        assert!(now(&budget, 10, 10).is_none(), "first come, first served");
+        held.swap_remove(0);
+        assert!(now(&budget, 2 * MIB, 2 * MIB).is_none(), "first come, first served");
         held.clear();
         assert_eq!(first.now_or_never().unwrap().bytes(), 10 * MIB);
         assert_eq!(budget.in_use(), 0, "a waiter that goes away takes nothing");
+    }
+
+    #[test]
+    fn larger_batches_cannot_take_the_capacity_of_smaller_ones() {
+        let budget = AnswerBudget::new(64 * MIB);
+        let exhaust = |least| -> Vec<Held> { std::iter::from_fn(|| now(&budget, least, 50 * MIB)).collect() };
+        let large = exhaust(8 * MIB);
+        let medium = exhaust(1_048_588);
+        let mut small = exhaust(SMALL);
+        assert_eq!((large.len(), medium.len(), small.len()), (6, 11, 64));
+        assert!(small.iter().all(|held| held.bytes() == SMALL));
+
+        let mut large_waiter = Box::pin(budget.reserve(8 * MIB, 50 * MIB));
+        let mut small_waiter = Box::pin(budget.reserve(SMALL, 50 * MIB));
+        assert!((&mut large_waiter).now_or_never().is_none() && (&mut small_waiter).now_or_never().is_none());
+        small.pop();
+        assert_eq!(small_waiter.now_or_never().unwrap().bytes(), SMALL);
     }
 }

@@ -142,6 +142,15 @@ impl ReadAhead {
         self.reads.lock().remove(&place).is_some()
     }
 
+    /// Forgets the read-ahead that `read` came from, if reading the log with a limit of `max_bytes`
+    /// could return more. Returns whether it did.
+    pub(super) fn forget_if_short(&self, read: &FromDisk, max_bytes: usize) -> bool {
+        let is_short = self.reads.lock().get(&read.place).is_some_and(|ahead| {
+            ahead.memory.bytes() < max_bytes || (ahead.high_watermark..read.high_watermark).contains(&read.next_offset)
+        });
+        is_short && self.forget(read.place)
+    }
+
     fn plan(&self, Served { read, log, size, max_bytes }: &Served, budget: &AnswerBudget) -> Option<Arc<Ahead>> {
         let FromDisk { place, next_offset, high_watermark } = *read;
         self.forget(place);

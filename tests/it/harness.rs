@@ -111,19 +111,19 @@ impl Cluster {
 
     /// Launches a node with more on its command line, and in its environment.
     pub fn launch_in(&mut self, i: usize, more: &[&str], environment: &[(&str, &str)]) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
+        command.envs(environment.iter().copied());
+        self.launch_by(i, more, command);
+    }
+
+    /// Launches a node with a command that takes the server's arguments.
+    pub fn launch_by(&mut self, i: usize, more: &[&str], mut command: Command) {
         let node = &self.nodes[i];
         let mut args =
             server_args(i + 1, node.role, &self.data_dir(i), [node.kafka, node.peer, node.http], &self.voters());
         args.extend(more.iter().map(|arg| (*arg).to_owned()));
         let log = std::fs::File::options().create(true).append(true).open(self.log(i)).unwrap();
-        let process = Command::new(env!("CARGO_BIN_EXE_rookery"))
-            .args(&args)
-            .envs(environment.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .unwrap();
+        let process = command.args(&args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
         self.nodes[i].process = Some(Server(process));
     }
 
@@ -239,6 +239,12 @@ impl Cluster {
         let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         line.trim().strip_suffix(" kB").unwrap().parse::<usize>().unwrap() * 1024
+    }
+
+    /// The number of file descriptors that the node's process has open.
+    pub fn open_files(&self, i: usize) -> usize {
+        let id = self.nodes[i].process.as_ref().unwrap().0.id();
+        std::fs::read_dir(format!("/proc/{id}/fd")).unwrap().count()
     }
 
     /// SIGSTOP: it hangs, and its connections stay open.
@@ -462,7 +468,11 @@ pub fn metadata(port: u16) -> MetadataResponse {
 
 /// One request on a connection of its own.
 pub fn ask<R: Request>(port: u16, version: i16, request: &R) -> R::Response {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    ask_on(&mut TcpStream::connect(("127.0.0.1", port)).unwrap(), version, request)
+}
+
+/// One request on an open connection.
+pub fn ask_on<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> R::Response {
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     for piece in request_frame(request, version, 1, Some("test")).unwrap().parts() {
         stream.write_all(piece).unwrap();

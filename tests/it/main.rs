@@ -20,6 +20,7 @@
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
 //! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
 //! | `scrub` | flipped bits, in segments and in tables, are found, and mended or copied anew from another replica |
+//! | `slow_clients` | slow readers and idle connections do not stall other clients or the store |
 //! | `storage_kill` | the store under kill -9 |
 //! | `unclean` | leaders elected by hand; unclean elections, asked for and allowed |
 //! | `without_gossip` | failures are found with gossip switched off |
@@ -65,6 +66,8 @@ mod scrub;
 mod settings;
 #[cfg(feature = "rocksdb")]
 mod shutdown;
+#[cfg(feature = "rocksdb")]
+mod slow_clients;
 #[cfg(feature = "rocksdb")]
 mod small_disk;
 #[cfg(feature = "rocksdb")]

@@ -35,7 +35,7 @@ fn connect(port: u16) -> TcpStream {
 }
 
 /// Asks so many times on a new connection, as far as the kernel takes it, and reads no answer.
-fn unread<R: Request>(port: u16, version: i16, request: &R, times: usize) -> TcpStream {
+pub fn unread<R: Request>(port: u16, version: i16, request: &R, times: usize) -> TcpStream {
     let mut stream = connect(port);
     stream.set_nonblocking(true).unwrap();
     let _taken = stream.write(&request_frame(request, version, 1, None).unwrap().into_bytes().repeat(times)).unwrap();

@@ -2,6 +2,9 @@
 //!
 //! Each round reads the partitions that may have something to say ([`fetch_session`](crate::replica::fetch_session)). If that is not enough,
 //! what was read is let go of, and the next round comes with the first news of a partition, or when the time is up.
+//!
+//! A fetch waits for `fetch.min.bytes` only if it has read all its partitions to the end. When a
+//! size limit leaves records behind, the consumer has a backlog, and waiting would only slow it.
 
 use super::ReplicaManager;
 use super::fetch_clock::FetchClock;
@@ -12,6 +15,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::fetch_session::{Asked, FetchContext};
 use crate::replica::read_ahead::Served;
 use crate::storage::ReadLimit;
+use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +43,15 @@ pub struct PartitionRead {
     pub read: Result<ConsumerRead, ReplicaError>,
 }
 
+impl PartitionRead {
+    /// Whether committed records follow those that were read.
+    fn has_backlog(&self) -> bool {
+        let Ok(read) = &self.read else { return false };
+        let last = read.batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok());
+        last.map_or(self.asked.fetch.offset, |header| header.last_offset() + 1) < read.high_watermark
+    }
+}
+
 /// What came of a fetch.
 #[derive(Debug)]
 pub struct ConsumerFetchAnswer {
@@ -55,7 +68,7 @@ impl ReplicaManager {
         let deadline = tokio::time::sleep(bounds.max_wait);
         tokio::pin!(deadline);
         let mut timed_out = bounds.max_wait.is_zero();
-        let mut least = answer_budget::LEAST.min(bounds.max_bytes);
+        let mut least = answer_budget::SMALL.min(bounds.max_bytes);
         loop {
             let mut memory = self.context.config.answer_budget.reserve(least, bounds.max_bytes).await;
             let room = memory.bytes().min(bounds.max_bytes);
@@ -72,22 +85,25 @@ impl ReplicaManager {
             is_over |= reads.len() < count;
             let found = || reads.iter().filter_map(|read| Some((read, read.read.as_ref().ok()?)));
             let size = found().map(|(_, read)| read.size).sum();
-            if !memory.covers(size) {
+            // A pool that is smaller than `least` grants all it has.
+            if size > memory.bytes().max(least) {
                 least = size;
                 continue;
             }
-            // An answer that has been cut short by the budget has at least half of its room.
-            let enough = if room < bounds.max_bytes { bounds.min_bytes.min(room / 2) } else { bounds.min_bytes };
             let is_news = |read: &PartitionRead| read.read.as_ref().map_or(true, |read| read.diverging.is_some());
-            let permit = match timed_out || is_over || size >= enough || reads.iter().any(is_news) {
+            let is_due = timed_out || is_over || size >= bounds.min_bytes || reads.iter().any(is_news);
+            // The log may have more than was read ahead.
+            let short_read_aheads = found().filter(|(of, read)| {
+                let max_bytes = of.asked.fetch.max_bytes.min(room);
+                read.from_disk.is_some_and(|read| self.context.read_ahead.forget_if_short(&read, max_bytes))
+            });
+            if !is_due && short_read_aheads.count() > 0 {
+                continue;
+            }
+            let permit = match is_due || (size > 0 && reads.iter().any(PartitionRead::has_backlog)) {
                 true => None,
                 false => self.context.config.fetch_purgatory.try_acquire(),
             };
-            // The log may have more than was read ahead.
-            let ahead = found().filter_map(|(_, read)| read.from_disk);
-            if permit.is_some() && ahead.filter(|read| self.context.read_ahead.forget(read.place)).count() > 0 {
-                continue;
-            }
             if permit.is_some() || fetch.is_kept() {
                 let watched = found().filter(|(_, read)| permit.is_some() || read.size == 0);
                 fetch.watch(watched.map(|(of, read)| (of.asked.slot, &read.seen)));

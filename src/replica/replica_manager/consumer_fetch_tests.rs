@@ -85,14 +85,18 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     let small = waiting.await.unwrap();
     assert!(size_of(&small) > 0);
     assert_eq!((small.memory.bytes(), budget.in_use()), (size_of(&small), size_of(&small)));
+    drop(small);
 
-    // The rest is with others, but for one byte less than an answer may always have.
-    let others = budget.reserve(budget.total() - budget.in_use() - answer_budget::LEAST + 1, 0).await;
+    // Other responses hold all of the budget.
+    let mut others = Vec::new();
+    while budget.in_use() < budget.total() {
+        others.push(budget.reserve(answer_budget::SMALL, answer_budget::SMALL).await);
+    }
     let mut next = Box::pin(fetch(0, Duration::ZERO));
     assert!(futures_util::poll!(&mut next).is_pending());
-    drop(small);
+    others.pop();
     let answer = next.await;
-    assert_eq!(budget.in_use(), others.bytes() + size_of(&answer));
+    assert_eq!(budget.in_use(), others.len() * answer_budget::SMALL + size_of(&answer));
     drop(answer);
 
     let mut large = RecordBatchBuilder::new();
@@ -102,9 +106,41 @@ async fn answers_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none()
     store.commit();
     let mut next = Box::pin(fetch(1, Duration::ZERO));
     assert!(futures_util::poll!(&mut next).is_pending(), "its first batch is larger than what there is");
+    let overtakes = futures_util::poll!(Box::pin(fetch(0, Duration::ZERO)));
+    assert!(overtakes.is_ready(), "a small fetch does not wait behind it");
+    drop(overtakes);
     drop(others);
     let answer = next.await;
     assert!(size_of(&answer) > 2 * answer_budget::LEAST && answer.memory.bytes() == size_of(&answer));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_waits_for_min_bytes_only_at_the_end_of_its_partitions() {
+    let (store, mut log) = (store(), Log::new());
+    let manager = start(&store);
+    log.register(&manager, 1);
+    log.tell(&manager, &alone("t", TOPIC));
+    log.tell(&manager, &alone("u", OTHER_TOPIC));
+    for _ in 0..5 {
+        manager.partition(P).unwrap().append_as_leader(batch(&[1000]), acks_of_leader(LeaderEpoch::NONE)).unwrap();
+    }
+    store.commit();
+    let two_and_a_half = batch(&[1000]).len() * 5 / 2;
+    let max_wait = Duration::from_secs(10);
+    for (partition_max, response_max) in [(two_and_a_half, 50 << 20), (usize::MAX, two_and_a_half)] {
+        for min_bytes in [two_and_a_half, 10 << 20] {
+            for (offset, expected_wait) in [(0, Duration::ZERO), (2, Duration::ZERO), (3, max_wait)] {
+                let backlog = ConsumerFetch { max_bytes: partition_max, ..from(offset) };
+                let asked = vec![(named("u"), from(0)), (named("t"), backlog)];
+                let context = sessions().begin((0, FINAL_EPOCH), asked, &[], Duration::ZERO, || 7).unwrap();
+                let began = tokio::time::Instant::now();
+                let bounds = FetchBounds { max_wait, min_bytes, max_bytes: response_max };
+                let answer = manager.consumer_fetch(&context, bounds).await;
+                assert_eq!(answer.reads[1].read.as_ref().unwrap().batches.len(), 2);
+                assert_eq!(began.elapsed(), expected_wait, "{bounds:?} from offset {offset}");
+            }
+        }
+    }
 }
 
 #[tokio::test]

@@ -85,6 +85,14 @@ async fn a_fetch_waited_for_records_that_the_log_had_since_fewer_were_read_ahead
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backlog_is_served_from_the_read_ahead_when_min_bytes_exceeds_the_partition_limit() {
+    let behind = Behind::read_ahead().await;
+    let begin = tokio::time::Instant::now();
+    assert_eq!(behind.fetch_at_least(2, 2, 3).await, Ok(vec![2, 3]));
+    assert!(begin.elapsed() < KEPT / 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_was_deleted_meanwhile_is_not_served() {
     let behind = Behind::read_ahead().await;
     behind.store.set_reads_left(None);
