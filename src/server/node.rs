@@ -156,7 +156,10 @@ impl Node {
         let path = config.data_dir.clone();
         let node_id = config.node_id;
         let directory = blocking(move || DataDirectory::open(&path, node_id)).await?;
-        let mut directory = directory.map_err(|e| StartError::Directory(e.to_string()))?;
+        let directory = directory.map_err(|e| StartError::Directory(e.to_string()))?;
+        let is_broker = config.is_broker;
+        let mut directory =
+            blocking(move || if is_broker { with_complete_logs(directory) } else { Ok(directory) }).await??;
         tokio::pin!(stop);
         let node = tokio::select! {
             started = Node::start(config.clone(), control, &mut directory, prometheus) => started?,
@@ -509,13 +512,7 @@ impl Node {
                 Err(StorageError::DiskFull(why)) => {
                     wait_for_room(&path, &why, &self.space, &self.obstacle, &mut steps).await;
                 }
-                Err(error @ StorageError::Corrupt(_)) => {
-                    return Err(StartError::Directory(format!(
-                        "{path}: {error}; restore the disk, or, where other replicas have everything, move {path} away: all is \
-                         copied anew",
-                        path = path.display()
-                    )));
-                }
+                Err(error @ StorageError::Corrupt(_)) => return Err(damaged_logs(&path, &error)),
                 Err(error) => return Err(StartError::Directory(format!("{}: {error}", path.display()))),
             }
         }
@@ -827,6 +824,22 @@ fn cannot_open(directory: &DataDirectory, me: NodeId, error: &QuorumStorageError
         ),
         _ => format!("{path}: {error}"),
     })
+}
+
+/// Refuses partition logs that lack a file before the metadata log opens, so that a refused start
+/// changes nothing on disk. Other errors are left to the open. Blocks.
+fn with_complete_logs(directory: DataDirectory) -> Result<DataDirectory, StartError> {
+    match RocksDbStore::check_complete(&directory) {
+        Err(error @ StorageError::Corrupt(_)) => Err(damaged_logs(&directory.path().join("log"), &error)),
+        _ => Ok(directory),
+    }
+}
+
+fn damaged_logs(path: &Path, error: &StorageError) -> StartError {
+    StartError::Directory(format!(
+        "{path}: {error}; restore the disk, or, where other replicas have everything, move {path} away: all is copied again",
+        path = path.display()
+    ))
 }
 
 /// A store did not open because its disk is full, even with the space of the reserve: somebody has to make room. The process waits for

@@ -239,6 +239,10 @@ pub trait LogStore: Send + Sync + 'static {
         0
     }
 
+    /// Reports a damaged batch: recovery after a crash should not depend on the bytes
+    /// around it. Returns at once.
+    fn note_damaged_batch(&self) {}
+
     /// Whether writes are taken.
     fn health(&self) -> StoreHealth;
 

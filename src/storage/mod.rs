@@ -38,6 +38,7 @@
 
 mod batch_header;
 mod blocking;
+mod checksum;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;

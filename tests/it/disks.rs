@@ -240,6 +240,23 @@ fn a_store_that_met_the_end_of_the_disk_waited_for_space_that_only_it_could_give
 }
 
 #[test]
+fn a_node_works_on_sectors_of_16_kib() {
+    let Some(disk) = SmallDisk::with_sectors(512, Some(16 << 10)) else { return };
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    disk.place(&cluster.data_dir(0));
+    cluster.launch_all();
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
+    for written in [0, 100] {
+        cluster.rookery(&["produce", "t"], &(lines(written..written + 100).join("\n") + "\n"));
+        cluster.kill(0);
+        cluster.launch_all();
+        assert_eq!(cluster.consume("t"), lines(0..written + 100));
+    }
+    let log = std::fs::read_to_string(cluster.log(0)).unwrap();
+    assert!(!log.contains("a commit failed") && !log.contains("synced data is missing"), "{log}");
+}
+
+#[test]
 fn the_metadata_log_keeps_what_it_synced_through_a_full_disk() {
     let Some(disk) = SmallDisk::new(96) else { return };
     disk.ballast(48);
@@ -278,6 +295,11 @@ fn a_metadata_log_that_met_the_end_of_the_disk_is_opened_again_in_the_process() 
     cluster.wait_ready(0);
     cluster.rookery(&["topic", "create", "kept", "--partitions", "1"], "");
     cluster.produce("kept", 0..500);
+    // A clean restart leaves no high watermark to be written, which would meet the full disk first.
+    assert!(cluster.terminate(0).success());
+    cluster.launch_with(0, NO_WATERMARKS);
+    cluster.wait_ready(0);
+    assert_eq!(cluster.consume("kept"), expected(500));
     disk.fill();
     // Long, and another one each time. Its file has some room allocated already.
     let value = vec!["0:1"; 15_000].join(",");

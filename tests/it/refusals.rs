@@ -122,6 +122,32 @@ fn a_metadata_log_that_was_damaged_or_removed() {
 }
 
 #[test]
+fn a_store_that_lacks_a_file() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let no_reserve = ["--set", "log.dirs.reserve.bytes=0"];
+    cluster.launch_with(0, &no_reserve);
+    cluster.wait_ready(0);
+    cluster.rookery(&["topic", "create", "t"], "");
+    cluster.produce("t", 0..100);
+    cluster.kill(0);
+    let (node, data) = (&cluster.nodes[0], cluster.data_dir(0));
+    let mut args = server_args(1, Role::Both, &data, [node.kafka, node.peer, node.http], &cluster.voters());
+    args.extend(no_reserve.map(str::to_owned));
+    for name in ["log/CURRENT", "quorum/log/CURRENT", "quorum/sync.mark"] {
+        let content = std::fs::read(data.join(name)).unwrap();
+        std::fs::remove_file(data.join(name)).unwrap();
+        let before = snapshot(&data);
+        for _ in 0..2 {
+            assert_refused(&args, &format!("{} is missing", data.join(name).display()), 1);
+            assert!(snapshot(&data) == before, "the directory changed without {name}");
+        }
+        std::fs::write(data.join(name), content).unwrap();
+    }
+    cluster.launch_all();
+    assert_eq!(cluster.consume("t"), expected(100));
+}
+
+#[test]
 fn a_node_of_another_cluster() {
     let mut other = Cluster::start(1);
     assert!(other.terminate(0).success());

@@ -13,6 +13,11 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// Nothing where this process may not mount anything; says so.
     pub fn new(mebibytes: u32) -> Option<SmallDisk> {
+        Self::with_sectors(mebibytes, None)
+    }
+
+    /// On a device with logical sectors of `sector_bytes`, if the kernel has such devices.
+    pub fn with_sectors(mebibytes: u32, sector_bytes: Option<u32>) -> Option<SmallDisk> {
         let is_root = Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout == b"0\n");
         if !is_root {
             eprintln!("skipped: needs root (a file system of its own is mounted)");
@@ -23,13 +28,17 @@ impl SmallDisk {
         std::fs::File::create(&image).unwrap().set_len(u64::from(mebibytes) << 20).unwrap();
         std::fs::create_dir(disk.mount()).unwrap();
         // No blocks kept back for root, who the test is.
-        run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image));
-        let mounted = Command::new("mount")
-            .args(["-o", "loop,errors=remount-ro"])
-            .arg(&image)
-            .arg(disk.mount())
-            .output()
-            .unwrap();
+        let block = sector_bytes.into_iter().flat_map(|bytes| ["-b".to_owned(), bytes.to_string()]);
+        run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).args(block).arg(&image));
+        // A device that is detached while it is mounted goes when it is unmounted.
+        let on_sectors = r#"device=$(losetup --find --show --sector-size "$0" "$1") || exit
+            mount -o errors=remount-ro "$device" "$2"; status=$?; losetup --detach "$device"; exit $status"#;
+        let mut mount = Command::new(if sector_bytes.is_some() { "sh" } else { "mount" });
+        match sector_bytes {
+            Some(bytes) => mount.args(["-c", on_sectors, &bytes.to_string()]),
+            None => mount.args(["-o", "loop,errors=remount-ro"]),
+        };
+        let mounted = mount.arg(&image).arg(disk.mount()).output().unwrap();
         if !mounted.status.success() {
             let why = String::from_utf8_lossy(&mounted.stderr).into_owned();
             eprintln!("skipped: needs root with loop devices: {why}");

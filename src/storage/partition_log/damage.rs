@@ -13,6 +13,10 @@
 //! Where keys are damaged, or what the store finds them by, nobody can say which batches are missing. Such a log is **unreadable** there: its
 //! reads fail at that place, until the replica gives it up ([`PartitionLog::give_up`]) for the sake of another one's copy.
 //!
+//! Producer state and the time index are rebuilt from batch headers at an open. A committed batch
+//! that is damaged does not fail its log there if its header can be recovered
+//! ([`LogState::salvaged_header`]).
+//!
 //! # Invariants
 //!
 //! 1. **A repair writes nothing that the log did not hold.** The copy has the same last offset as the key, the leader epoch that the epoch cache
@@ -26,12 +30,14 @@
 //!    anybody is asked. A repair of a sound batch would write the same bytes once more.
 
 use super::super::batch_header::checked;
+use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;
 use super::super::log_store::StoreOp;
 use super::read::{DiskBatch, DiskPass};
 use super::{LogState, PartitionLog};
 use crate::planted::planted;
 use bytes::Bytes;
+use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
 use smallvec::smallvec;
 use std::sync::Arc;
 
@@ -101,6 +107,38 @@ impl LogState {
         true
     }
 
+    /// The header of a damaged batch that is stored under `last_offset` and should begin at
+    /// `base_offset`, for rebuilding what is kept in memory. It is exact after one flipped bit
+    /// anywhere in the batch, and after any damage to its records alone.
+    ///
+    /// `None` unless the header agrees with the key and with itself. Also `None` above the high
+    /// watermark: no replica repairs such a batch, and a truncation could not pass it.
+    pub(super) fn salvaged_header(
+        &self,
+        base_offset: i64,
+        last_offset: i64,
+        batch: &[u8],
+    ) -> Option<RecordBatchHeader> {
+        if last_offset >= self.high_watermark || batch.len() < HEADER_BYTES {
+            return None;
+        }
+        let mut bytes = batch.to_vec();
+        // If more than one bit has flipped, the header is taken as it is.
+        checksum::correct(&mut bytes[BATCH_PREFIX..], checksum::batch_crc(batch)?);
+        // Of the fields outside the CRC: the length, the leader epoch and the magic byte.
+        bytes[8..12].copy_from_slice(&i32::try_from(batch.len() - 12).ok()?.to_be_bytes());
+        bytes[12..16].copy_from_slice(&self.epochs.epoch_of(last_offset)?.0.to_be_bytes());
+        bytes[16] = 2;
+        // A log's first batch may begin below the log's start, so the stored base offset counts.
+        let stored = i64::from_be_bytes(*batch.first_chunk()?);
+        [base_offset, stored.min(base_offset)].into_iter().find_map(|base_offset| {
+            bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
+            let header = RecordBatchHeader::parse(&bytes).ok()?;
+            let offsets = i64::from(header.last_offset_delta) + 1;
+            (header.last_offset() == last_offset && i64::from(header.records_count) == offsets).then_some(header)
+        })
+    }
+
     /// The error of a read that meets this batch first.
     pub(super) fn unreadable(&self, last_offset: i64, what: &str) -> StorageError {
         match self.damaged.get(&last_offset) {
@@ -156,6 +194,7 @@ impl PartitionLog {
     pub(super) fn tell_damage(&self, what: &str) {
         tracing::error!(partition = %self.partition, %what, "a stored batch is damaged");
         metrics::counter!("rookery_storage_damage_found_total").increment(1);
+        self.store.note_damaged_batch();
         let listener = self.listener.lock().clone();
         if let Some(listener) = listener {
             listener.damaged();

@@ -206,12 +206,53 @@ fn a_deleted_log_and_one_of_an_earlier_open_are_not_mended() {
 }
 
 #[test]
-fn a_log_whose_last_chunk_is_damaged_opens_as_failed() {
+fn a_log_with_a_damaged_batch_above_the_high_watermark_opens_as_failed() {
     let rig = rig();
     rig.store.crash(0);
     rig.store.reopen().unwrap();
     let directory = LogDirectory::open(rig.store.clone(), LogConfig::default(), 0).unwrap();
     assert!(matches!(directory.logs()[0].failure(), Some(StorageError::Corrupt(_))), "the last chunk is replayed");
+}
+
+#[test]
+fn a_flipped_bit_anywhere_in_a_committed_batch_leaves_its_log_open_with_the_same_state() {
+    let store = MemoryStore::new(DirectoryId::random(), ClusterId::random(), Arc::new(|| Duration::ZERO));
+    let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
+    let open = || LogDirectory::open(store.clone(), LogConfig::default(), 0).unwrap();
+    let log = open().get_or_create(partition, LogClass::Hours1).unwrap();
+    let batches = [0, 1, 2].map(|n| {
+        let producer = Some((7, 0, n * 2));
+        let timestamp = [1000, 9000, 2000][n as usize];
+        TestBatch {
+            base_offset: i64::from(n) * 2,
+            leader_epoch: 1,
+            records: 2,
+            timestamp,
+            producer,
+            ..TestBatch::default()
+        }
+        .build()
+    });
+    log.append_as_follower(batches.concat().into(), log.end(), 0).unwrap();
+    log.checkpoint(6).unwrap();
+    store.commit();
+    let state_after_open = || {
+        store.crash(0);
+        store.reopen().unwrap();
+        let log = open().get(&partition).unwrap();
+        let state = log.state.lock();
+        (state.failed.clone(), format!("{:?}", state.chunk))
+    };
+    let intact = state_after_open();
+    assert_eq!(intact.0, None);
+    for (at, last_offset) in (0..batches[0].len()).flat_map(|at| [1, 3, 5].map(|last_offset| (at, last_offset))) {
+        store.rot(partition, last_offset, at);
+        assert_eq!(state_after_open(), intact, "byte {at} of the batch that ends at {last_offset}");
+        store.rot(partition, last_offset, at);
+    }
+    // Two bits of the header: its offsets do not fit its key.
+    [25, 26].into_iter().for_each(|at| store.rot(partition, 3, at));
+    assert!(matches!(state_after_open().0, Some(StorageError::Corrupt(_))));
 }
 
 /// The planted mistake that no simulation notices: none damages batches.

@@ -8,6 +8,7 @@ use super::super::log_store::{LocalPartitionId, LogStore, StoredPartition};
 use super::super::partition_meta::{Extent, PartitionMeta};
 use super::super::producer_state::ProducerState;
 use super::super::time_index::{OpenChunk, TimeIndexEntry};
+use super::read::DiskPass;
 use super::{LeaderEpochCache, LogState, PartitionLog};
 use parking_lot::Mutex;
 use rookery_raft::ids::TopicIdPartition;
@@ -124,8 +125,17 @@ impl PartitionLog {
         };
         let mut replayed = 0;
         let mut at = chunk_from.min(producers_from).max(state.log_start);
-        while let Some(batch) = self.batch_at(state, at, end)? {
-            let header = header_of(&batch)?;
+        while let Some((last_offset, batch)) = self.batch_or_damage_at(state, at, end)? {
+            let header = match batch {
+                Ok(batch) => header_of(&batch)?,
+                Err(what) => {
+                    let extents = state.extents.clone();
+                    let pass = DiskPass { from: at, to: end, extents, truncations: state.truncations };
+                    let stored = self.read_disk(&pass, 0)?.pop();
+                    let salvaged = stored.and_then(|stored| state.salvaged_header(at, last_offset, &stored.batch));
+                    salvaged.ok_or_else(|| StorageError::corrupt(what))?
+                }
+            };
             if header.last_offset() >= chunk_from {
                 chunk.add(&header, now_ms);
             }

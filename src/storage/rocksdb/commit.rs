@@ -46,7 +46,7 @@ type Chore = Box<dyn FnOnce(&mut Writer) -> Result<(), StorageError> + Send>;
 enum Work {
     Group(Vec<QueuedWrite>),
     Chore(Chore),
-    /// A sync is due.
+    /// A sync or a checkpoint is due.
     Nothing,
 }
 
@@ -111,20 +111,29 @@ impl CommitQueue {
         chore: impl FnOnce(&mut Writer) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
         let (tell, told) = mpsc::sync_channel(1);
-        let mut state = self.state.lock();
-        if let Some(error) = state.failure() {
-            return Err(error);
-        }
-        state.chores.push_back(Box::new(move |writer| {
+        self.post(move |writer| {
             let result = chore(writer);
             let failure = result.as_ref().err().cloned();
             // Whoever has asked waits for it.
             let _ = tell.send(result);
             failure.map_or(Ok(()), Err)
-        }));
+        })?;
+        told.recv().unwrap_or_else(|_| Err(self.failure().unwrap_or(StorageError::Closed)))
+    }
+
+    /// Like [`run`](Self::run), but returns at once.
+    pub fn post(
+        &self,
+        chore: impl FnOnce(&mut Writer) -> Result<(), StorageError> + Send + 'static,
+    ) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        if let Some(error) = state.failure() {
+            return Err(error);
+        }
+        state.chores.push_back(Box::new(chore));
         drop(state);
         self.wake.notify_one();
-        told.recv().unwrap_or_else(|_| Err(self.failure().unwrap_or(StorageError::Closed)))
+        Ok(())
     }
 
     /// Takes nothing new from now on.
@@ -159,11 +168,11 @@ impl CommitQueue {
     }
 
     /// Waits for something to do; `None` when the queue is closing and empty.
-    fn next_work(&self, sync_due: Option<Instant>) -> Option<Work> {
+    fn next_work(&self, next_due: Option<Instant>) -> Option<Work> {
         let mut state = self.state.lock();
         state.committing_since = None;
         while state.writes.is_empty() && state.chores.is_empty() {
-            match sync_due {
+            match next_due {
                 _ if state.closing => return None,
                 Some(due) if due <= Instant::now() => break,
                 Some(due) => drop(self.wake.wait_until(&mut state, due)),
@@ -232,7 +241,7 @@ impl CommitThread {
     /// After an error, `group` holds the writes that were taken and are not completed.
     fn work(&mut self, group: &mut Vec<QueuedWrite>) -> Result<(), StorageError> {
         let metrics = CommitMetrics::new();
-        while let Some(work) = self.queue.next_work(self.writer.sync_due()) {
+        while let Some(work) = self.queue.next_work(self.writer.next_due()) {
             match work {
                 Work::Group(taken) => {
                     *group = taken;
@@ -247,7 +256,7 @@ impl CommitThread {
                 Work::Chore(chore) => chore(&mut self.writer)?,
                 Work::Nothing => {}
             }
-            self.writer.do_what_is_due()?;
+            self.writer.do_what_is_due(Instant::now())?;
         }
         self.writer.close()
     }

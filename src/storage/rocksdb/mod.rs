@@ -35,6 +35,7 @@
 //! | `journal` | its files; first witness: what later commits say about earlier ones |
 //! | `wal_scan` | the same witness for RocksDB's own write-ahead log, which the metadata log has |
 //! | `sync_mark` | second witness: a file outside RocksDB |
+//! | `inspection` | finds missing files before an open, without writing |
 //! | `witness` | asks both before an open |
 //! | `open_mark` | whether unsynced writes of an earlier open can be missing |
 //! | `store` | `RocksDbStore`: open, read, close, reopen |
@@ -42,10 +43,20 @@
 //!
 //! # Why loss of synced data cannot pass unseen
 //!
-//! Replay ends at the first commit that is not whole, since a loss of power may leave any. So every commit carries its number and that of the last synced one
-//! before it. The search goes on behind damage, and takes the largest number that any commit names as synced. The mark file names another. If fewer commits are
-//! recovered than either says, synced data is gone: `log.lost` is written before anything else. What neither sees: the very last commit rotting after its sync,
-//! before the next mark (at most a second). A batch that rots after its checkpoint is no business of an open: whoever reads it notices, and it is mended.
+//! Replay ends at the first commit that is neither whole nor recoverable (`journal/record`),
+//! since a loss of power may leave any. So every commit carries its number and that of the last
+//! synced one before it. The search goes on behind damage, and takes the largest number that any
+//! commit names as synced. The mark file names another. If fewer commits are recovered than either
+//! says, synced data is gone: `log.lost` is written before anything else.
+//!
+//! What neither sees: more than one bit of the very last commit rotting after its sync and before
+//! the next mark (at most a second), which looks like a torn write. A batch that rots after its
+//! checkpoint is found by a read or the scrub, and repaired.
+//!
+//! This assumes that an interrupted write harms only the sectors that it addresses (4 KiB, or the
+//! device's logical sector if that is larger). The journal never writes a synced sector again.
+//! RocksDB does, in its manifest and in the metadata log's write-ahead log: those also assume that
+//! such a sector is left old or new, and are protected by the mark alone where it is not.
 //!
 //! # Not here yet
 //!
@@ -58,6 +69,9 @@ mod damage_tests;
 mod data_directory;
 mod delete_pace;
 mod flush_pace;
+#[cfg(test)]
+mod incomplete_tests;
+mod inspection;
 mod journal;
 mod keys;
 mod open_mark;

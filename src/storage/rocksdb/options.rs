@@ -1,8 +1,8 @@
 //! RocksDB's options. The figures were measured; a change needs a measurement.
 
 use super::flush_pace::FlushPace;
+use super::journal::takes_direct_io;
 use ::rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager};
-use rustix::fs::{Mode, OFlags};
 use std::path::Path;
 
 const MIB: usize = 1 << 20;
@@ -77,15 +77,4 @@ pub fn column_family(cache: &Cache) -> Options {
     options.set_soft_pending_compaction_bytes_limit(0);
     options.set_hard_pending_compaction_bytes_limit(0);
     options
-}
-
-/// Whether files in a directory can be written past the page cache: some file systems in memory, in user space or on the
-/// network cannot.
-pub fn takes_direct_io(dir: &Path) -> bool {
-    let probe = dir.join("direct.probe");
-    let flags = OFlags::CREATE | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::DIRECT;
-    let opened = rustix::fs::open(&probe, flags, Mode::RUSR | Mode::WUSR);
-    // Where it was not made there is nothing to remove.
-    let _ = std::fs::remove_file(&probe);
-    opened.is_ok()
 }

@@ -14,7 +14,7 @@ use super::data_directory::{DataDirectory, Part};
 use super::keys::COMMIT;
 use super::sync_mark::{SyncMarkHandle, SyncMarkWriter};
 use super::wal_scan::CommitNumbers;
-use super::witness::{self, Witnessed};
+use super::witness::{self, Evidence, Witnessed};
 use super::write_batch::Database;
 use super::{options, properties};
 use ::rocksdb::{
@@ -35,9 +35,14 @@ const WRITE_BUFFER_BYTES: usize = 16 << 20;
 #[derive(Clone, Debug, Default)]
 pub struct SyncedCommit(Arc<AtomicU64>);
 
-fn is_there(quorum: &Path) -> Result<bool, QuorumStorageError> {
+/// Fails unless the database that was once created in `quorum` is still there.
+fn expect_database(quorum: &Path) -> Result<(), QuorumStorageError> {
     let current = quorum.join("log").join("CURRENT");
-    current.try_exists().map_err(|e| QuorumStorageError::Io(format!("{}: {e}", current.display())))
+    match current.try_exists() {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(QuorumStorageError::Lost(format!("{} is missing", current.display()))),
+        Err(error) => Err(QuorumStorageError::Io(format!("{}: {error}", current.display()))),
+    }
 }
 
 /// The metadata log of one node. Dropping it closes it.
@@ -56,8 +61,8 @@ impl QuorumLog {
     /// Opens the log of a node, or makes it. Fails with `Lost` where synced data is missing, or the whole log. Blocks.
     pub fn open(directory: &mut DataDirectory, mark_interval: Duration) -> Result<Self, QuorumStorageError> {
         let path = directory.path().join("quorum");
-        if directory.has_had(Part::MetadataLog) && !is_there(&path)? {
-            return Err(QuorumStorageError::Lost(format!("{} is gone", path.join("log").display())));
+        if directory.has_had(Part::MetadataLog) {
+            expect_database(&path)?;
         }
         let log = Self::open_at(&path, mark_interval, SyncedCommit::default())?;
         directory.keep_part(Part::MetadataLog).map_err(|error| quorum_error(witness::directory_error(error)))?;
@@ -72,9 +77,7 @@ impl QuorumLog {
         known: SyncedCommit,
     ) -> Result<Self, QuorumStorageError> {
         let path = data_directory.join("quorum");
-        if !is_there(&path)? {
-            return Err(QuorumStorageError::Lost(format!("{} is gone", path.join("log").display())));
-        }
+        expect_database(&path)?;
         Self::open_at(&path, mark_interval, known)
     }
 
@@ -89,8 +92,12 @@ impl QuorumLog {
         let database = directory.join("log");
         let synced_here = known.0.load(Ordering::Acquire);
         let mark = directory.join("sync.mark");
-        let witnessed = witness::open(&mark, &database, synced_here, || open_database(&database));
-        let witnessed = witnessed.map_err(quorum_error)?;
+        let evidence = Evidence::gather(&mark, &database, synced_here, |_| Ok(())).map_err(quorum_error)?;
+        // Before the open, which cuts and removes WAL files: a refused start changes nothing.
+        if let Some(what) = evidence.loss() {
+            return Err(QuorumStorageError::Lost(what));
+        }
+        let witnessed = evidence.open(|| open_database(&database)).map_err(quorum_error)?;
         if witnessed.lost {
             let (found, named) = (witnessed.recovered, witnessed.mark.commit());
             let text = format!("{}: {found} commits were found, {named} were synced", database.display());

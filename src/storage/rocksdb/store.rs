@@ -27,13 +27,12 @@ use super::keys::{self, META_PREFIX, NEXT_PARTITION, offset_key};
 use super::open_mark::OpenMark;
 use super::reclaim::{DamagedTables, Reclaimer};
 use super::sync_mark::SyncMarkWriter;
-use super::witness::{self, Witnessed, damaged, directory_error, io_error};
+use super::witness::{Evidence, Witnessed, damaged, directory_error, io_error};
 use super::write_batch::{Database, class_family, families, family_names, time_index};
 use super::writer::{self, Engine, Writer};
-use super::{options, properties, unwrapped};
+use super::{inspection, options, properties, unwrapped};
 use ::rocksdb::{
-    AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, IteratorMode, Options,
-    ReadOptions,
+    AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -149,6 +148,12 @@ impl RocksDbStore {
         }))
     }
 
+    /// Fails with [`StorageError::Corrupt`], naming the file, if the store of a directory lacks one
+    /// that an open needs. Only reads; every open makes the same check. Blocks.
+    pub fn check_complete(directory: &DataDirectory) -> Result<(), StorageError> {
+        inspection::tables(&directory.path().join("log"))?.map_or(Ok(()), |tables| writer::check_journal(&tables))
+    }
+
     /// Cancelled when a commit thread has panicked: what it took is neither written nor completed, and nobody is told.
     pub fn broken(&self) -> CancellationToken {
         self.broken.clone()
@@ -227,9 +232,9 @@ impl RocksDbStore {
     fn start(&self) -> Result<(), StorageError> {
         let mut directory = self.directory.lock();
         let path = self.database();
-        let is_there = path.join("CURRENT").try_exists().map_err(io_error)?;
-        let all_gone = directory.has_had(Part::PartitionLogs) && !is_there;
-        if all_gone {
+        let mark = self.path.join("sync.mark");
+        let evidence = Evidence::gather(&mark, &path, self.synced_here.load(Ordering::Acquire), writer::check_journal)?;
+        if directory.has_had(Part::PartitionLogs) && evidence.is_new() {
             // Before the open makes a database: that would be evidence that nothing is missing.
             self.flag_loss()?;
             self.forget_damage()?;
@@ -239,15 +244,13 @@ impl RocksDbStore {
         let damaged_families = self.damaged.lock().clone();
         let pace = Arc::new(FlushPace::new(self.config.write_buffer_bytes));
         let segments = Arc::new(Segments::new(&path).map_err(io_error)?);
-        let mut synced_by_journal = 0;
-        let open = || {
+        let mut synced = evidence.synced();
+        let mut witnessed = evidence.open(|| {
             let db = open_database(&path, &pace, &damaged_families)?;
-            synced_by_journal = writer::recover(&db, &segments)?;
+            synced = writer::recover(&db, &segments, synced)?;
             Ok(db)
-        };
-        let synced_here = self.synced_here.load(Ordering::Acquire);
-        let mut witnessed = witness::open(&self.path.join("sync.mark"), &path, synced_here, open)?;
-        witnessed.hear(synced_by_journal)?;
+        })?;
+        witnessed.hear(synced)?;
         if witnessed.lost {
             // Before anything else: the next open may find no evidence any more.
             self.flag_loss()?;
@@ -384,14 +387,6 @@ fn open_database(
     damaged_families: &BTreeSet<String>,
 ) -> Result<Database, StorageError> {
     let database_options = options::index(path, pace);
-    if path.join("CURRENT").exists() {
-        let found = Database::list_cf(&Options::default(), path).map_err(store_error)?;
-        if let Some(name) = found.iter().find(|name| family_names().all(|known| known != *name)) {
-            return Err(StorageError::Corrupt(
-                format!("unknown column family `{name}`: a newer version wrote it").into(),
-            ));
-        }
-    }
     let cache = options::block_cache();
     let families = family_names().map(|name| {
         let mut options = options::index_family(&cache);
@@ -648,6 +643,15 @@ impl LogStore for RocksDbStore {
 
     fn damaged_tables(&self) -> usize {
         self.damaged.lock().len()
+    }
+
+    fn note_damaged_batch(&self) {
+        let checkpoint = |writer: &mut Writer| {
+            writer.checkpoint_soon();
+            Ok(())
+        };
+        // A store that is closed or has failed makes a checkpoint when it opens again.
+        let _ = self.commit_queue(self.generation()).and_then(|queue| queue.post(checkpoint));
     }
 
     fn health(&self) -> StoreHealth {

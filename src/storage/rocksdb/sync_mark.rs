@@ -38,23 +38,25 @@ pub struct SyncMark {
 }
 
 impl SyncMark {
-    /// Opens or makes the file, and tells what it said.
-    pub fn open(path: &Path) -> io::Result<(Self, Mark)> {
-        let existed = path.try_exists()?;
+    /// Opens or creates the file.
+    pub fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        let newest = read_slot(&file, 0)?.max(read_slot(&file, SLOT_DISTANCE)?);
-        let found = match newest {
-            Some((_, commit)) => Mark::Commit(commit),
-            None if existed => Mark::Damaged,
-            None => Mark::Absent,
-        };
+        let newest = newest_slot(&file)?;
         let (counter, commit) = newest.unwrap_or((0, 0));
         let mut mark = Self { file, counter, commit };
         if newest.is_none() {
             mark.write(0)?;
             sync_parent(path)?;
         }
-        Ok((mark, found))
+        Ok(mark)
+    }
+
+    /// What the file says. Only reads.
+    pub fn read(path: &Path) -> io::Result<Mark> {
+        match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Mark::Absent),
+            file => Ok(newest_slot(&file?)?.map_or(Mark::Damaged, |(_, commit)| Mark::Commit(commit))),
+        }
     }
 
     /// The commit last written.
@@ -76,6 +78,10 @@ impl SyncMark {
         (self.counter, self.commit) = (counter, commit);
         Ok(())
     }
+}
+
+fn newest_slot(file: &File) -> io::Result<Option<(u64, u64)>> {
+    Ok(read_slot(file, 0)?.max(read_slot(file, SLOT_DISTANCE)?))
 }
 
 /// A slot that is not there, or not whole, is `None`; a disk that cannot read it is an error, and no evidence of anything.
@@ -179,15 +185,15 @@ mod tests {
     fn one_torn_slot_leaves_the_other_and_two_are_damage() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("sync.mark");
-        let (mut mark, found) = SyncMark::open(&path).unwrap();
-        assert_eq!(found, Mark::Absent);
+        assert_eq!(SyncMark::read(&path).unwrap(), Mark::Absent);
+        let mut mark = SyncMark::open(&path).unwrap();
         mark.write(7).unwrap();
         mark.write(9).unwrap();
-        assert_eq!(SyncMark::open(&path).unwrap().1, Mark::Commit(9));
+        assert_eq!(SyncMark::read(&path).unwrap(), Mark::Commit(9));
         let file = OpenOptions::new().write(true).open(&path).unwrap();
         file.write_all_at(b"torn", (mark.counter % 2) * SLOT_DISTANCE).unwrap();
-        assert_eq!(SyncMark::open(&path).unwrap().1, Mark::Commit(7));
+        assert_eq!(SyncMark::read(&path).unwrap(), Mark::Commit(7));
         file.write_all_at(b"torn", ((mark.counter + 1) % 2) * SLOT_DISTANCE).unwrap();
-        assert_eq!(SyncMark::open(&path).unwrap().1, Mark::Damaged);
+        assert_eq!(SyncMark::read(&path).unwrap(), Mark::Damaged);
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn open(path: &Path) -> Arc<RocksDbStore> {
     try_open(path).unwrap()
 }
 
-fn try_open(path: &Path) -> Result<Arc<RocksDbStore>, OpenError> {
+pub(super) fn try_open(path: &Path) -> Result<Arc<RocksDbStore>, OpenError> {
     let mut directory = DataDirectory::open(path, NODE).unwrap();
     let cluster = directory.cluster_id().unwrap_or_else(ClusterId::random);
     directory.bind_cluster(cluster).unwrap();
@@ -127,11 +127,11 @@ fn a_kill_loses_nothing_synced() {
 }
 
 #[test]
-fn a_flipped_byte_in_the_synced_journal_is_loss_and_stays_loss_until_acknowledged() {
+fn a_ruined_block_in_the_synced_journal_is_loss_and_stays_loss_until_acknowledged() {
     let (image, partition) = killed(60);
     let journal = newest_journal(image.path());
     let mut bytes = fs::read(&journal).unwrap();
-    bytes[40_000] ^= 1;
+    bytes[40_960..][..4096].fill(0xee);
     fs::write(&journal, bytes).unwrap();
     let (lost, end) = recovered(image.path(), partition);
     assert!(lost && end < 60, "lost {lost}, end {end}");

@@ -123,11 +123,6 @@ impl Wal {
         Ok(Self(files))
     }
 
-    /// Whether there is nothing to replay.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The largest commit number that they name as synced; 0 if they name none.
     pub fn synced(&self) -> u64 {
         self.0.values().map(|(_, scan)| scan.synced).max().unwrap_or(0)
@@ -148,6 +143,14 @@ impl Wal {
             !scan.start.zip(before).is_some_and(|(start, before)| start.is_apart_from(before))
         };
         self.0.range(flushed.first_file..).map(|(_, file)| file).skip_while(goes_on).map(|(path, _)| path.as_path())
+    }
+
+    /// The last commit that an open can recover; `None` if the tables do not say where they end.
+    pub fn reach(&self, flushed: Flushed) -> Option<u64> {
+        let hole = self.behind_a_hole(flushed).next();
+        let files = self.0.range(flushed.first_file..).map(|(_, file)| file);
+        let replayed = files.take_while(|(path, _)| Some(path.as_path()) != hole);
+        Some(replayed.map(|(_, scan)| scan.last_whole).fold(flushed.end?.commit, u64::max))
     }
 }
 
@@ -189,6 +192,8 @@ struct Scan {
     start: Option<Position>,
     /// ... and behind the last.
     end: Option<Position>,
+    /// The last of those commits whose every fragment is there; 0 if there is none.
+    last_whole: u64,
     beginning: Option<Vec<u8>>,
 }
 
@@ -197,6 +202,9 @@ impl Scan {
         self.length += block.len() as u64;
         while let Some((kind, payload, rest)) = physical_record(block) {
             self.record(kind, payload);
+            if matches!(kind, FULL | LAST) && self.damage.is_none() {
+                self.last_whole = self.end.map_or(0, |end| end.commit);
+            }
             block = rest;
         }
         if block.len() >= HEADER {

@@ -3,11 +3,12 @@
 use super::super::error::StorageError;
 use super::commit::store_error;
 use super::data_directory::{DirectoryError, sync_parent};
+use super::inspection;
 use super::keys::COMMIT;
 use super::sync_mark::{Mark, SyncMark};
-use super::wal_scan::{self, CommitNumbers, Flushed, Position, Wal};
+use super::wal_scan::{CommitNumbers, Flushed, Position, Wal};
 use super::write_batch::Database;
-use ::rocksdb::{Options, properties};
+use ::rocksdb::properties;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
@@ -40,60 +41,106 @@ impl Witnessed {
     }
 }
 
-/// Asks the witnesses, then opens. The WAL is read before RocksDB replays and removes it; what it says goes into the mark,
-/// which outlives it. `synced_here` is the last commit that this process itself has synced: the third witness of a reopen,
-/// and the only one that a failing disk cannot take back.
-pub fn open(
-    mark: &Path,
-    database: &Path,
-    synced_here: u64,
-    open: impl FnOnce() -> Result<Database, StorageError>,
-) -> Result<Witnessed, StorageError> {
-    let existed = database.join("CURRENT").try_exists().map_err(io_error)?;
-    let (mut mark, found) = SyncMark::open(mark).map_err(io_error)?;
-    let wal = Wal::read(database).map_err(io_error)?;
-    let synced = wal.synced().max(synced_here);
-    if synced > mark.commit() {
-        mark.write(synced).map_err(io_error)?;
+/// What the files of a database and its witnesses say before it is opened.
+pub struct Evidence<'a> {
+    mark_path: &'a Path,
+    database: &'a Path,
+    mark: Mark,
+    wal: Wal,
+    /// `None` for a new database.
+    flushed: Option<Flushed>,
+    synced: u64,
+}
+
+impl<'a> Evidence<'a> {
+    /// Inspects the database, has `check` look at its tables, and reads the witnesses. The WAL is
+    /// read here because RocksDB removes it when it opens.
+    ///
+    /// `synced_here` is the last commit that this process has synced: the third witness of a
+    /// reopen, and the only one that a failing disk cannot take back. It goes into the mark at
+    /// once, to outlive the process. Nothing else is written, so a start (0) changes nothing.
+    pub fn gather(
+        mark_path: &'a Path,
+        database: &'a Path,
+        synced_here: u64,
+        check: impl FnOnce(&Database) -> Result<(), StorageError>,
+    ) -> Result<Self, StorageError> {
+        let mark = SyncMark::read(mark_path).map_err(io_error)?;
+        let marked = if let Mark::Commit(commit) = mark { commit } else { 0 };
+        if synced_here > marked {
+            SyncMark::open(mark_path).and_then(|mut mark| mark.write(synced_here)).map_err(io_error)?;
+        }
+        let tables = inspection::tables(database)?;
+        let flushed = tables.map(|tables| check(&tables).and_then(|()| flushed(&tables))).transpose()?;
+        let wal = Wal::read(database).map_err(io_error)?;
+        let synced = marked.max(wal.synced()).max(synced_here);
+        Ok(Self { mark_path, database, mark, wal, flushed, synced })
     }
-    if existed {
-        check_manifest(database)?;
-        leave_what_can_be_replayed(database, &wal)?;
+
+    /// Whether there is no database yet, or none any more.
+    pub fn is_new(&self) -> bool {
+        self.flushed.is_none()
     }
-    let db = open()?;
-    let recovered = last_commit(&db)?;
-    let witness_gone = found == Mark::Damaged || (found == Mark::Absent && existed && recovered > 0);
-    if witness_gone && recovered >= mark.commit().max(1) {
-        // The new mark must not vouch for what is here at the next open: the old one may have named more.
-        mark.write(recovered + 1).map_err(io_error)?;
+
+    /// The last commit that any of these witnesses knows to be synced.
+    pub fn synced(&self) -> u64 {
+        self.synced
     }
-    let lost = recovered < mark.commit() || witness_gone;
-    if lost {
-        tell_loss(database, recovered, mark.commit(), witness_gone);
+
+    /// What is certain to be missing from a database that recovers from its WAL alone.
+    pub fn loss(&self) -> Option<String> {
+        let reach = self.flushed.map_or(Some(0), |flushed| self.wal.reach(flushed))?;
+        if self.is_mark_gone(reach) {
+            let state = if self.mark == Mark::Absent { "missing" } else { "damaged" };
+            return Some(format!("{} is {state}", self.mark_path.display()));
+        }
+        (reach < self.synced).then(|| {
+            format!(
+                "{}: {reach} commits were found, {} were synced: a write-ahead log (*.log) is missing, cut or damaged",
+                self.database.display(),
+                self.synced
+            )
+        })
     }
-    Ok(Witnessed { db, mark, recovered, lost })
+
+    fn is_mark_gone(&self, recovered: u64) -> bool {
+        self.mark == Mark::Damaged || (self.mark == Mark::Absent && !self.is_new() && recovered > 0)
+    }
+
+    /// Opens the database. What the WAL says goes into the mark first, which outlives it.
+    pub fn open(self, open: impl FnOnce() -> Result<Database, StorageError>) -> Result<Witnessed, StorageError> {
+        let mut mark = SyncMark::open(self.mark_path).map_err(io_error)?;
+        if self.synced > mark.commit() {
+            mark.write(self.synced).map_err(io_error)?;
+        }
+        if let Some(flushed) = self.flushed {
+            leave_what_can_be_replayed(&self.wal, flushed)?;
+        }
+        let db = open()?;
+        // RocksDB syncs the directory that it creates, but not that directory's own entry.
+        sync_parent(self.database).map_err(io_error)?;
+        let recovered = last_commit(&db)?;
+        let witness_gone = self.is_mark_gone(recovered);
+        if witness_gone && recovered >= mark.commit().max(1) {
+            // The new mark must not vouch for what is here at the next open: the old one may have named more.
+            mark.write(recovered + 1).map_err(io_error)?;
+        }
+        let lost = recovered < mark.commit() || witness_gone;
+        if lost {
+            tell_loss(self.database, recovered, mark.commit(), witness_gone);
+        }
+        Ok(Witnessed { db, mark, recovered, lost })
+    }
 }
 
 fn tell_loss(database: &Path, recovered: u64, must_hold: u64, witness_gone: bool) {
     tracing::error!(path = %database.display(), recovered, must_hold, witness_gone, "synced data is missing");
 }
 
-fn check_manifest(database: &Path) -> Result<(), StorageError> {
-    // What cannot be read RocksDB tells better.
-    let manifest = database.join(fs::read_to_string(database.join("CURRENT")).unwrap_or_default().trim_end());
-    match wal_scan::is_endless(&manifest) {
-        Ok(true) => Err(damaged(&manifest.display().to_string())),
-        _ => Ok(()),
-    }
-}
-
 /// One history without holes. After a crash in between, the next open finds the same end; what was synced beyond it is in the mark by now.
-fn leave_what_can_be_replayed(database: &Path, wal: &Wal) -> Result<(), StorageError> {
-    if wal.is_empty() {
-        return Ok(());
-    }
+fn leave_what_can_be_replayed(wal: &Wal, flushed: Flushed) -> Result<(), StorageError> {
     // These first: once a file is cut, nothing may show the hole behind it.
-    let removed: Vec<&Path> = wal.behind_a_hole(flushed(database)?).collect();
+    let removed: Vec<&Path> = wal.behind_a_hole(flushed).collect();
     for path in &removed {
         tracing::warn!(path = %path.display(), "what comes before this write-ahead log is missing: it is removed");
         fs::remove_file(path).and_then(|()| sync_parent(path)).map_err(io_error)?;
@@ -111,15 +158,11 @@ pub fn last_commit(db: &Database) -> Result<u64, StorageError> {
     Ok(CommitNumbers::decode(&value).ok_or_else(|| damaged("the commit number"))?.commit)
 }
 
-/// Looks at the manifest and the tables of the default column family. Changes nothing of the database.
-fn flushed(database: &Path) -> Result<Flushed, StorageError> {
-    let mut options = Options::default();
-    // A directory of ours in which there is none.
-    options.set_wal_dir(database.with_file_name("."));
-    let db = Database::open_for_read_only(&options, database, false).map_err(store_error)?;
+/// Of a database that is open without its WAL.
+fn flushed(db: &Database) -> Result<Flushed, StorageError> {
     let first_file = db.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP).map_err(store_error)?.unwrap_or(0);
     // A damaged number does not keep the store closed: the WAL has a newer one.
-    let end = last_commit(&db).ok().map(|commit| Position { commit, sequence: db.latest_sequence_number() });
+    let end = last_commit(db).ok().map(|commit| Position { commit, sequence: db.latest_sequence_number() });
     Ok(Flushed { first_file, end })
 }
 
@@ -163,7 +206,12 @@ mod tests {
             let path = self.0.path().join("log");
             let options = options::database(&path, &WriteBufferManager::new_write_buffer_manager(64 << 20, false));
             let database = || Database::open(&options, &path).map_err(store_error);
-            open(&self.0.path().join("sync.mark"), &path, 0, database).unwrap()
+            let mark = self.0.path().join("sync.mark");
+            let evidence = Evidence::gather(&mark, &path, 0, |_| Ok(())).unwrap();
+            let predicted = evidence.loss();
+            let witnessed = evidence.open(database).unwrap();
+            assert_eq!(predicted.is_some(), witnessed.lost, "{predicted:?}");
+            witnessed
         }
 
         fn newest(&self) -> PathBuf {
@@ -254,7 +302,7 @@ mod tests {
 
         let database = disk.0.path().join("log");
         tear(&database.join(fs::read_to_string(database.join("CURRENT")).unwrap().trim_end()));
-        let refused = open(&disk.0.path().join("sync.mark"), &database, 0, || panic!("it is not asked"));
+        let refused = Evidence::gather(&disk.0.path().join("sync.mark"), &database, 0, |_| Ok(())).map(drop);
         assert!(matches!(refused, Err(StorageError::Corrupt(why)) if why.contains("MANIFEST")));
     }
 

@@ -2,9 +2,10 @@
 
 use super::super::log_class::LogClass;
 use super::super::log_store::{LocalPartitionId, StoreOp, StoreWrite};
-use super::journal::{Location, Record};
+use super::journal::{Location, Record, matches_its_crc};
 use super::keys::{self, meta_key, offset_key, snapshot_key};
 use ::rocksdb::{BoundColumnFamily, DBWithThreadMode, MultiThreaded, WriteBatch};
+use rookery_protocol::batch::HEADER_BYTES;
 use std::sync::Arc;
 
 /// The database. Every column family is there from its open on.
@@ -58,6 +59,42 @@ pub fn add<'a>(db: &Database, batch: &mut WriteBatch, record: &mut Record<'a>, w
             StoreOp::DeletePartition { classes } => delete_partition(db, batch, id, classes),
         }
     }
+}
+
+/// Whether bytes are a write batch of the operations that [`add`] uses, in which every small record
+/// batch matches its CRC. The format is that of RocksDB's `db/write_batch.cc`: sequence u64,
+/// count u32, then for each operation a tag, a column family unless it is the default one, and one
+/// or two strings with their lengths.
+pub fn is_well_formed(changes: &[u8]) -> bool {
+    let Some((header, mut rest)) = changes.split_first_chunk::<12>() else { return false };
+    let count = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
+    (0..count).all(|_| skip_operation(&mut rest).is_some()) && rest.is_empty()
+}
+
+fn skip_operation(rest: &mut &[u8]) -> Option<()> {
+    const DELETE: u8 = 0x0;
+    const PUT: u8 = 0x1;
+    const FAMILY_PUT: u8 = 0x5;
+    const FAMILY_DELETE_RANGE: u8 = 0xe;
+    const DELETE_RANGE: u8 = 0xf;
+    let tag = *rest.split_off_first()?;
+    if matches!(tag, FAMILY_PUT | FAMILY_DELETE_RANGE) {
+        varint(rest)?;
+    }
+    let mut string = || varint(rest).and_then(|length| rest.split_off(..length));
+    string()?;
+    match tag {
+        DELETE => Some(()),
+        PUT | DELETE_RANGE | FAMILY_DELETE_RANGE => string().map(drop),
+        // Locations and time index entries are shorter than a batch header.
+        FAMILY_PUT => string().filter(|value| value.len() < HEADER_BYTES || matches_its_crc(value)).map(drop),
+        _ => None,
+    }
+}
+
+fn varint(rest: &mut &[u8]) -> Option<usize> {
+    let length = rest.iter().take(5).position(|byte| *byte < 0x80)? + 1;
+    Some(rest.split_off(..length)?.iter().rfold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
 }
 
 fn delete_partition(db: &Database, batch: &mut WriteBatch, id: LocalPartitionId, classes: &[LogClass]) {

@@ -1,7 +1,9 @@
 //! Keeps journal and index in step. It belongs to the commit thread: nobody else writes to either.
 //!
 //! A commit goes to the journal, then to the index, in memory, together with its number and where it ends in the journal. A **checkpoint** flushes
-//! the index: replay begins there from then on. One is begun when a segment is full, or the index has enough in memory.
+//! the index: replay begins there from then on. One is begun when a segment is full, when the index
+//! has enough in memory, [`CHECKPOINT_WITHIN`] after a commit, and when damage is found. That
+//! bounds what damage in the journal can cost after a crash. An idle store writes nothing.
 //!
 //! # Invariants
 //!
@@ -31,6 +33,11 @@ use std::time::{Duration, Instant};
 
 /// What only the operating system has is synced after this long.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
+/// A commit is covered by a checkpoint after this long. Each checkpoint writes a table per column
+/// family, which compaction has to merge.
+const CHECKPOINT_WITHIN: Duration = Duration::from_secs(60);
+/// Between the previous checkpoint and one for damage, of which a scrub may find much.
+const CHECKPOINT_GAP: Duration = Duration::from_secs(1);
 /// Whether a flush is done.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The index is flushed when it has as much in memory; less where memory is short.
@@ -43,7 +50,8 @@ pub struct Engine {
     pub db: Arc<Database>,
     pub segments: Arc<Segments>,
     pub pace: Arc<FlushPace>,
-    /// Bytes of changes in the journal, which are garbage there after a checkpoint; `reclaim` counts from zero again.
+    /// Bytes of changes and padding in the journal, which are garbage there after a checkpoint;
+    /// `reclaim` counts from zero again.
     pub changes_written: AtomicU64,
 }
 
@@ -80,10 +88,18 @@ pub struct Move {
     pub to: Location,
 }
 
-/// Brings an index that was just opened, in memory, as far as the journal goes. Tells the last commit that the journal knows to have been synced.
-pub fn recover(db: &Database, segments: &Segments) -> Result<u64, StorageError> {
+/// Fails if a segment is missing that [`recover`] needs for this index. Only reads.
+pub fn check_journal(db: &Database) -> Result<(), StorageError> {
+    journal::check_segments(db.path(), journal_end(db, ReadTier::All)?)
+}
+
+/// Brings an index that was just opened, in memory, as far as the journal goes. `synced` is the
+/// last commit that the other witnesses know to be synced; returns the same with the journal's
+/// evidence added.
+pub fn recover(db: &Database, segments: &Segments, synced: u64) -> Result<u64, StorageError> {
     let Some(from) = journal_end(db, ReadTier::All)? else { return Ok(0) };
-    journal::replay(segments, from, witness::last_commit(db)?, |numbers, changes| {
+    let known = CommitNumbers { commit: witness::last_commit(db)?, synced };
+    journal::replay(segments, from, known, write_batch::is_well_formed, |numbers, changes| {
         // The position stays behind, and goes nowhere: the next flush is that of `Writer::begin`.
         apply(db, WriteBatch::from_data(changes), numbers, from)
     })
@@ -118,6 +134,10 @@ pub struct Writer {
     next_partition: u32,
     /// Bytes that the index has got since the last checkpoint.
     unflushed: usize,
+    /// When the last checkpoint was begun.
+    checkpointed: Instant,
+    /// `None` while nothing was committed since then.
+    checkpoint_due: Option<Instant>,
 }
 
 impl Writer {
@@ -142,12 +162,24 @@ impl Writer {
             syncs_all: false,
             next_partition,
             unflushed: 0,
+            checkpointed: Instant::now(),
+            checkpoint_due: None,
         })
     }
 
     /// When what is not synced has to be.
     pub fn sync_due(&self) -> Option<Instant> {
         self.unsynced_since.map(|since| since + SYNC_EVERY)
+    }
+
+    /// When [`do_what_is_due`](Self::do_what_is_due) has work even if nothing more is committed.
+    pub fn next_due(&self) -> Option<Instant> {
+        self.sync_due().into_iter().chain(self.checkpoint_due).min()
+    }
+
+    /// Brings the next checkpoint forward, so that no replay depends on a damaged record.
+    pub fn checkpoint_soon(&mut self) {
+        self.checkpoint_due = self.checkpoint_due.map(|due| due.min(self.checkpointed + CHECKPOINT_GAP));
     }
 
     /// One commit of all these. Tells how long the journal took.
@@ -191,7 +223,9 @@ impl Writer {
         self.journal.append(record, numbers, changes.data(), durability).map_err(io_error)?;
         let took = begin.elapsed();
         self.unflushed += changes.size_in_bytes() + (changes.len() + 4) * PER_KEY;
-        self.engine.changes_written.fetch_add(changes.size_in_bytes() as u64, Ordering::Relaxed);
+        self.checkpoint_due.get_or_insert(begin + CHECKPOINT_WITHIN);
+        let garbage = changes.size_in_bytes() as u64 + self.journal.take_padding();
+        self.engine.changes_written.fetch_add(garbage, Ordering::Relaxed);
         apply(&self.engine.db, changes, numbers, self.journal.end())?;
         self.numbers = numbers;
         match durability {
@@ -228,8 +262,13 @@ impl Writer {
 
     /// Seals the active segment if it takes more than so many bytes. Tells where its last record ends then.
     pub fn seal_above(&mut self, bytes: u64) -> Result<Option<Position>, StorageError> {
+        if self.journal.active_bytes() <= bytes {
+            return Ok(None);
+        }
+        // A sync moves the end to that of its sector.
+        self.sync()?;
         let end = self.journal.end();
-        (self.journal.active_bytes() > bytes).then(|| self.seal().map(|()| end)).transpose()
+        self.seal().map(|()| Some(end))
     }
 
     fn seal(&mut self) -> Result<(), StorageError> {
@@ -239,17 +278,20 @@ impl Writer {
     }
 
     /// Between two commits: the sync, the new segment or the checkpoint that is due.
-    pub fn do_what_is_due(&mut self) -> Result<(), StorageError> {
+    pub fn do_what_is_due(&mut self, now: Instant) -> Result<(), StorageError> {
         let is_full = self.journal.is_full();
         if is_full {
             self.seal()?;
         }
-        if is_full || self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS) {
+        let is_large = self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS);
+        if is_full || is_large || self.checkpoint_due.is_some_and(|due| due <= now) {
             self.sync()?;
             self.unflushed = 0;
+            self.checkpointed = now;
+            self.checkpoint_due = None;
             return self.engine.flush(false);
         }
-        if self.sync_due().is_some_and(|due| due <= Instant::now()) { self.sync() } else { Ok(()) }
+        if self.sync_due().is_some_and(|due| due <= now) { self.sync() } else { Ok(()) }
     }
 
     /// The next open has nothing to replay.

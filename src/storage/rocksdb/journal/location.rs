@@ -1,12 +1,11 @@
 //! What the index holds in place of a batch that lies in a segment. Part of the disk format.
 
+use super::super::super::checksum::batch_crc;
 use super::segment::SegmentId;
 use std::ops::Range;
 
 /// Smaller batches lie in the index itself, where those of a log come together; they are read with their keys.
 const BATCH_MIN: usize = 512;
-/// Where a record batch has its CRC.
-const CRC: Range<usize> = 17..21;
 
 /// Where a batch lies. Four numbers, big-endian.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,9 +33,10 @@ impl Location {
         Self { segment, offset, length, crc: crc_of(batch) }
     }
 
-    /// Whether these are the bytes that were meant, as far as their header tells.
+    /// Whether these are the bytes that were meant, as far as their header tells. A batch with
+    /// one flipped bit in its CRC field counts: it fails its check, but its header is of use.
     pub fn means(&self, batch: &[u8]) -> bool {
-        self.crc == crc_of(batch)
+        (self.crc ^ crc_of(batch)).count_ones() <= 1
     }
 
     /// In the segment.
@@ -59,5 +59,5 @@ impl Location {
 }
 
 fn crc_of(batch: &[u8]) -> u32 {
-    batch.get(CRC).and_then(|crc| crc.try_into().ok()).map_or(0, u32::from_be_bytes)
+    batch_crc(batch).unwrap_or(0)
 }

@@ -7,6 +7,7 @@
 //! | file | what |
 //! |---|---|
 //! | `record` | a commit on disk, and how commits are found again |
+//! | `salvage` | what can be recovered from a record that does not match its CRC |
 //! | `segment` | the files: their names, how they are made and removed |
 //! | `trash` | what becomes of those that are removed |
 //! | `reader` | batches out of them |
@@ -21,21 +22,30 @@
 //! | sealed | removed | `reclaim` has found that nothing points into it, and no replay begins in it or before it |
 //! | removed | active, under a new number | the one before is full, and it is still in the trash |
 //!
+//! **Synced sectors are never written again**: after a sync, the next record begins in a new
+//! sector. A write that a power loss interrupts may ruin the sectors that it addresses, and so it
+//! cannot take an acknowledged commit with it. The price is padding, up to a sector for each sync,
+//! which `reclaim` treats as garbage. Replay searches for the next header, so it skips padding.
+//!
 //! This module knows nothing of RocksDB: the index's changes are bytes to it. Who keeps the two in step is `writer`.
 
 mod appender;
 mod buffer;
+#[cfg(test)]
+mod damage_tests;
 mod doorkeeper;
 mod location;
 mod reader;
 mod record;
+mod salvage;
 mod scattered;
 mod segment;
 mod trash;
 
-pub use appender::Appender;
+pub use appender::{Appender, takes_direct_io};
 pub use location::Location;
-pub use record::{Position, Record, replay};
+pub use record::{Position, Record, check_segments, replay};
+pub use salvage::matches_its_crc;
 pub use segment::{SEGMENT_BYTES, SegmentId, Segments};
 
 use super::super::log_store::Durability;
@@ -49,6 +59,7 @@ pub struct Journal {
     active: SegmentId,
     file: Appender,
     salt: u64,
+    padding: u64,
 }
 
 impl Journal {
@@ -57,7 +68,7 @@ impl Journal {
         let newest = segments.list()?.into_iter().map(|segment| segment.id).filter(|id| id.is_journal()).max();
         let active = newest.max(behind).map_or(SegmentId::FIRST_JOURNAL, SegmentId::next);
         let file = segments.create(active)?;
-        Ok(Self { segments, active, file, salt: rand::random() })
+        Ok(Self { segments, active, file, salt: rand::random(), padding: 0 })
     }
 
     /// Where the next record begins.
@@ -79,12 +90,23 @@ impl Journal {
         durability: Durability,
     ) -> io::Result<()> {
         let header = record.header(numbers, changes);
-        self.file.append([&header[..]].into_iter().chain(record.batches()).chain([changes]), durability)
+        self.file.append([&header[..]].into_iter().chain(record.batches()).chain([changes]), durability)?;
+        if durability == Durability::Fsync {
+            self.padding += self.file.skip_to_next_sector();
+        }
+        Ok(())
     }
 
     /// Everything is on disk afterwards.
     pub fn sync(&mut self) -> io::Result<()> {
-        self.file.sync()
+        self.file.sync()?;
+        self.padding += self.file.skip_to_next_sector();
+        Ok(())
+    }
+
+    /// Bytes of padding written since the last call.
+    pub fn take_padding(&mut self) -> u64 {
+        std::mem::take(&mut self.padding)
     }
 
     /// Whether it is time for the next segment.

@@ -7,6 +7,16 @@
 //! **Replay** takes a record if it is whole and its number is the next. So what is recovered is a prefix of what was committed, whatever a loss of power or
 //! a bad disk has left out in between.
 //!
+//! **A record that does not match its CRCs** is still taken where its changes are provably those
+//! that were written (see `salvage`):
+//!
+//! | damage | replay |
+//! |---|---|
+//! | one bit, anywhere in the record | corrects it, on disk too; nothing is lost |
+//! | more, only in bytes that batch CRCs cover; the commit is known to be synced | applies the commit; readers find the batches damaged, and they are repaired like any other |
+//! | the same, but the commit is not known to be synced | ends here: this is what a torn write leaves |
+//! | anything else | ends here |
+//!
 //! **The first witness.** Behind damage the search goes on, for headers alone: each says which commit was synced before it was written. If replay has not come so
 //! far, synced data is gone. The salt is drawn at each open and never leaves the directory, so that neither a record of an earlier open nor a header that a producer
 //! has put into its records is believed.
@@ -16,12 +26,16 @@
 //! no new record for an old one, since it skips only what matches its CRC. Such a file is long enough from the start: if a disk drops synced commits from before a
 //! checkpoint, that is not seen at the open, but by whoever reads their batches.
 
+use super::super::super::checksum::{self, Bit};
 use super::super::super::error::StorageError;
 use super::super::wal_scan::CommitNumbers;
 use super::super::witness::io_error;
 use super::location::Location;
+use super::salvage::Body;
 use super::segment::{SegmentId, Segments};
 use bytes::{Buf, BufMut};
+use std::borrow::Cow;
+use std::path::Path;
 
 const HEADER: usize = 40;
 
@@ -95,52 +109,155 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A record of which the header is sound.
+/// A record whose header is intact, or has one flipped bit.
 struct Found<'a> {
     numbers: CommitNumbers,
-    /// If the rest is, too.
-    changes: Option<&'a [u8]>,
+    has_flipped_header: bool,
+    /// Where the body begins in the bytes that were searched.
+    body_at: usize,
+    /// `None` if the file ends before the body does.
+    body: Option<Body<'a>>,
+    is_body_intact: bool,
 }
 
-/// The first one in `rest`, which is left behind it.
-fn next_record<'a>(rest: &mut &'a [u8], salt: u64) -> Option<Found<'a>> {
-    let is_header = |bytes: &[u8]| {
-        let (fields, crc) = bytes.split_at(HEADER - 4);
-        fields[..8] == salt.to_be_bytes() && crc32c::crc32c(fields).to_be_bytes() == crc
-    };
-    let begin = rest.windows(HEADER).position(is_header)?;
-    let mut fields = &rest[begin + 8..];
+/// The header that `bytes` are, with at most one flipped bit corrected.
+fn header_in(bytes: &[u8], salt: u64) -> Option<[u8; HEADER]> {
+    if (u64::from_be_bytes(*bytes.first_chunk()?) ^ salt).count_ones() > 1 {
+        return None;
+    }
+    let mut header: [u8; HEADER] = bytes.try_into().ok()?;
+    let (fields, crc) = header.split_last_chunk_mut()?;
+    let matches = checksum::correct(fields, u32::from_be_bytes(*crc)) && fields[..8] == salt.to_be_bytes();
+    *crc = crc32c::crc32c(fields).to_be_bytes();
+    matches.then_some(header)
+}
+
+/// The first record in `content` from `at` on. Moves `at` behind its header, and behind its body if
+/// that is intact.
+fn next_record<'a>(content: &'a [u8], at: &mut usize, salt: u64) -> Option<Found<'a>> {
+    let mut candidates = (*at..).zip(content[*at..].windows(HEADER));
+    let (begin, header) = candidates.find_map(|(begin, bytes)| Some((begin, header_in(bytes, salt)?)))?;
+    let mut fields = &header[8..];
     let numbers = CommitNumbers { commit: fields.get_u64(), synced: fields.get_u64() };
     let (batches, changes, crc) = (fields.get_u32() as usize, fields.get_u32() as usize, fields.get_u32());
-    *rest = &rest[begin + HEADER..];
-    let body = rest.get(..batches + changes).filter(|body| crc32c::crc32c(body) == crc);
-    rest.advance(body.map_or(0, <[u8]>::len));
-    Some(Found { numbers, changes: body.map(|body| &body[batches..]) })
+    let body_at = begin + HEADER;
+    let body = content[body_at..].get(..batches + changes).map(|bytes| Body { bytes, batches_end: batches, crc });
+    let is_body_intact = body.is_some_and(|body| crc32c::crc32c(body.bytes) == crc);
+    *at = if is_body_intact { body_at + batches + changes } else { body_at };
+    Some(Found { numbers, has_flipped_header: content[begin..body_at] != header, body_at, body, is_body_intact })
 }
 
-/// Gives `apply` the commits behind `last`, which ends at `from`, as far as they are there without a hole; all of them are on disk. Tells the last commit
-/// that is known to have been synced: one more than there is, if the journal does not even reach `from`.
+/// Fails if replay from `from` needs a segment that is not in `directory`, or if there is no
+/// checkpoint (`None`) although segments hold data. No crash leaves either state. Only reads.
+pub fn check_segments(directory: &Path, from: Option<Position>) -> Result<(), StorageError> {
+    let segments = Segments::list_in(directory).map_err(io_error)?;
+    let Some(from) = from else {
+        let Some(used) = segments.iter().find(|segment| segment.bytes > 0) else { return Ok(()) };
+        let used = directory.join(used.id.name());
+        return Err(StorageError::corrupt(format!(
+            "the index of {} is missing: the manifest names no checkpoint",
+            used.display()
+        )));
+    };
+    let present: Vec<SegmentId> = segments.iter().map(|segment| segment.id).filter(|id| id.is_journal()).collect();
+    let newest = present.last().map_or(from.segment, |newest| from.segment.max(*newest));
+    let mut needed = std::iter::successors(Some(from.segment), |id| (*id < newest).then(|| id.next()));
+    let Some(absent) = needed.find(|id| present.binary_search(id).is_err()) else { return Ok(()) };
+    Err(StorageError::corrupt(format!(
+        "{} is missing (an empty file of that name accepts the loss of its records and all later ones)",
+        directory.join(absent.name()).display()
+    )))
+}
+
+/// Gives `apply` the commits behind `known.commit`, which ends at `from`, as far as they are there
+/// without a hole; all of them are on disk. `known.synced` is the last commit that other witnesses
+/// know to be synced. `is_well_formed` checks the changes of a record after a correction.
+///
+/// Returns the last commit that is known to have been synced: one more than there is, if the
+/// journal does not even reach `from`.
 pub fn replay(
     segments: &Segments,
     from: Position,
-    mut last: u64,
+    known: CommitNumbers,
+    is_well_formed: fn(&[u8]) -> bool,
     mut apply: impl FnMut(CommitNumbers, &[u8]) -> Result<(), StorageError>,
 ) -> Result<u64, StorageError> {
     let mut later = segments.list().map_err(io_error)?;
     later.retain(|segment| segment.id.is_journal() && segment.id >= from.segment);
     let reaches = later.first().is_some_and(|first| first.id == from.segment && first.bytes >= from.offset);
-    let mut synced = 0;
-    for segment in later {
-        let offset = if segment.id == from.segment { from.offset } else { 0 };
-        let content = segments.read_what_is_on_disk(segment.id, offset).map_err(io_error)?;
-        let mut rest = &content[..];
-        while let Some(Found { numbers, changes }) = next_record(&mut rest, from.salt) {
-            synced = synced.max(numbers.synced);
-            if let Some(changes) = changes.filter(|_| numbers.commit == last + 1) {
-                apply(numbers, changes)?;
-                last = numbers.commit;
-            }
+    let mut replay = Replay { segments, last: known.commit, synced: known.synced, is_well_formed, undecided: None };
+    loop {
+        for segment in &later {
+            let offset = if segment.id == from.segment { from.offset } else { 0 };
+            replay.segment(Position { segment: segment.id, offset, ..from }, &mut apply)?;
+        }
+        // The headers that witness a commit lie behind it, so damaged batches take a second pass.
+        if replay.undecided.take().is_none_or(|commit| commit > replay.synced) {
+            return Ok(if reaches { replay.synced } else { replay.synced.max(replay.last + 1) });
         }
     }
-    Ok(if reaches { synced } else { synced.max(last + 1) })
+}
+
+struct Replay<'a> {
+    segments: &'a Segments,
+    /// The last commit applied.
+    last: u64,
+    /// The last commit known to be synced.
+    synced: u64,
+    is_well_formed: fn(&[u8]) -> bool,
+    /// The next commit, if it has intact changes but damaged batches: torn, unless it was synced.
+    undecided: Option<u64>,
+}
+
+impl Replay<'_> {
+    fn segment(
+        &mut self,
+        from: Position,
+        apply: &mut impl FnMut(CommitNumbers, &[u8]) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let content = self.segments.read_what_is_on_disk(from.segment, from.offset).map_err(io_error)?;
+        let mut at = 0;
+        while let Some(found) = next_record(&content, &mut at, from.salt) {
+            self.synced = self.synced.max(found.numbers.synced);
+            if found.numbers.commit == self.last + 1
+                && let Some(changes) = self.changes(&found, from)?
+            {
+                apply(found.numbers, &changes)?;
+                self.last = found.numbers.commit;
+            }
+        }
+        Ok(())
+    }
+
+    /// The changes of a record in the bytes behind `from`, if it is to be applied.
+    fn changes<'c>(&mut self, found: &Found<'c>, from: Position) -> Result<Option<Cow<'c, [u8]>>, StorageError> {
+        let Some(body) = found.body else { return Ok(None) };
+        let (commit, body_at) = (found.numbers.commit, from.offset + found.body_at as u64);
+        if found.has_flipped_header {
+            // Nothing reads a header again after the checkpoint of this open.
+            warn_of_flipped_bit(from.segment, commit);
+        }
+        if found.is_body_intact {
+            return Ok(Some(body.changes().into()));
+        }
+        if let Some((Bit { byte, mask }, changes)) = body.without_flipped_bit(self.is_well_formed) {
+            let restored = self.segments.restore_byte(from.segment, body_at + byte as u64, body.bytes[byte] ^ mask);
+            restored.map_err(io_error)?;
+            warn_of_flipped_bit(from.segment, commit);
+            return Ok(Some(changes.into()));
+        }
+        if !body.has_intact_changes() {
+            return Ok(None);
+        }
+        if commit > self.synced {
+            self.undecided = Some(commit);
+            return Ok(None);
+        }
+        tracing::error!(segment = %from.segment.name(), commit, "a commit in the journal has damaged batches");
+        Ok(Some(body.changes().into()))
+    }
+}
+
+fn warn_of_flipped_bit(segment: SegmentId, commit: u64) {
+    tracing::warn!(segment = %segment.name(), commit, "corrected a flipped bit in the journal; check the disk");
 }

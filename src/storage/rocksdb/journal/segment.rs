@@ -5,8 +5,7 @@
 
 use super::super::data_directory::sync_parent;
 use super::super::delete_pace::{PIECE, RATE};
-use super::super::options::takes_direct_io;
-use super::appender::Appender;
+use super::appender::{Appender, takes_direct_io};
 use super::buffer::BLOCK;
 use super::doorkeeper::Doorkeeper;
 use super::location::Location;
@@ -17,7 +16,7 @@ use parking_lot::RwLock;
 use rustix::fs::{Advice, OFlags};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -42,7 +41,7 @@ impl SegmentId {
         self.0.is_multiple_of(2)
     }
 
-    fn name(self) -> String {
+    pub(super) fn name(self) -> String {
         format!("{:010}.{}", self.0, if self.is_journal() { "journal" } else { "moved" })
     }
 
@@ -91,8 +90,13 @@ impl Segments {
 
     /// Ascending.
     pub fn list(&self) -> io::Result<Vec<Segment>> {
+        Self::list_in(&self.directory)
+    }
+
+    /// The same without opening the directory for use, which empties its trash.
+    pub(super) fn list_in(directory: &Path) -> io::Result<Vec<Segment>> {
         let mut found = Vec::new();
-        for entry in fs::read_dir(&self.directory)? {
+        for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let Some(id) = entry.file_name().to_str().and_then(SegmentId::of_name) else { continue };
             let metadata = entry.metadata()?;
@@ -153,6 +157,13 @@ impl Segments {
         let mut content = Vec::new();
         file.read_to_end(&mut content)?;
         Ok(content)
+    }
+
+    /// Durably writes the correct value of a byte in which a bit has flipped.
+    pub(super) fn restore_byte(&self, id: SegmentId, offset: u64, byte: u8) -> io::Result<()> {
+        let file = File::options().write(true).open(self.path(id))?;
+        file.write_all_at(&[byte], offset)?;
+        file.sync_data()
     }
 
     /// To be taken before the index is asked: what that points to stays as long as this.

@@ -17,14 +17,24 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use tempfile::TempDir;
 
-fn image_of(directory: &Path) -> TempDir {
+pub(super) fn image_of(directory: &Path) -> TempDir {
     let image = tempfile::tempdir().unwrap();
     copy(directory, image.path());
     image
 }
 
-fn overwrite(path: &Path, at: u64, bytes: &[u8]) {
+pub(super) fn overwrite(path: &Path, at: u64, bytes: &[u8]) {
     File::options().write(true).open(path).unwrap().write_all_at(bytes, at).unwrap();
+}
+
+/// Where these bytes first occur in a file.
+pub(super) fn position_of(path: &Path, bytes: &[u8]) -> u64 {
+    fs::read(path).unwrap().windows(bytes.len()).position(|found| found == bytes).unwrap() as u64
+}
+
+/// Where the next record begins in the active segment.
+pub(super) fn end(store: &RocksDbStore) -> u64 {
+    store.commit_queue(store.generation()).unwrap().run(|writer| Ok(writer.end().offset)).unwrap()
 }
 
 /// As a full one is, but with no checkpoint behind it.
@@ -32,7 +42,7 @@ fn seal(store: &RocksDbStore) {
     store.commit_queue(store.generation()).unwrap().run(|writer| writer.seal_above(0)).unwrap();
 }
 
-fn put(log: &Arc<PartitionLog>, payload: Vec<u8>) {
+pub(super) fn put(log: &Arc<PartitionLog>, payload: Vec<u8>) {
     log.append_as_leader(TestBatch { payload, ..TestBatch::default() }.build(), leader()).unwrap();
     synced(log);
 }
@@ -99,13 +109,12 @@ fn a_block_that_is_missing_anywhere_leaves_a_prefix_and_is_loss_unless_it_is_the
         }
     }
     assert!(ends.is_sorted_by_key(|(_, end)| *end), "{ends:?}");
-    // The last header may go with the block of the commit before it.
-    assert!(ends.iter().all(|(lost, end)| *end < 12 && (*lost || *end >= 10)), "{ends:?}");
+    assert!(ends.iter().all(|(lost, end)| *end < 12 && (*lost || *end == 11)), "{ends:?}");
     assert_eq!((ends[0], ends[ends.len() - 1]), ((true, 0), (false, 11)));
 }
 
 #[test]
-fn a_segment_that_is_missing_before_others_is_loss() {
+fn a_segment_that_is_empty_before_others_is_loss() {
     let temp = tempfile::tempdir().unwrap();
     let (store, partition) = (open(temp.path()), new_partition());
     let log = logs(&store).get_or_create(partition, LogClass::Hours1).unwrap();
@@ -115,7 +124,7 @@ fn a_segment_that_is_missing_before_others_is_loss() {
     }
     let image = image_of(temp.path());
     assert_eq!(recovered(image_of(temp.path()).path(), partition), (false, 12));
-    fs::remove_file(files_ending(image.path(), "journal").iter().nth(1).unwrap()).unwrap();
+    fs::write(files_ending(image.path(), "journal").iter().nth(1).unwrap(), b"").unwrap();
     assert_eq!(recovered(image.path(), partition), (true, 4));
 }
 
@@ -138,11 +147,12 @@ fn what_lay_behind_a_hole_never_comes_back() {
     log.set_durability(Durability::Os).unwrap();
     append(&log, 30, 2000);
     let image = image_of(temp.path());
-    overwrite(&newest_journal(image.path()), 20_480, &[0; 4096]);
+    let path = newest_journal(image.path());
+    overwrite(&path, position_of(&path, &[8; 2000]), &[0; 4096]);
     let store = open(image.path());
     let log = logs(&store).get(&partition).unwrap();
     let end = log.offsets().log_end;
-    assert!((5..12).contains(&end), "{end}");
+    assert_eq!(end, 8);
     // They have the numbers of those that are missing.
     append(&log, 5, 1000);
     assert_eq!(recovered(image_of(image.path()).path(), partition).1, end + 5);
@@ -175,15 +185,23 @@ fn old_records_of_a_segment_that_is_written_over_are_neither_replayed_nor_taken_
     store.with_engine(|engine| engine.db.disable_file_deletions().map_err(store_error)).unwrap();
     let path = newest_journal(temp.path());
     let before = fs::read(&path).unwrap();
-    append(&log, 3, 70_000);
+    let [first, _, last] = [(); 3].map(|()| {
+        let begin = end(&store) as usize;
+        append(&log, 1, 70_000);
+        begin
+    });
     let after_a_crash = |old: Range<usize>| {
         let image = image_of(temp.path());
         overwrite(&newest_journal(image.path()), old.start as u64, &before[old]);
         recovered(image.path(), log.topic_id_partition())
     };
     assert_eq!(after_a_crash(0..0), (false, 4));
-    assert_eq!(after_a_crash(49 * 4096..51 * 4096), (false, 3), "of the last commit some blocks were not written");
-    assert_eq!(after_a_crash(24 * 4096..26 * 4096), (true, 2), "nor of one that was synced");
+    assert_eq!(
+        after_a_crash(last + 4096..last + 3 * 4096),
+        (false, 3),
+        "of the last commit some blocks were not written"
+    );
+    assert_eq!(after_a_crash(first..first + 2 * 4096), (true, 1), "nor of one that was synced");
 }
 
 #[test]
@@ -192,8 +210,9 @@ fn a_segment_that_is_written_over_and_sealed_early_gives_back_the_rest() {
     let (store, log) = written_over(temp.path());
     append(&log, 1, 10);
     let (path, written) = (newest_journal(temp.path()), log.read(0, 1, EVERYTHING).unwrap().batches);
+    let used = end(&store);
     store.reclaim().unwrap();
-    assert_eq!(path.metadata().unwrap().len(), 8192);
+    assert!(used <= 16_384 && path.metadata().unwrap().len() == used);
     assert!(log.read(0, 1, EVERYTHING).unwrap().batches == written);
 }
 
@@ -235,16 +254,14 @@ fn a_full_segment_is_followed_by_a_checkpoint_of_what_is_synced() {
 #[test]
 fn batches_whose_segment_is_gone_or_cut_or_holds_another_logs_are_damaged_and_mended() {
     let swap = |path: &Path, written: &[Bytes]| {
-        let at = fs::read(path).unwrap().windows(written[3].len()).position(|bytes| bytes == written[3]).unwrap();
         let other = TestBatch { base_offset: 3, leader_epoch: 1, payload: vec![9; 2000], ..TestBatch::default() };
-        overwrite(path, at as u64, &other.build());
+        overwrite(path, position_of(path, &written[3]), &other.build());
+    };
+    let cut = |path: &Path, written: &[Bytes]| {
+        File::options().write(true).open(path).unwrap().set_len(position_of(path, &written[4]) + 100).unwrap();
     };
     type Edit = fn(&Path, &[Bytes]);
-    let edits: [(Edit, usize); 3] = [
-        (|path, _| fs::remove_file(path).unwrap(), 10),
-        (|path, _| File::options().write(true).open(path).unwrap().set_len(10_000).unwrap(), 6),
-        (swap, 1),
-    ];
+    let edits: [(Edit, usize); 3] = [(|path, _| fs::remove_file(path).unwrap(), 10), (cut, 6), (swap, 1)];
     for (edit, expected) in edits {
         let temp = tempfile::tempdir().unwrap();
         let store = open(temp.path());

@@ -4,7 +4,8 @@
 //! | damage | what the node does |
 //! |---|---|
 //! | garbage behind the end of its journal and of its metadata log, as a torn write leaves it | starts, nothing is missing |
-//! | the newest segment of the journal is cut, or a bit in it is flipped | says that synced data is missing, fetches what it lost from others |
+//! | the newest segment of the journal is cut | says that synced data is missing, fetches what it lost from others |
+//! | a bit in it is flipped | corrects the bit and says so; nothing is missing |
 //! | bits flipped in a table and a sealed segment | serves them to nobody; an operator replaces the node |
 //! | the newest write-ahead log of the metadata log is cut | refuses to start; an operator replaces the voter |
 
@@ -106,7 +107,7 @@ pub fn kinds() -> Vec<Kind> {
         of(
             "flip-log",
             "power loss, and a bit flipped in the newest segment of the journal",
-            Then::Says("synced data is missing"),
+            Then::Says("corrected a flipped bit"),
             |data, random| flip(&newest_journal(&data.join("log"))?, random),
         ),
         of(
@@ -199,10 +200,19 @@ fn cut(file: &Path) -> Result<String> {
     Ok(format!("{} cut from {length} bytes to {}", named(file), length / 2))
 }
 
-/// Not in the first bytes nor in the last ones: something follows.
+/// In the last record of a journal segment but one: a checkpoint hardly ever covers it, and the
+/// power loss has not torn it. `src/storage/rocksdb/journal/record.rs` describes a record's header.
 fn flip(file: &Path, random: &mut StdRng) -> Result<String> {
-    let length = written(file)?;
-    let (at, bit) = (random.random_range(length / 4..=length / 2), random.random_range(0..8));
+    const HEADER: usize = 40;
+    let content = fs::read(file)?;
+    let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+    // Every header begins with the salt of the first. A recycled segment has older ones behind.
+    let headers = (0..).zip(content.windows(HEADER)).filter(|(_, header)| header[..8] == content[..8]);
+    let mut records: Vec<(u64, &[u8])> = headers.collect();
+    records.sort_by_key(|(_, header)| number(&header[8..16]));
+    let &(begin, header) = records.iter().rev().take(2).next_back().context("the segment has no record")?;
+    let end = begin + HEADER as u64 + number(&header[24..28]) + number(&header[28..32]);
+    let (at, bit, length) = (random.random_range(begin..end), random.random_range(0..8), content.len());
     flip_bit(&OpenOptions::new().read(true).write(true).open(file)?, at, bit)?;
     Ok(format!("bit {bit} of byte {at} of {length} in {} flipped", named(file)))
 }

@@ -1,0 +1,80 @@
+//! A read-only look at a RocksDB directory before it is opened.
+//!
+//! A normal open writes even when it fails: it rotates the info log, creates a missing `CURRENT`,
+//! and then deletes every table that the new manifest does not name. So a directory is opened only
+//! after this inspection has found it complete. A refused start leaves every file as it was, and
+//! putting the missing file back is a full recovery.
+
+use super::super::error::StorageError;
+use super::commit::store_error;
+use super::options;
+use super::wal_scan;
+use super::witness::{damaged, io_error};
+use super::write_batch::{Database, family_names};
+use ::rocksdb::{ColumnFamilyDescriptor, Options};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Extensions of files that hold data. None exists before the first `CURRENT` is durable.
+const DATA_FILES: [&str; 5] = ["sst", "blob", "log", "journal", "moved"];
+
+/// Opens the tables of a database read-only, without its write-ahead log. `None` if the directory
+/// is absent or holds no data. Fails with `Corrupt`, naming the file, if `CURRENT`, the manifest or
+/// a table is missing.
+pub fn tables(database: &Path) -> Result<Option<Database>, StorageError> {
+    let current = database.join("CURRENT");
+    let manifest = match fs::read(&current) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return if holds_data(database).map_err(io_error)? { Err(missing(&current)) } else { Ok(None) };
+        }
+        content => manifest_named(&current, &content.map_err(io_error)?)?,
+    };
+    match wal_scan::is_endless(&manifest) {
+        Ok(false) => {}
+        Ok(true) => return Err(damaged(&manifest.display().to_string())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(missing(&manifest)),
+        Err(error) => return Err(io_error(error)),
+    }
+    let mut options = Options::default();
+    // The parent directory has no write-ahead log.
+    options.set_wal_dir(database.with_file_name("."));
+    let names = Database::list_cf(&options, database).map_err(store_error)?;
+    if let Some(name) = names.iter().find(|name| family_names().all(|known| known != *name)) {
+        return Err(StorageError::corrupt(format!("unknown column family `{name}`: a newer version wrote it")));
+    }
+    let cache = options::block_cache();
+    let families = names.iter().map(|name| ColumnFamilyDescriptor::new(name, options::column_family(&cache)));
+    Database::open_cf_descriptors_read_only(&options, database, families, false).map(Some).map_err(open_error)
+}
+
+/// RocksDB reports a missing table as a manifest that may be corrupt.
+fn open_error(error: rocksdb::Error) -> StorageError {
+    let text = error.to_string();
+    let table = text.split(": ").find(|part| part.ends_with(".sst")).map(Path::new);
+    table.filter(|_| text.contains("No such file")).map_or_else(|| store_error(error), missing)
+}
+
+fn missing(file: &Path) -> StorageError {
+    StorageError::corrupt(format!("{} is missing", file.display()))
+}
+
+fn manifest_named(current: &Path, content: &[u8]) -> Result<PathBuf, StorageError> {
+    let name = str::from_utf8(content).ok().and_then(|text| text.strip_suffix('\n'));
+    let is_manifest = |name: &&str| name.strip_prefix("MANIFEST-").is_some_and(|number| number.parse::<u64>().is_ok());
+    let name = name.filter(is_manifest).ok_or_else(|| damaged(&current.display().to_string()))?;
+    Ok(current.with_file_name(name))
+}
+
+fn holds_data(database: &Path) -> io::Result<bool> {
+    let entries = match fs::read_dir(database) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        entries => entries?,
+    };
+    for entry in entries {
+        if entry?.path().extension().is_some_and(|found| DATA_FILES.iter().any(|data| found == *data)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
