@@ -18,7 +18,8 @@
 //! * `role` (read-write lock): role, terms, the log in use. Whoever appends or truncates holds it for reading over the
 //!   call into the log, so that a batch can only enter the log under the epoch that was checked. (An append that slipped
 //!   past a change of roles could put another record at an (epoch, offset) that other replicas already hold, which no
-//!   epoch comparison can see.) Appends only queue; truncation reads from the disk under this lock, which is rare.
+//!   epoch comparison can see.) Appends only queue. A truncation or a new log start may read a
+//!   few MiB under this lock; the commit thread takes it only when the store has failed.
 //! * `replication` (mutex): the high watermark and what the leader knows about its followers. Held for arithmetic only,
 //!   never over a call into the log.
 //! * the purgatory and the list of readers have locks of their own, taken last and held for map operations.

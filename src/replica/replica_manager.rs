@@ -37,6 +37,8 @@ pub mod consumer_fetch;
 #[cfg(test)]
 mod consumer_fetch_tests;
 pub mod delete_records;
+#[cfg(test)]
+mod deletion_race_tests;
 mod fetch_clock;
 #[cfg(test)]
 mod read_ahead_tests;

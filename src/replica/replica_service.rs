@@ -374,7 +374,8 @@ impl SessionSlot {
 
 fn refused(asked: FetchPartition, error: &ReplicaError) -> FetchedPartition {
     let log_start = match error {
-        ReplicaError::OffsetOutOfRange { log_start, .. } => *log_start,
+        ReplicaError::OffsetOutOfRange { log_start, .. }
+        | ReplicaError::Storage(storage::StorageError::OffsetOutOfRange { log_start, .. }) => *log_start,
         _ => -1,
     };
     FetchedPartition {

@@ -34,6 +34,8 @@ pub enum Fault {
 /// Monotonic time since any origin.
 pub type MonotonicClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
+type ReadHook = Arc<dyn Fn() + Send + Sync>;
+
 #[derive(Clone, Default)]
 struct PartitionData {
     meta: Bytes,
@@ -76,6 +78,7 @@ pub struct MemoryStore {
     identity: StoreIdentity,
     clock: MonotonicClock,
     inner: Mutex<Inner>,
+    before_read: Mutex<Option<ReadHook>>,
 }
 
 impl MemoryStore {
@@ -96,7 +99,12 @@ impl MemoryStore {
             fault: None,
             reads_left: None,
         };
-        Arc::new(Self { identity: StoreIdentity { directory_id, cluster_id }, clock, inner: Mutex::new(inner) })
+        Arc::new(Self {
+            identity: StoreIdentity { directory_id, cluster_id },
+            clock,
+            inner: Mutex::new(inner),
+            before_read: Mutex::new(None),
+        })
     }
 
     /// Commits everything queued; how many writes. With a fault set, the commit fails and the store goes offline.
@@ -186,6 +194,24 @@ impl MemoryStore {
         self.inner.lock().reads_left = left;
     }
 
+    /// Runs `hook` before every read, with no lock of the store held. Replaces the previous hook.
+    #[cfg(test)]
+    pub(crate) fn before_each_read(&self, hook: impl Fn() + Send + Sync + 'static) {
+        *self.before_read.lock() = Some(Arc::new(hook));
+    }
+
+    /// Runs `hook` once, before the next read. The hook may use the store.
+    #[cfg(test)]
+    pub(crate) fn before_next_read(&self, hook: impl FnOnce() + Send + 'static) {
+        let hook = Mutex::new(Some(hook));
+        self.before_each_read(move || {
+            let hook = hook.lock().take();
+            if let Some(hook) = hook {
+                hook();
+            }
+        });
+    }
+
     /// Bounds the queue.
     pub fn set_queued_bytes_max(&self, bytes: usize) {
         self.inner.lock().queued_bytes_max = bytes;
@@ -258,6 +284,10 @@ impl MemoryStore {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Inner) -> T) -> Result<T, StorageError> {
+        let hook = self.before_read.lock().clone();
+        if let Some(hook) = hook {
+            hook();
+        }
         let inner = self.inner.lock();
         match &inner.health {
             StoreHealth::Online => Ok(read(&inner)),

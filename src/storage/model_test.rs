@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::{ClusterId, DirectoryId, LeaderEpoch, TopicId, TopicIdPartition};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +56,8 @@ pub enum Op {
     Truncate(f64),
     AdvanceStart(f64),
     Retain { keep_bytes: i64 },
+    Wait { ms: i64 },
+    Expire { retention_ms: i64 },
     Checkpoint(f64),
     SetClass(LogClass),
     Restart { fully: bool },
@@ -64,7 +66,7 @@ pub enum Op {
 
 pub fn ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
     let producer = prop_oneof![2 => Just(None), 3 => (0..3i64).prop_map(Some)];
-    let batch = (1..5i32, producer.clone(), prop_oneof![10..200usize, 20_000..70_000usize], 0..1000i64);
+    let batch = (1..5i32, producer.clone(), prop_oneof![10..200usize, 20_000..70_000usize], -20_000..1000i64);
     let op = prop_oneof![
         6 => (any::<bool>(), prop::collection::vec(batch, 1..4)).prop_map(|(new_epoch, batches)| Op::Lead { new_epoch, batches }),
         3 => (0..3i64, any::<bool>(), 1..4i32, producer)
@@ -73,6 +75,8 @@ pub fn ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
         2 => (0.3..1.0f64).prop_map(Op::Truncate),
         1 => (0.0..1.0f64).prop_map(Op::AdvanceStart),
         1 => (0..300_000i64).prop_map(|keep_bytes| Op::Retain { keep_bytes }),
+        3 => (0..6000i64).prop_map(|ms| Op::Wait { ms }),
+        3 => (0..8000i64).prop_map(|retention_ms| Op::Expire { retention_ms }),
         2 => (0.0..1.0f64).prop_map(Op::Checkpoint),
         1 => prop::sample::select(LogClass::ALL[..3].to_vec()).prop_map(Op::SetClass),
         1 => any::<bool>().prop_map(|fully| Op::Restart { fully }),
@@ -117,6 +121,11 @@ struct Run<'a> {
     queued: VecDeque<Model>,
     epoch: i32,
     partition: TopicIdPartition,
+    /// The wall clock. The timestamps in `Op::Lead` are relative to it.
+    now_ms: i64,
+    opened_ms: i64,
+    /// When the batch with this last offset was appended.
+    appended_ms: BTreeMap<i64, i64>,
 }
 
 fn config() -> LogConfig {
@@ -130,7 +139,19 @@ pub fn run(disk: &mut dyn TestDisk, ops: &[Op]) {
     let log = directory.get_or_create(partition, LogClass::Hours1).unwrap();
     disk.commit(&log, usize::MAX);
     let (model, queued) = (Model::default(), VecDeque::new());
-    let mut run = Run { disk, directory, log, durable: model.clone(), model, queued, epoch: 0, partition };
+    let mut run = Run {
+        disk,
+        directory,
+        log,
+        durable: model.clone(),
+        model,
+        queued,
+        epoch: 0,
+        partition,
+        now_ms: 100_000,
+        opened_ms: 0,
+        appended_ms: BTreeMap::new(),
+    };
     for op in ops {
         run.step(op);
         run.check(op);
@@ -177,6 +198,8 @@ impl Run<'_> {
                     self.advance(start);
                 }
             }
+            Op::Wait { ms } => self.now_ms += ms,
+            Op::Expire { retention_ms } => self.expire(*retention_ms),
             Op::Checkpoint(part) => {
                 let high_watermark = self.model.offset_at(*part).min(self.log.offsets().synced_end);
                 let before = self.disk.queued();
@@ -207,7 +230,8 @@ impl Run<'_> {
                 self.queued.clear();
                 let late = self.log.append_as_follower(TestBatch::default().build(), self.log.end(), 0);
                 assert!(late.is_err(), "an old log is dead");
-                self.directory = LogDirectory::open(self.disk.store(), config(), 0).unwrap();
+                self.opened_ms = self.now_ms;
+                self.directory = LogDirectory::open(self.disk.store(), config(), self.now_ms).unwrap();
                 self.log = self.directory.get(&self.partition).expect("created and committed");
                 assert_eq!(self.log.failure(), None);
             }
@@ -226,21 +250,22 @@ impl Run<'_> {
             let sequence = known.and_then(|e| e.batches.back().copied()).map_or(0, |b| b.last_sequence + 1);
             let producer = producer.map(|id| (id, 0, sequence));
             let payload = vec![b'x'; *size];
-            let sent =
-                TestBatch { records: *count, producer, payload, timestamp: *timestamp, ..TestBatch::default() }.build();
+            let timestamp = self.now_ms + timestamp;
+            let sent = TestBatch { records: *count, producer, payload, timestamp, ..TestBatch::default() }.build();
             records.extend_from_slice(&sent);
             let base_offset = self.model.log_end;
             let stored = stamped(sent, base_offset, self.epoch, None).unwrap();
             let header = checked(&stored).unwrap();
             producers.replay(&header, 0);
             self.model.log_end = header.last_offset() + 1;
+            self.appended_ms.insert(header.last_offset(), self.now_ms);
             self.model.batches.push((header, stored));
         }
         let how = LeaderAppend {
             leader_epoch: LeaderEpoch(self.epoch),
             timestamp_type: TimestampType::CreateTime,
             origin: AppendOrigin::Client,
-            now_ms: 0,
+            now_ms: self.now_ms,
         };
         let end = self.model.log_end;
         self.wrote(|log| {
@@ -265,7 +290,32 @@ impl Run<'_> {
         let header = header_of(&batch).unwrap();
         self.model.log_end = header.last_offset() + 1;
         self.model.batches.push((header, batch.clone()));
-        self.wrote(|log| assert_eq!(log.append_as_follower(batch, log.end(), 0), Ok(log.end())));
+        let now_ms = self.now_ms;
+        self.appended_ms.insert(header.last_offset(), now_ms);
+        self.wrote(|log| assert_eq!(log.append_as_follower(batch, log.end(), now_ms), Ok(log.end())));
+    }
+
+    /// Retention by time deletes nothing too early, and leaves no first batch that is overdue.
+    fn expire(&mut self, retention_ms: i64) {
+        let oldest_kept = self.now_ms - retention_ms;
+        let synced = self.log.offsets().synced_end;
+        while let Some(start) = self.log.retention_candidate(self.now_ms, retention_ms, -1, synced).unwrap() {
+            assert!(start > self.model.log_start && start <= synced);
+            for (header, _) in self.model.held().filter(|(h, _)| h.base_offset < start) {
+                assert!(
+                    header.last_offset() < start && header.max_timestamp < oldest_kept,
+                    "{header:?} has not expired"
+                );
+                assert!(self.appended_ms[&header.last_offset()] <= oldest_kept, "{header:?} has just arrived");
+            }
+            self.advance(start);
+        }
+        let first = self.model.held().next().filter(|(h, _)| h.last_offset() < synced);
+        if let Some((header, _)) = first {
+            let arrived_ms = self.appended_ms[&header.last_offset()].max(self.opened_ms);
+            let is_overdue = header.max_timestamp < oldest_kept - retention_ms / 10 && arrived_ms <= oldest_kept - 2000;
+            assert!(!is_overdue || self.log.class() == LogClass::Compacted, "{header:?} is still there");
+        }
     }
 
     fn advance(&mut self, start: i64) {

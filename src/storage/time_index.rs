@@ -4,6 +4,7 @@
 //! largest timestamp so far, its offset, and how many bytes the log had taken. The first answers "where does timestamp t
 //! begin" by binary search (the running maximum ascends); the chunk's **own** maximum decides retention by time, so that
 //! one record from the future delays its own chunk only; the byte position decides retention by size.
+//! Retention reads single batches only in the first chunk of a log.
 
 use rookery_protocol::batch::RecordBatchHeader;
 

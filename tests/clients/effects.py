@@ -17,7 +17,7 @@ from pathlib import Path
 import kafka
 from kafka.admin import OffsetSpec
 from kafka.errors import KafkaError, for_code
-from kafka.protocol.admin import IncrementalAlterConfigsRequest
+from kafka.protocol.admin import DescribeConfigsRequest, IncrementalAlterConfigsRequest
 from kafka.protocol.consumer import FetchRequest, OffsetCommitRequest
 from kafka.protocol.metadata import FindCoordinatorRequest, MetadataRequest
 from kafka.record import MemoryRecords
@@ -96,6 +96,10 @@ class Cluster:
         request = FetchRequest(replica_id=-1, max_wait_ms=0, min_bytes=0, max_bytes=1 << 20, topics=topics, max_version=12, **more)
         return self.ask(request, self.partitions(topic)[0].leader_id)
 
+    def log_start(self, topic):
+        first = TopicPartition(topic, 0)
+        return self.admin.list_partition_offsets({first: OffsetSpec.EARLIEST})[first].offset
+
     # Effects: each gives a function that says whether a topic shows it.
 
     def refuses(self, error, *args, **record):
@@ -118,8 +122,7 @@ class Cluster:
             for _ in range(3):
                 self.produce(topic, *args, **record)
             time.sleep(1)  # retention looks at it several times
-            start = TopicPartition(topic, 0)
-            return self.admin.list_partition_offsets({start: OffsetSpec.EARLIEST})[start].offset > 0
+            return self.log_start(topic) > 0
 
         return does
 
@@ -136,12 +139,21 @@ class Cluster:
         finally:
             self.alter(default, None)
 
-    def keeps(self, recent, old):
-        """Records of the one age and not of the other, as the node's settings say."""
-        self.create("recent")
-        self.create("old")
-        wait_for(20, "old records go", lambda: self.trims(age=old)("old"))
-        expect(not self.trims(age=recent)("recent"), "recent ones go too")
+    def keeps_for(self, retention_ms):
+        """The node's settings give a topic this retention.ms; older records stay at first."""
+        self.create("backfill")
+        request = DescribeConfigsRequest(resources=[(2, "backfill", ["retention.ms"])], include_synonyms=False, include_documentation=False)
+        found = self.ask(request).results[0].configs[0].value
+        expect(found == str(retention_ms), f"retention.ms is {found}")
+        expect(not self.trims(age=2 * retention_ms)("backfill"), "old records go as soon as they arrive")
+
+    def deletes_after(self, retention_ms):
+        """Records go once they have been stored for this long, as the node's settings say."""
+        began = time.monotonic()
+        self.keeps_for(retention_ms)
+        wait_for(retention_ms / 1000 + 30, "old records go", lambda: self.log_start("backfill") > 0)
+        took = time.monotonic() - began
+        expect(took * 1000 > retention_ms, f"they went after {took:.1f} s")
 
 
 class Own(Cluster):
@@ -274,8 +286,8 @@ def check_bounds():
         check("no-delete", expect_error, "TopicDeletionDisabledError", admin.delete_topics, ["three"])
         check("request-too-large", expect_error, "KafkaConnectionError", cluster.produce, "three", bytes(400_000))
         check("producer-expires", producers)
-        check("retention-hours", cluster.keeps, HOUR, 3 * HOUR)
-        check("retention-ms", cluster.holds, "retention.ms", "log.retention.ms", 20 * MINUTE, cluster.trims(age=HOUR))
+        check("retention-hours", cluster.keeps_for, 2 * HOUR)
+        check("retention-ms", cluster.holds, "retention.ms", "log.retention.ms", 500, cluster.trims())
         check("retention-bytes", cluster.holds, "retention.bytes", "log.retention.bytes", 10_000, cluster.trims(bytes(6000)))
     cluster.script("stop")
 
@@ -292,7 +304,7 @@ def check_file():
         "controller.listener.names": "CONTROLLER", "controller.quorum.bootstrap.servers": "localhost:9093",
         "peer.listener": f"127.0.0.1:{inside + 100}", "http.listener": "",
         "connections.max.idle.ms": 10_000, "queued.max.request.bytes": 4 << 20, "socket.request.max.bytes": 4 << 20,
-        "log.retention.hours": 2, "log.retention.minutes": 20, "log.retention.check.interval.ms": 200,
+        "log.retention.hours": 2, "log.retention.minutes": 1, "log.retention.check.interval.ms": 200,
     }
 
     def start(**more):
@@ -354,8 +366,8 @@ def check_file():
             check("server-properties", addresses)
             with ThreadPoolExecutor() as threads:
                 threads.submit(lambda: check("idle-connection", idle))
-                check("retention-minutes", cluster.keeps, 10 * MINUTE, HOUR)
                 check("queued-requests", queue)
+                check("retention-minutes", cluster.deletes_after, MINUTE)
                 check("connections", connections)
         finally:
             process.terminate()

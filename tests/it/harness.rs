@@ -322,7 +322,7 @@ impl Cluster {
 
     /// One record to partition 0 of a topic, asked of one node and once: the name of the error.
     pub fn produce_once(&self, i: usize, topic: &str, partition: i32) -> &'static str {
-        // Of now: retention would take one of 1970 away at its next round.
+        // A current timestamp: retention would delete a record of 1970 after five minutes.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
         let mut batch = RecordBatchBuilder::new();
         batch.push(i64::try_from(now).unwrap(), None, Some(b"once"), &[]);

@@ -181,6 +181,7 @@ impl PartitionLog {
         state.epochs = epochs;
         state.chunk = chunk;
         state.log_end = log_end;
+        state.arrivals.record(log_end, now_ms);
         for (header, batch) in batches {
             let (base_offset, last_offset) = (header.base_offset, header.last_offset());
             state.tail.push(TailBatch { base_offset, last_offset, batch });

@@ -29,17 +29,31 @@
 //! 7. What a follower does to the log's end names the end that it was decided for ([`OffsetAndEpoch`]), and is refused if the log ends
 //!    elsewhere by then. Both are compared under the lock that covers the change, so what comes late never meets another log than its own.
 //!
-//! One lock guards everything. Checksums, copies and disk reads of fetches happen outside it; truncation and changes of the
-//! log start read the disk inside it (they are rare, and nothing may move meanwhile). Callbacks run without it.
+//! # Locks
+//!
+//! | lock | guards | held over disk reads |
+//! |---|---|---|
+//! | `removal` | the log start, and the end against truncation: one removal of records at a time | yes |
+//! | `state` | all state; appends and the commit thread take it | only by a repair, to look up one key |
+//!
+//! The order is `removal`, then `state`. While `removal` is held, every batch of the log stays
+//! where it is, so a truncation or a new log start reads without `state`. Appends, checkpoints and
+//! commits go on meanwhile. A fetch does not take `removal`: it checks after each disk read that
+//! its records are still in the log. Checksums, copies and callbacks run without `state`.
 
 mod append;
+mod arrivals;
 mod checkpoint;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
 mod read;
 mod rebuild;
+#[cfg(test)]
+mod removal_tests;
 mod retention;
+#[cfg(test)]
+mod retention_tests;
 #[cfg(test)]
 mod tests;
 mod time_lookup;
@@ -130,6 +144,8 @@ struct LogState {
     snapshots: VecDeque<(i64, Bytes)>,
     bytes_since_snapshot: u64,
     chunk: OpenChunk,
+    arrivals: arrivals::Arrivals,
+    first_kept: Option<retention::FirstKept>,
     tail: Tail,
     in_flight: VecDeque<InFlight>,
     next_ticket: u64,
@@ -154,6 +170,7 @@ pub struct PartitionLog {
     store: Arc<dyn LogStore>,
     config: LogConfig,
     listener: Mutex<Option<Arc<dyn LogListener>>>,
+    removal: Mutex<()>,
     state: Mutex<LogState>,
 }
 
@@ -177,6 +194,8 @@ impl LogState {
             snapshots: VecDeque::new(),
             bytes_since_snapshot: 0,
             chunk: OpenChunk::at_position(meta.start_position),
+            arrivals: arrivals::Arrivals::default(),
+            first_kept: None,
             tail: Tail::new(log_end),
             in_flight: VecDeque::new(),
             next_ticket: 0,

@@ -7,6 +7,7 @@ use super::super::partition_meta::Extent;
 use super::{LogState, PartitionLog};
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatchHeader;
+use std::ops::Range;
 
 /// How much a read may return.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,9 +28,6 @@ pub struct LogRead {
     /// Where the next read goes on: above the last batch, or the offset asked for if there was none.
     pub next_offset: i64,
 }
-
-/// A batch, or what is wrong with it.
-pub(super) type BatchOrDamage = Result<Bytes, String>;
 
 impl LogRead {
     /// What this read, which began at `from`, would have been within a smaller limit.
@@ -154,9 +152,13 @@ impl PartitionLog {
                 read = LogRead { next_offset: from, ..LogRead::default() };
                 continue;
             }
+            // The store may have lost the first batches of the pass to a deletion, which would
+            // look like a gap. The check at the top of the loop ends the read.
+            if state.check_range(pass.from).is_err() {
+                continue;
+            }
             if found.is_empty() {
                 // A gap up to the end of the pass.
-                state.check_range(pass.from)?;
                 read.next_offset = pass.to;
             }
             for DiskBatch { last_offset, batch, header } in found {
@@ -220,30 +222,65 @@ impl PartitionLog {
         }
     }
 
-    /// The first batch that ends at or after `offset` and below `to`, with the lock held. Reads the disk.
-    pub(super) fn batch_at(&self, state: &LogState, offset: i64, to: i64) -> Result<Option<Bytes>, StorageError> {
-        let found = self.batch_or_damage_at(state, offset, to)?;
-        found.map(|(_, batch)| batch.map_err(StorageError::corrupt)).transpose()
+    /// The batches whose last offsets are in the range, from disk and tail, read `read_bytes` at a
+    /// time. Their epochs are checked too; damage is returned, not noted. Ends after an error. The
+    /// caller holds `removal` and not `state`. **Blocks.**
+    pub(super) fn batches(
+        &self,
+        mut last_offsets: Range<i64>,
+        read_bytes: usize,
+    ) -> impl Iterator<Item = Result<DiskBatch, StorageError>> {
+        let mut read = Vec::new().into_iter();
+        std::iter::from_fn(move || {
+            while read.len() == 0 && !last_offsets.is_empty() {
+                match self.next_batches(&mut last_offsets, read_bytes) {
+                    Ok(batches) => read = batches.into_iter(),
+                    Err(error) => {
+                        last_offsets.start = last_offsets.end;
+                        return Some(Err(error));
+                    }
+                }
+            }
+            read.next().map(Ok)
+        })
     }
 
-    /// The same with its last offset; of a damaged one what is wrong with it.
-    pub(super) fn batch_or_damage_at(
-        &self,
-        state: &LogState,
-        offset: i64,
-        to: i64,
-    ) -> Result<Option<(i64, BatchOrDamage)>, StorageError> {
-        if offset < state.tail.start_offset() {
-            let to = to.min(state.tail.start_offset());
-            let extents = state.extents.clone();
-            let pass = DiskPass { from: offset, to, extents, truncations: state.truncations };
-            if let Some(DiskBatch { last_offset, header, batch }) = self.read_disk(&pass, 0)?.into_iter().next() {
-                let sound = header.and_then(|header| self.check_epoch(state, &header));
-                return Ok(Some((last_offset, sound.map(|()| batch))));
+    /// One read from the start of `rest`, which moves past the batches or the gap that it finds.
+    fn next_batches(&self, rest: &mut Range<i64>, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
+        let state = self.state.lock();
+        state.check_online()?;
+        if rest.start >= state.tail.start_offset() {
+            let mut read = LogRead { next_offset: rest.start, ..LogRead::default() };
+            state.read_tail(&mut read, rest.end, ReadLimit { max_bytes, at_least_one: true });
+            drop(state);
+            rest.start = if read.batches.is_empty() { rest.end } else { read.next_offset };
+            let with_header = |batch: Bytes| {
+                header_of(&batch).map(|header| DiskBatch {
+                    last_offset: header.last_offset(),
+                    batch,
+                    header: Ok(header),
+                })
+            };
+            return read.batches.into_iter().map(with_header).collect();
+        }
+        let pass = DiskPass {
+            from: rest.start,
+            to: rest.end.min(state.tail.start_offset()),
+            extents: state.extents.clone(),
+            truncations: state.truncations,
+        };
+        drop(state);
+        let mut found = self.read_disk(&pass, max_bytes)?;
+        rest.start = found.last().map_or(pass.to, |last| last.last_offset + 1);
+        let state = self.state.lock();
+        for stored in &mut found {
+            if let Ok(header) = &stored.header
+                && let Err(what) = self.check_epoch(&state, header)
+            {
+                stored.header = Err(what);
             }
         }
-        let next = state.tail.from(offset).next().filter(|b| b.last_offset < to);
-        Ok(next.map(|b| (b.last_offset, Ok(b.batch.clone()))))
+        Ok(found)
     }
 
     fn damage(&self, last_offset: i64, what: &str) -> String {

@@ -1,6 +1,5 @@
 //! What is kept in memory only, made again from the store: at open, and for a truncation.
 
-use super::super::batch_header::header_of;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_directory::LogConfig;
@@ -8,14 +7,26 @@ use super::super::log_store::{LocalPartitionId, LogStore, StoredPartition};
 use super::super::partition_meta::{Extent, PartitionMeta};
 use super::super::producer_state::ProducerState;
 use super::super::time_index::{OpenChunk, TimeIndexEntry};
-use super::read::DiskPass;
 use super::{LeaderEpochCache, LogState, PartitionLog};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_raft::ids::TopicIdPartition;
 use std::sync::Arc;
 
 /// Without any snapshot, producers are rebuilt from this much of the tail. (With snapshots it is never that far.)
 const PRODUCER_REPLAY_BYTES_MAX: u64 = 16 << 20;
+/// Bytes of batches that a replay reads at once.
+const REPLAY_READ_BYTES: usize = 1 << 20;
+
+/// What a replay up to `end` needs of the log's state. It stays valid while `removal` is held.
+pub(super) struct Replay {
+    end: i64,
+    log_start: i64,
+    start_position: u64,
+    settled_end: i64,
+    /// The newest producer snapshot at or below `end`, and its offset.
+    snapshot: Option<(i64, Bytes)>,
+}
 
 /// What is kept in memory only, of a log with a certain end.
 pub(super) struct Rebuilt {
@@ -25,6 +36,16 @@ pub(super) struct Rebuilt {
 }
 
 impl LogState {
+    pub(super) fn replay_to(&self, end: i64) -> Replay {
+        Replay {
+            end,
+            log_start: self.log_start,
+            start_position: self.start_position,
+            settled_end: self.settled_end(),
+            snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
+        }
+    }
+
     pub(super) fn take_rebuilt(&mut self, rebuilt: Rebuilt) {
         self.chunk = rebuilt.chunk;
         self.producers = rebuilt.producers;
@@ -75,9 +96,13 @@ impl PartitionLog {
         let mut state = LogState::new(meta, log_end);
         state.high_watermark = state.high_watermark.clamp(state.log_start, log_end);
         state.snapshots = stored.producer_snapshots.into_iter().filter(|s| s.0 <= log_end).collect();
+        state.arrivals.record(log_end, now_ms);
+        let replay = state.replay_to(log_end);
         let log = Self::with_state(store, stored.id, config, state, partition);
+        // No other thread has the log yet, so nothing removes batches.
+        let rebuilt = log.rebuilt(&replay, now_ms);
         let mut state = log.state.lock();
-        match log.rebuilt(&state, log_end, now_ms) {
+        match rebuilt {
             Ok(rebuilt) => state.take_rebuilt(rebuilt),
             Err(StorageError::Corrupt(what)) => {
                 tracing::error!(%partition, %what, "the log is damaged and stays offline");
@@ -105,37 +130,34 @@ impl PartitionLog {
             store,
             config,
             listener: Mutex::new(None),
+            removal: Mutex::new(()),
             state: Mutex::new(state),
         })
     }
 
-    /// Producers and the open chunk of the time index as they were when the log ended at `end`, where a batch ends. Reads only what lies
-    /// below, and changes nothing.
-    pub(super) fn rebuilt(&self, state: &LogState, end: i64, now_ms: i64) -> Result<Rebuilt, StorageError> {
-        let last_entry = self.last_entry_before(state, end)?;
-        let mut chunk = last_entry.map_or(OpenChunk::at_position(state.start_position), |e| OpenChunk::after(Some(e)));
-        let chunk_from = last_entry.map_or(state.log_start, |e| e.last_offset + 1);
-        let (producers_from, mut producers) = match state.snapshots.iter().rev().find(|s| s.0 <= end) {
+    /// Producers and the open chunk of the time index as they were when the log ended where the
+    /// replay does, at the end of a batch. Changes nothing. **Blocks.**
+    pub(super) fn rebuilt(&self, replay: &Replay, now_ms: i64) -> Result<Rebuilt, StorageError> {
+        let last_entry = self.last_entry_before(replay, replay.end)?;
+        let mut chunk = last_entry.map_or(OpenChunk::at_position(replay.start_position), |e| OpenChunk::after(Some(e)));
+        let chunk_from = last_entry.map_or(replay.log_start, |e| e.last_offset + 1);
+        let (producers_from, mut producers) = match &replay.snapshot {
             Some((offset, bytes)) => {
                 let damaged =
                     || StorageError::corrupt(format!("{}: the producer snapshot at {offset}", self.partition));
                 (*offset, ProducerState::decode(bytes).ok_or_else(damaged)?)
             }
-            None => (self.bounded_replay_start(state, last_entry)?, ProducerState::default()),
+            None => (self.bounded_replay_start(replay, last_entry)?, ProducerState::default()),
         };
         let mut replayed = 0;
-        let mut at = chunk_from.min(producers_from).max(state.log_start);
-        while let Some((last_offset, batch)) = self.batch_or_damage_at(state, at, end)? {
-            let header = match batch {
-                Ok(batch) => header_of(&batch)?,
-                Err(what) => {
-                    let extents = state.extents.clone();
-                    let pass = DiskPass { from: at, to: end, extents, truncations: state.truncations };
-                    let stored = self.read_disk(&pass, 0)?.pop();
-                    let salvaged = stored.and_then(|stored| state.salvaged_header(at, last_offset, &stored.batch));
-                    salvaged.ok_or_else(|| StorageError::corrupt(what))?
-                }
-            };
+        let mut at = chunk_from.min(producers_from).max(replay.log_start);
+        for stored in self.batches(at..replay.end, REPLAY_READ_BYTES) {
+            let stored = stored?;
+            let header = stored.header.or_else(|what| {
+                let salvaged = self.state.lock().salvaged_header(at, stored.last_offset, &stored.batch);
+                salvaged.ok_or_else(|| StorageError::corrupt(what))
+            })?;
+            at = stored.last_offset + 1;
             if header.last_offset() >= chunk_from {
                 chunk.add(&header, now_ms);
             }
@@ -143,29 +165,24 @@ impl PartitionLog {
                 producers.replay(&header, now_ms);
                 replayed += header.size() as u64;
             }
-            at = header.last_offset() + 1;
         }
         Ok(Rebuilt { chunk, producers, replayed })
     }
 
-    /// The producers as they were when the log ended at `offset`, of those still known: replayed from the newest snapshot
-    /// at or below it. A damaged batch is passed over (its producer may hear of a gap after a crash): it must not hold up the
-    /// retention that would remove it.
-    pub(super) fn producers_at(&self, state: &LogState, offset: i64) -> Result<ProducerState, StorageError> {
-        if offset == state.log_end {
-            return Ok(state.producers.clone());
-        }
-        let snapshot = state.snapshots.iter().rev().find(|s| s.0 <= offset);
+    /// The producers as they were when the log ended where the replay does, without the times at
+    /// which they were last seen. A damaged batch is skipped, so that it cannot hold up the
+    /// retention that would remove it; its producer may get a sequence error after a crash.
+    /// **Blocks.**
+    pub(super) fn replayed_producers(&self, replay: &Replay) -> Result<ProducerState, StorageError> {
+        let snapshot = replay.snapshot.as_ref();
         let mut producers = snapshot.and_then(|(_, bytes)| ProducerState::decode(bytes)).unwrap_or_default();
-        let mut at = snapshot.map_or(state.log_start, |s| s.0.max(state.log_start));
-        while let Some((last_offset, batch)) = self.batch_or_damage_at(state, at, offset)? {
-            match batch {
-                Ok(batch) => producers.replay(&header_of(&batch)?, 0),
+        let from = snapshot.map_or(replay.log_start, |s| s.0.max(replay.log_start));
+        for stored in self.batches(from..replay.end, REPLAY_READ_BYTES) {
+            match stored?.header {
+                Ok(header) => producers.replay(&header, 0),
                 Err(what) => tracing::warn!(%what, "a snapshot of the producers leaves a damaged batch out"),
             }
-            at = last_offset + 1;
         }
-        producers.take_last_seen(&state.producers);
         Ok(producers)
     }
 
@@ -173,20 +190,20 @@ impl PartitionLog {
     /// they cover is read batch by batch, which is right too.
     pub(super) fn last_entry_before(
         &self,
-        state: &LogState,
+        replay: &Replay,
         offset: i64,
     ) -> Result<Option<TimeIndexEntry>, StorageError> {
-        let entry = self.store.last_time_entry_before(self.id, offset.min(state.settled_end()))?;
-        Ok(entry.filter(|e| e.last_offset >= state.log_start))
+        let entry = self.store.last_time_entry_before(self.id, offset.min(replay.settled_end))?;
+        Ok(entry.filter(|e| e.last_offset >= replay.log_start))
     }
 
-    fn bounded_replay_start(&self, state: &LogState, newest: Option<TimeIndexEntry>) -> Result<i64, StorageError> {
-        let Some(newest) = newest else { return Ok(state.log_start) };
+    fn bounded_replay_start(&self, replay: &Replay, newest: Option<TimeIndexEntry>) -> Result<i64, StorageError> {
+        let Some(newest) = newest else { return Ok(replay.log_start) };
         let mut entry = newest;
         while newest.end_position.saturating_sub(entry.end_position) < PRODUCER_REPLAY_BYTES_MAX {
-            match self.last_entry_before(state, entry.last_offset)? {
+            match self.last_entry_before(replay, entry.last_offset)? {
                 Some(earlier) => entry = earlier,
-                None => return Ok(state.log_start),
+                None => return Ok(replay.log_start),
             }
         }
         Ok(entry.last_offset + 1)

@@ -1,18 +1,103 @@
-//! Retention by time and by size, chunk by chunk of the time index.
+//! Retention by time and by size.
+//!
+//! A check first looks at whole chunks of the time index, which costs no read of a batch. If no
+//! chunk can go, it looks at the batches of the first one: a quiet log takes months to fill a
+//! chunk. The log remembers the first batch that stayed, and reads no batch until that one is due.
+//!
+//! # Invariants
+//!
+//! 1. Retention by time deletes no record that this replica has stored for less than
+//!    [`STORED_MS_MIN`] or `retention.ms`, whichever is shorter. Retention by size does not wait.
+//! 2. The first batch that stays keeps all later ones, as the first segment does in Kafka.
+//! 3. Nothing at or above the high watermark or the synced end is deleted.
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::PartitionLog;
+use super::arrivals::RECENT_MS;
+use super::read::DiskBatch;
+use rookery_protocol::batch::RecordBatch;
+use rookery_protocol::compression::DecompressionLimits;
+use std::ops::{ControlFlow, Range};
 
 /// Entries of the time index read at once.
 const PAGE: usize = 256;
+/// Bytes of batches read at once.
+const READ_BYTES: usize = 16 << 10;
+/// Gives consumers time to read records that arrive with old timestamps.
+const STORED_MS_MIN: i64 = RECENT_MS;
+/// Single batches are deleted once the first is overdue by a tenth of `retention.ms`, or by this
+/// long. That spares a log with a steady trickle a read and a write at every check.
+const OVERDUE_MS_MAX: i64 = 60_000;
+/// Bounds the search for the largest timestamp in a batch whose header understates it.
+const SEARCH_LIMITS: DecompressionLimits = DecompressionLimits::of(4 << 20);
+
+/// What retention by time needs to know of a batch.
+#[derive(Clone, Copy)]
+struct BatchAge {
+    last_offset: i64,
+    /// `None` if the batch has none or is damaged: it ages from its arrival.
+    max_timestamp: Option<i64>,
+}
+
+/// The batch that ended the last look at single batches.
+#[derive(Clone, Copy)]
+pub(super) struct FirstKept {
+    /// It is the first batch for as long as the log starts here and is not truncated.
+    log_start: i64,
+    age: BatchAge,
+}
+
+/// Which records `retention.ms` allows to delete at one moment.
+#[derive(Clone, Copy)]
+struct Expiry {
+    /// Smaller timestamps have expired.
+    oldest_kept: i64,
+    /// Records below this offset have been stored for the minimum time.
+    unprotected_end: i64,
+    /// Records below this offset have been stored for `retention.ms`.
+    outlived_end: i64,
+}
+
+impl Expiry {
+    fn covers(self, age: BatchAge) -> bool {
+        match age.max_timestamp {
+            Some(timestamp) => timestamp < self.oldest_kept && age.last_offset < self.unprotected_end,
+            None => age.last_offset < self.outlived_end,
+        }
+    }
+}
+
+impl BatchAge {
+    fn of(stored: &DiskBatch) -> Self {
+        let max_timestamp = match &stored.header {
+            Ok(header) if header.max_timestamp >= header.record_timestamp(0) => Some(header.max_timestamp),
+            // Release 0.1.0 stored the field as the producer sent it, and some leave it unset.
+            Ok(_) => max_timestamp_of_records(stored),
+            Err(_) => None,
+        };
+        Self { last_offset: stored.last_offset, max_timestamp: max_timestamp.filter(|timestamp| *timestamp >= 0) }
+    }
+}
+
+fn max_timestamp_of_records(stored: &DiskBatch) -> Option<i64> {
+    let batch = RecordBatch::parse(stored.batch.clone()).ok()?;
+    let mut max_timestamp = None;
+    let scanned = batch.scan_records(SEARCH_LIMITS, |record| {
+        max_timestamp = max_timestamp.max(Some(batch.header().record_timestamp(record.timestamp_delta)));
+        ControlFlow::Continue(())
+    });
+    scanned.ok().and(max_timestamp)
+}
 
 impl PartitionLog {
-    /// The log start that retention asks for, if it is above the present one; never above `high_watermark` or the synced
-    /// end. −1 for a setting means no bound; a compacted log is never shortened. **Blocks.**
+    /// The log start that retention asks for, if it is above the present one. −1 for a setting
+    /// means no bound; a compacted log is never shortened. **Blocks.**
     ///
-    /// A chunk goes when its own largest timestamp is older than `retention_ms`, or when `retention_bytes` would remain
-    /// without it. The first chunk that stays ends the pass, as the first segment does in Kafka.
+    /// Records go when their timestamps are older than `retention_ms` and they have been stored for
+    /// five minutes or `retention_ms`, whichever is shorter. A chunk also goes when
+    /// `retention_bytes` would remain without it. A call that removes whole chunks leaves the
+    /// expired batches of the next chunk to the next call.
     pub fn retention_candidate(
         &self,
         now_ms: i64,
@@ -20,40 +105,68 @@ impl PartitionLog {
         retention_bytes: i64,
         high_watermark: i64,
     ) -> Result<Option<i64>, StorageError> {
-        let (log_start, log_end, bound, settled, position, open_chunk_max, class) = {
-            let state = self.state.lock();
-            state.check_online()?;
-            let bound = high_watermark.min(state.synced_end).min(state.log_end);
-            let chunk = &state.chunk;
-            let (position, newest) = (chunk.position(), chunk.max_timestamp());
-            (state.log_start, state.log_end, bound, state.settled_end(), position, newest, state.class())
-        };
-        if class == LogClass::Compacted {
+        let _removal = self.removal.lock();
+        let mut state = self.state.lock();
+        state.check_online()?;
+        if state.class() == LogClass::Compacted {
             return Ok(None);
         }
-        let oldest_kept = (retention_ms >= 0).then(|| now_ms.saturating_sub(retention_ms));
-        let expired = |timestamp: i64| oldest_kept.is_some_and(|oldest| timestamp < oldest);
-        let spare = |end_position: u64| {
-            u64::try_from(retention_bytes).is_ok_and(|keep| position.saturating_sub(end_position) >= keep)
+        let log_start = state.log_start;
+        let log_end = state.log_end;
+        let bound = high_watermark.min(state.synced_end).min(state.settled_end());
+        let open_chunk = state.chunk.clone();
+        let first_kept = state.first_kept.filter(|first| first.log_start == log_start);
+        let expiry = (retention_ms >= 0).then(|| Expiry {
+            oldest_kept: now_ms.saturating_sub(retention_ms),
+            unprotected_end: state.arrivals.stored_for(retention_ms.min(STORED_MS_MIN), now_ms),
+            outlived_end: state.arrivals.stored_for(retention_ms, now_ms),
+        });
+        drop(state);
+
+        let is_expired = |last_offset, timestamp| {
+            expiry.is_some_and(|expiry| expiry.covers(BatchAge { last_offset, max_timestamp: Some(timestamp) }))
+        };
+        let is_spare = |end_position: u64| {
+            u64::try_from(retention_bytes).is_ok_and(|keep| open_chunk.position().saturating_sub(end_position) >= keep)
         };
         let mut start = log_start;
-        loop {
-            let page = self.index_entries(start..bound.min(settled), PAGE)?;
+        let kept_chunk_end = 'chunks: loop {
+            let page = self.index_entries(start..bound, PAGE)?;
             for entry in &page {
-                if !expired(entry.chunk_max_timestamp) && !spare(entry.end_position) {
-                    return Ok((start > log_start).then_some(start));
+                if !is_expired(entry.last_offset, entry.chunk_max_timestamp) && !is_spare(entry.end_position) {
+                    break 'chunks entry.last_offset + 1;
                 }
                 start = entry.last_offset + 1;
             }
             if page.len() < PAGE {
-                break;
+                let newest = open_chunk.max_timestamp();
+                if bound == log_end && newest >= 0 && is_expired(log_end - 1, newest) {
+                    start = log_end;
+                }
+                break bound;
+            }
+        };
+        if let Some(expiry) = expiry.filter(|_| start == log_start) {
+            let overdue_ms = (retention_ms / 10).min(OVERDUE_MS_MAX);
+            let overdue = Expiry { oldest_kept: expiry.oldest_kept.saturating_sub(overdue_ms), ..expiry };
+            if first_kept.is_none_or(|first| overdue.covers(first.age)) {
+                start = self.end_of_expired_batches(start..kept_chunk_end.min(expiry.unprotected_end), expiry)?;
             }
         }
-        // Every closed chunk goes; the open one too, if it holds something, all of it is old and all of it is committed.
-        let whole_log = start < log_end && bound == log_end && settled == log_end;
-        if whole_log && open_chunk_max >= 0 && expired(open_chunk_max) {
-            start = log_end;
-        }
         Ok((start > log_start).then_some(start))
+    }
+
+    /// The offset after the expired batches at the start of `offsets`. The caller holds `removal`.
+    fn end_of_expired_batches(&self, offsets: Range<i64>, expiry: Expiry) -> Result<i64, StorageError> {
+        let mut end = offsets.start;
+        for stored in self.batches(offsets, READ_BYTES) {
+            let age = BatchAge::of(&self.noted(stored)?);
+            if !expiry.covers(age) {
+                self.state.lock().first_kept = Some(FirstKept { log_start: end, age });
+                break;
+            }
+            end = age.last_offset + 1;
+        }
+        Ok(end)
     }
 }

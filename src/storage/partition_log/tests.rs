@@ -11,17 +11,19 @@ use parking_lot::Mutex as TestMutex;
 use rookery_raft::ids::{ClusterId, DirectoryId, TopicId};
 use std::time::Duration;
 
-const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
+pub(super) const EVERYTHING: ReadLimit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
 
-struct Rig {
-    store: Arc<MemoryStore>,
+pub(super) struct Rig {
+    pub(super) store: Arc<MemoryStore>,
     directory: LogDirectory,
-    log: Arc<PartitionLog>,
+    pub(super) log: Arc<PartitionLog>,
 }
 
-fn rig_with(tail_bytes: usize) -> Rig {
+pub(super) fn rig_with(tail_bytes: usize) -> Rig {
+    rig_of(LogConfig { tail_cache: Arc::new(TailCache::new(tail_bytes)), producer_snapshot_bytes: 1 << 20 })
+}
+pub(super) fn rig_of(config: LogConfig) -> Rig {
     let store = MemoryStore::new(DirectoryId::random(), ClusterId::random(), Arc::new(|| Duration::ZERO));
-    let config = LogConfig { tail_cache: Arc::new(TailCache::new(tail_bytes)), producer_snapshot_bytes: 1 << 20 };
     let directory = LogDirectory::open(store.clone(), config, 0).unwrap();
     let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
     let log = directory.get_or_create(partition, LogClass::Hours1).unwrap();
@@ -32,15 +34,23 @@ fn rig() -> Rig {
     rig_with(1 << 20)
 }
 
-fn how(timestamp_type: TimestampType, now_ms: i64) -> LeaderAppend {
+pub(super) fn how(timestamp_type: TimestampType, now_ms: i64) -> LeaderAppend {
     LeaderAppend { leader_epoch: LeaderEpoch(1), timestamp_type, origin: AppendOrigin::Client, now_ms }
 }
 
 impl Rig {
+    /// The same log after a crash and a start at `now_ms`.
+    pub(super) fn restarted(&self, now_ms: i64) -> Rig {
+        self.store.crash(0);
+        self.store.reopen().unwrap();
+        let directory = LogDirectory::open(self.store.clone(), self.log.config.clone(), now_ms).unwrap();
+        let log = directory.get(&self.log.topic_id_partition()).unwrap();
+        Rig { store: self.store.clone(), directory, log }
+    }
     fn append(&self, batch: &TestBatch) -> Result<AppendInfo, AppendError> {
         self.log.append_as_leader(batch.build(), how(TimestampType::CreateTime, 0))
     }
-    fn timed(&self, timestamp: i64, payload: usize) -> i64 {
+    pub(super) fn timed(&self, timestamp: i64, payload: usize) -> i64 {
         let batch = TestBatch { timestamp, payload: vec![0; payload], ..TestBatch::default() };
         self.append(&batch).unwrap().last_offset
     }

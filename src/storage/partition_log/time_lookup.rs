@@ -168,7 +168,14 @@ impl PartitionLog {
     ) -> Result<(), StorageError> {
         let mut at = from;
         while at < to {
-            let read = self.read(at, to, ReadLimit { max_bytes: SCAN_BYTES, at_least_one: true })?;
+            let read = match self.read(at, to, ReadLimit { max_bytes: SCAN_BYTES, at_least_one: true }) {
+                // A deletion overtook the search, which goes on with the records that are left.
+                Err(StorageError::OffsetOutOfRange { log_start, .. }) if log_start > at => {
+                    at = log_start;
+                    continue;
+                }
+                read => read?,
+            };
             if read.batches.is_empty() {
                 return Ok(());
             }

@@ -1,16 +1,17 @@
 //! Truncation at the end, and the start of the log moving up.
 //!
-//! What either has to read is read first: a disk that does not give it back leaves the log as it was, so that it can be tried again, or be given
-//! up, led or deleted meanwhile. (Read behind the cut, it left a log without producers, which nothing but another open of the store could
-//! have mended, while the store had nothing to be opened anew for.)
+//! Both read first, holding `removal` and not `state`, and then change the log in one step under
+//! `state`. A read that fails leaves the log as it was: the operation can be tried again, and the
+//! replica can lead or be deleted meanwhile.
 
-use super::super::batch_header::header_of;
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::OffsetAndEpoch;
 use super::super::log_store::StoreOp;
 use super::super::partition_meta::Extent;
 use super::super::time_index::OpenChunk;
 use super::{Answered, LogState, PartitionLog};
+use bytes::Bytes;
+use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ impl LogState {
         self.high_watermark = self.high_watermark.min(end);
         self.end_floor = end;
         self.truncations += 1;
+        self.arrivals.truncate(end);
+        self.first_kept = None;
         self.damaged.split_off(&end);
         for write in &mut self.in_flight {
             write.synced_end = write.synced_end.map(|e| e.min(end));
@@ -61,6 +64,7 @@ impl PartitionLog {
         expected: OffsetAndEpoch,
         now_ms: i64,
     ) -> Result<i64, StorageError> {
+        let removal = self.removal.lock();
         let mut state = self.state.lock();
         state.check_online()?;
         state.check_end(expected)?;
@@ -69,13 +73,19 @@ impl PartitionLog {
         }
         if offset < state.log_start {
             drop(state);
+            drop(removal);
             self.truncate_fully_and_start_at(offset, expected)?;
             return Ok(offset);
         }
-        let spanning = self.batch_at(&state, offset, state.log_end)?;
-        let base = spanning.map(|batch| header_of(&batch)).transpose()?;
+        let spanning =
+            MutexGuard::unlocked(&mut state, || self.batches(offset..expected.offset, 0).next()).transpose()?;
+        let base = spanning.map(|stored| stored.header.map_err(StorageError::corrupt)).transpose()?;
         let end = base.map_or(offset, |header| header.base_offset.clamp(state.log_start, offset));
-        let rebuilt = self.rebuilt(&state, end, now_ms)?;
+        let replay = state.replay_to(end);
+        let rebuilt = MutexGuard::unlocked(&mut state, || self.rebuilt(&replay, now_ms))?;
+        // The log may have grown or failed during the reads.
+        state.check_online()?;
+        state.check_end(expected)?;
 
         let mut ops = state.delete_batches(end..i64::MAX);
         ops.push(StoreOp::DeleteTimeEntries(end..i64::MAX));
@@ -101,12 +111,14 @@ impl PartitionLog {
     }
 
     /// Empties the log; it goes on at `offset` (Kafka: truncateFullyAndStartAt). A follower does this when the leader's log
-    /// starts above its own end. Refused unless the log ends at `expected`.
+    /// starts above its own end. Refused unless the log ends at `expected`. **Blocks** while
+    /// another removal reads.
     pub fn truncate_fully_and_start_at(
         self: &Arc<Self>,
         offset: i64,
         expected: OffsetAndEpoch,
     ) -> Result<(), StorageError> {
+        let _removal = self.removal.lock();
         let mut state = self.state.lock();
         state.check_online()?;
         state.check_end(expected)?;
@@ -144,26 +156,31 @@ impl PartitionLog {
     /// Moves the log's start up to `offset` and frees what lies below: batches that end below it go; how many bytes that is, as exact as
     /// [`size_bytes`](Self::size_bytes). Does nothing if the start is there already. **Blocks** (reads).
     pub fn advance_log_start(self: &Arc<Self>, offset: i64) -> Result<u64, StorageError> {
+        let _removal = self.removal.lock();
         let mut state = self.state.lock();
         state.check_online()?;
         if offset <= state.log_start {
             return Ok(0);
         }
         state.check_range(offset)?;
-        let below = self.last_entry_before(&state, offset)?;
-        let start_position = match below {
-            _ if offset == state.log_end => state.chunk.position(),
-            Some(entry) => entry.end_position,
-            None => state.start_position,
+        let start_position = if offset == state.log_end {
+            state.chunk.position()
+        } else {
+            let replay = state.replay_to(offset);
+            let below = MutexGuard::unlocked(&mut state, || self.last_entry_before(&replay, offset))?;
+            below.map_or(state.start_position, |entry| entry.end_position)
         };
-        let mut ops = state.delete_batches(state.log_start..offset);
-        ops.push(StoreOp::DeleteTimeEntries(state.log_start..offset));
         // What is about to go can no longer be replayed: one snapshot at or above the new start must hold it, and older
         // ones, which lead up to a hole, must go.
+        let has_snapshot = state.snapshots.iter().any(|s| (offset..=offset.max(state.high_watermark)).contains(&s.0));
+        let snapshot = if has_snapshot { None } else { Some(self.producer_snapshot_at(&mut state, offset)?) };
+        state.check_online()?;
+
+        let mut ops = state.delete_batches(state.log_start..offset);
+        ops.push(StoreOp::DeleteTimeEntries(state.log_start..offset));
         let mut snapshots = state.snapshots.clone();
         snapshots.retain(|s| s.0 >= offset);
-        if snapshots.front().is_none_or(|s| s.0 > offset.max(state.high_watermark)) {
-            let snapshot = self.producers_at(&state, offset)?.encode();
+        if let Some(snapshot) = snapshot {
             ops.push(StoreOp::PutProducerSnapshot { offset, snapshot: snapshot.clone() });
             snapshots.push_front((offset, snapshot));
         }
@@ -190,6 +207,18 @@ impl PartitionLog {
         state.epochs.truncate_from_start(offset);
         state.extents = meta.extents;
         Ok(freed)
+    }
+
+    /// The producers that are still known, as they were when the log ended at `offset`. Releases
+    /// `state` while it reads; the caller holds `removal`.
+    fn producer_snapshot_at(&self, state: &mut MutexGuard<'_, LogState>, offset: i64) -> Result<Bytes, StorageError> {
+        if offset == state.log_end || state.producers.producers().is_empty() {
+            return Ok(state.producers.encode());
+        }
+        let replay = state.replay_to(offset);
+        let mut producers = MutexGuard::unlocked(state, || self.replayed_producers(&replay))?;
+        producers.take_last_seen(&state.producers);
+        Ok(producers.encode())
     }
 }
 
