@@ -18,7 +18,8 @@
 //! is used up, brings back the case in which somebody has to make room by hand.
 //!
 //! **Crashes** leave a whole file, a part of one, or none. A file of another size, or one that is not really allocated, is removed at
-//! the next start and counts as out; so nothing has to be synced in any order.
+//! the next start and counts as out; so nothing has to be synced in any order. The same goes for a
+//! file with another hard link, because deleting it would free nothing.
 //!
 //! One lock, held over the work on the file: a release never meets a half-made file. A release asks the making to end first.
 
@@ -58,7 +59,7 @@ impl DiskReserve {
             working: Mutex::new(()),
         };
         match fs::metadata(&reserve.path) {
-            Ok(found) if found.len() == reserve.size && is_allocated(&found) => {
+            Ok(found) if found.len() == reserve.size && is_allocated(&found) && found.nlink() == 1 => {
                 reserve.held.store(reserve.size, Ordering::Release);
             }
             Ok(found) => {
@@ -130,7 +131,7 @@ impl DiskReserve {
         if self.owed() == 0 {
             return Ok(());
         }
-        let made = File::create(&self.path).and_then(|file| self.fill(file));
+        let made = File::create(&self.path).and_then(|file| self.fill(file, allocate));
         if let Err(error) = made {
             self.remove()?;
             return Err(error);
@@ -141,25 +142,28 @@ impl DiskReserve {
         Ok(())
     }
 
-    fn fill(&self, mut file: File) -> io::Result<()> {
-        use rustix::fs::{FallocateFlags, fallocate};
+    fn fill(&self, mut file: File, allocate: fn(&File, u64) -> rustix::io::Result<()>) -> io::Result<()> {
         // From here on it is either in its place or room: counted as owed as well, it would look like a disk that fills up.
         self.held.store(self.size, Ordering::Release);
-        match fallocate(&file, FallocateFlags::empty(), 0, self.size) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => self.write(&mut file)?,
+        match allocate(&file, self.size) {
+            Ok(()) => file.sync_all()?,
+            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
             Err(error) => return Err(error.into()),
         }
-        file.sync_all()?;
-        match is_allocated(&file.metadata()?) {
-            true => Ok(()),
-            false => Err(io::Error::other("the file system does not really allocate what it says")),
+        // On ZFS, `fallocate` succeeds and leaves a sparse file.
+        let found = file.metadata()?;
+        if found.len() == self.size && is_allocated(&found) {
+            return Ok(());
         }
+        // The blocks are not counted again: ZFS reports them only seconds after the sync.
+        self.write(&mut file)?;
+        file.sync_all()
     }
 
     /// Bytes that no file system stores in less space.
     fn write(&self, file: &mut File) -> io::Result<()> {
-        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+        // A fixed seed would let the file system deduplicate the reserves of several nodes.
+        let mut state = rand::random::<u64>() | 1;
         let mut piece = vec![0; PIECE];
         let mut left = self.size;
         self.held.store(0, Ordering::Release);
@@ -188,6 +192,10 @@ impl DiskReserve {
             _ => Ok(()),
         }
     }
+}
+
+fn allocate(file: &File, bytes: u64) -> rustix::io::Result<()> {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes)
 }
 
 fn is_allocated(file: &fs::Metadata) -> bool {
@@ -258,6 +266,28 @@ mod tests {
         reserve.wanted_back.store(true, Ordering::Release);
         let ended = reserve.write(&mut File::create(&path).unwrap());
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::Interrupted);
+    }
+
+    #[test]
+    fn it_is_written_where_fallocate_is_unsupported_or_leaves_a_sparse_file() {
+        let sparse = |file: &File, bytes| rustix::fs::ftruncate(file, bytes);
+        let unsupported = |_: &File, _| Err(rustix::io::Errno::OPNOTSUPP);
+        for allocate in [sparse, unsupported] {
+            let temp = tempfile::tempdir().unwrap();
+            let reserve = open(temp.path());
+            reserve.fill(File::create(temp.path().join(FILE)).unwrap(), allocate).unwrap();
+            let file = fs::metadata(temp.path().join(FILE)).unwrap();
+            assert!(file.len() == 4 * MIB && file.blocks() * 512 >= 4 * MIB, "{file:?}");
+            assert_eq!((reserve.owed(), open(temp.path()).owed()), (0, 0));
+        }
+    }
+
+    #[test]
+    fn a_file_that_a_backup_links_to_is_no_reserve() {
+        let temp = tempfile::tempdir().unwrap();
+        open(temp.path()).make().unwrap();
+        fs::hard_link(temp.path().join(FILE), temp.path().join("backup")).unwrap();
+        assert_eq!(open(temp.path()).owed(), 4 * MIB);
     }
 
     #[test]
