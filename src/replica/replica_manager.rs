@@ -531,6 +531,8 @@ impl ReplicaManager {
         // Of replicas that follow as well, and what clients have deleted.
         if self.context.deleted_bytes() > 0 {
             self.reclaim();
+        } else if let Err(error) = self.directory.load().store().merge_tables() {
+            tracing::debug!(%error, "small tables were not merged");
         }
     }
 

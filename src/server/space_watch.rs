@@ -10,7 +10,7 @@
 
 use super::room::Room;
 use crate::storage::disk_reserve::DiskReserve;
-use crate::storage::disk_space::{FileSystemSpace, SpaceGauge, SpaceReading, Watermarks};
+use crate::storage::disk_space::{FileSystemSpace, SpaceGauge, SpacePressure, SpaceReading, Watermarks};
 use crate::storage::{LogStore, RocksDbStore};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -123,6 +123,10 @@ impl SpaceWatch {
         let level = gauge.measure(space, owed, least);
         self.take_in(level, space, unflushed);
         let soft = self.watermarks.within(space.total).soft;
+        if let Some(store) = self.store.get() {
+            let is_short = level != DiskSpace::Ample || self.reserve.is_released();
+            store.set_space_pressure(SpacePressure { is_short, refused_below: soft.saturating_add(owed) });
+        }
         level == DiskSpace::Ample && self.reserve.is_due(space.available.saturating_sub(owed), soft)
     }
 

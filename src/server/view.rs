@@ -154,12 +154,13 @@ impl NodeView for View {
                 damage.nowhere_sound
             ));
         }
-        let tables = self.replicas.get().map_or(0, |replicas| replicas.directory().store().damaged_tables());
-        if tables > 0 {
+        if let Some(tables) = self.replicas.get().and_then(|replicas| replicas.directory().store().table_damage()) {
             warnings.push(format!(
-                "{tables} column families of the store have a damaged table: what is deleted there gives no space back; where other \
-                 replicas have everything, stop this node, move the directory `log` in its data directory away and start it: all is \
-                 copied anew"
+                "the index has a damaged table in {}: that table and {} MiB of segments that it may point to cannot \
+                 be freed, whichever topics they hold; other deleted records are freed. To repair it, if other \
+                 replicas have everything: stop this node, move `log` out of its data directory and start it",
+                tables.families.join(", "),
+                tables.pinned_bytes.div_ceil(1 << 20)
             ));
         }
         if damage.given_up > 0 {

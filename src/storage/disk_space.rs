@@ -55,6 +55,22 @@ impl Watermarks {
     }
 }
 
+/// How urgently a store has to free space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SpacePressure {
+    /// Records are refused, or the reserve is in use.
+    pub is_short: bool,
+    /// With fewer bytes available than this, records are refused.
+    pub refused_below: u64,
+}
+
+impl SpacePressure {
+    /// How many of the `available` bytes can be taken without causing a shortage.
+    pub fn usable(self, available: u64) -> u64 {
+        if self.is_short { available } else { available.saturating_sub(self.refused_below) }
+    }
+}
+
 /// The level now, from one measurement to the next.
 #[derive(Debug)]
 pub struct SpaceGauge {

@@ -165,6 +165,16 @@ pub struct StoredBatch {
     pub batch: Bytes,
 }
 
+/// What the damaged tables of a store's index affect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableDamage {
+    /// The column families that have one.
+    pub families: Vec<String>,
+    /// Bytes of segments that cannot be freed because a damaged block may point to them, as of the
+    /// last [`reclaim`](LogStore::reclaim).
+    pub pinned_bytes: u64,
+}
+
 /// The disk under partition logs. See the module's contract.
 pub trait LogStore: Send + Sync + 'static {
     /// The current open.
@@ -239,6 +249,11 @@ pub trait LogStore: Send + Sync + 'static {
         0
     }
 
+    /// What damaged tables affect, if there are any.
+    fn table_damage(&self) -> Option<TableDamage> {
+        None
+    }
+
     /// Reports a damaged batch: recovery after a crash should not depend on the bytes
     /// around it. Returns at once.
     fn note_damaged_batch(&self) {}
@@ -255,6 +270,12 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Gives space of deleted batches back to the file system where that is worth it. Blocks; call after a retention pass.
     fn reclaim(&self) -> Result<(), StorageError>;
+
+    /// Merges small tables of the index, to bound their number. [`reclaim`](Self::reclaim) does
+    /// this too; call it regularly while nothing is deleted. Blocks.
+    fn merge_tables(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
 
     /// Whether [`reclaim`](Self::reclaim) has more to do, though nothing more was deleted: it works in portions.
     fn wants_to_reclaim(&self) -> bool {

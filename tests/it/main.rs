@@ -19,6 +19,7 @@
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
 //! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
+//! | `reclaim` | a deletion frees space on a full disk (root), and leaves a hard-linked backup intact |
 //! | `retention` | a trickle of records expires; a backfill stays, also after a restart or a failover |
 //! | `scrub` | flipped bits, in segments and in tables, are found, and mended or copied anew from another replica |
 //! | `slow_clients` | slow readers and idle connections do not stall other clients or the store |
@@ -57,6 +58,8 @@ mod no_quorum;
 mod post_mortem;
 #[cfg(feature = "rocksdb")]
 mod quorum;
+#[cfg(feature = "rocksdb")]
+mod reclaim;
 #[cfg(feature = "rocksdb")]
 mod refusals;
 #[cfg(feature = "rocksdb")]

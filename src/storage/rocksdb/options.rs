@@ -59,6 +59,7 @@ pub fn index_family(cache: &Cache) -> Options {
     let mut options = column_family(cache);
     // Never reached.
     options.set_write_buffer_size(1024 * MIB);
+    super::reclaim::install_compaction_filter(&mut options);
     options
 }
 

@@ -1,72 +1,66 @@
-//! How the space of deleted batches comes back. A pass
+//! Returns the space of deleted batches to the file system. A pass
 //!
-//! 1. **counts** what the index points to in each segment, and **removes** the sealed ones in which that is nothing. That is all it takes where logs are cut at one
-//!    age: no batch is written again.
-//! 2. **compacts the index** of a class once a tenth of its keys is dead.
-//! 3. **relocates** where that is not enough. A journal holds batches of every log, so one that stays pins the space of those that go early: a shorter retention, a
-//!    deleted topic, a replica that moved away, DeleteRecords. While there is more than one byte of garbage for [`LIVE_PER_GARBAGE`] that live, what lives in
-//!    the emptiest segments is copied, a [`PORTION`] at a time, log by log, into files of one class each, so that it is not in the way again. No more than that
-//!    many bytes are written for one that comes back.
+//! 1. **counts** the bytes that the index points to in each segment (`walk`), and **removes** the
+//!    sealed segments that have none. Logs that are cut at one age need nothing more.
+//! 2. **compacts the index**, which also holds the small batches (`tables`).
+//! 3. **relocates** live batches out of segments that also hold garbage, into files of one
+//!    retention class each. `selection` chooses the segments and `relocation` copies.
 //!
-//! # Why nothing is removed that is needed
+//! With enough free space, a pass tolerates some garbage to avoid copying. While the disk is short
+//! of space ([`SpacePressure`]), it collects all garbage, in steps that fit the free space.
 //!
-//! No count is kept that could be wrong: a segment goes when a walk through the whole index, begun after it was sealed, has found nothing in it, or only what was moved since;
-//! nothing new ever points there (`writer`, invariant 4). It goes after a checkpoint behind that walk, so no crash brings back a location in it, and no replay needs it. Readers
-//! who have asked the index before are waited for. A copy counts only if its batch is still where it was copied from, which the commit thread looks at. A crash in between leaves files
-//! that nothing points into. A damaged batch stays so, until it is mended; of one that is not even found at its location nothing is copied.
+//! # Invariants
 //!
-//! While a damaged table keeps the walk from its end nothing is removed: read without checksums, a damaged key hides those behind it without a word.
+//! 1. **No stored count decides what is removed.** A segment, or its end, goes only if a walk
+//!    through the whole index, begun after the segment was sealed, found nothing there that has
+//!    not been moved since. Nothing new points into a sealed segment (`writer`, invariant 4).
+//! 2. **Removal follows a checkpoint that follows the walk.** So no crash brings back a location in
+//!    the segment, and no replay needs it. Removal also waits for reads in progress.
+//! 3. **A copy counts only if its batch is still where it was copied from.** The commit thread
+//!    checks that. A crash in between leaves files that nothing points into.
+//! 4. **A segment that a damaged part of a table may point into is pinned**: it is not removed,
+//!    shortened or relocated. All other segments are reclaimed as usual.
 //!
-//! A walk costs as much as the index is large, some 30 bytes for each batch; where that takes long, passes rest in between. It is all computing, and all nodes of a
-//! cluster begin it at once, when a leader has cut its logs: so it [pauses](Pauses), and leaves the processors to appends.
+//! A damaged batch is copied as it is. A batch that is not found at its location is not copied.
+//!
+//! A walk reads about 30 bytes per batch; where that takes long, passes rest in between. It is CPU
+//! bound, and all nodes begin one when a leader cuts its logs, so it [pauses](Pauses) for appends.
 
-use super::super::disk_space::FileSystemSpace;
+mod damaged_block;
+mod ffi;
+mod relocation;
+mod selection;
+mod tables;
+mod walk;
+
+pub use ffi::install_compaction_filter;
+
+use super::super::disk_space::{FileSystemSpace, SpacePressure};
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
-use super::super::log_store::Durability;
-use super::commit::{CommitQueue, store_error};
-use super::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
+use super::commit::CommitQueue;
+use super::journal::{Location, SegmentId};
 use super::witness::io_error;
-use super::writer::{Engine, Move, Writer};
+use super::writer::{Engine, Writer};
 use super::{keys, properties};
-use ::rocksdb::{BoundColumnFamily, ReadOptions};
+use ::rocksdb::BoundColumnFamily;
 use parking_lot::Mutex;
-use std::cmp::Ordering as Order;
-use std::collections::{BTreeSet, HashMap};
+use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use walk::{LiveKeys, Pauses};
 
 const MIB: u64 = 1 << 20;
 const TABLE_BYTES: &str = "rocksdb.live-sst-files-size";
-/// The disk holds a quarter more than what lives, at most.
-const LIVE_PER_GARBAGE: u64 = 4;
-/// Less garbage is not worth copies, nor a pass of its own.
-const GARBAGE_MIN: u64 = 16 * MIB;
-/// The active segment is sealed for a pass unless the others hold so many times as much: small stores get their space back, large ones have few small files.
+/// A pass seals the active segment unless all segments together are this many times as large. So
+/// small stores get their space back, and large ones have few small files.
 const SEALED_PER_ACTIVE: u64 = 64;
-/// Bytes relocated at once: retention waits meanwhile. Where the index is large it is as much as that, since each relocation walks through it.
+/// Bytes copied in one pass. Retention waits meanwhile.
 const PORTION: u64 = 256 * MIB;
-/// Of the free space, a relocation takes no more than one part in so many.
-const FREE_PER_PORTION: u64 = 4;
-/// Bytes relocated in a second where there is just too much garbage; with twice as much it is four times as many.
-const RATE_MIN: f64 = 16.0 * MIB as f64;
-/// Bytes copied with one sync.
-const PIECE: u64 = MIB;
-/// Locations changed in one commit.
-const MOVES: usize = 512;
-/// Younger files are left alone: two looks of retention. Leaders cut their logs one after the other: what is half dead now may be all dead in a moment.
-const AGE_MIN: Duration = Duration::from_secs(20);
-/// After a segment could not be read.
-const RETRY_AFTER: Duration = Duration::from_secs(600);
-/// After a walk of more than a second the next one waits so many times as long.
+/// After a walk of more than a second, the next one waits this many times as long.
 const REST_PER_WALK: u32 = 10;
-/// Keys walked without a break: some 0.15 ms.
-const STRIDE: u64 = 1024;
-/// After each stride: a walk takes a fifth of a processor.
-const PAUSE: Duration = Duration::from_micros(500);
-/// In one pass, which is no later than that for them. They last for some three million keys.
-const PAUSES_MAX: Duration = Duration::from_secs(2);
 
 /// Column families with a damaged table, which no compaction can read.
 pub trait DamagedTables {
@@ -83,31 +77,23 @@ pub struct Reclaimer {
     /// Held for a glance.
     due: Mutex<Due>,
     /// Held by the pass that is under way.
-    rests: Mutex<Rests>,
+    history: Mutex<History>,
+    pinned_bytes: AtomicU64,
 }
 
-/// Until when something is not tried.
-struct Rests {
-    walk: Instant,
-    /// Segments that could not be read.
-    segments: HashMap<SegmentId, Instant>,
-}
-
-/// Of the walks of one pass.
+/// What one pass leaves for the next.
 #[derive(Default)]
-struct Pauses {
-    taken: Duration,
-}
-
-impl Pauses {
-    /// One more, unless there have been enough.
-    fn take(&mut self) {
-        if self.taken < PAUSES_MAX {
-            let begin = Instant::now();
-            std::thread::sleep(PAUSE);
-            self.taken += begin.elapsed();
-        }
-    }
+struct History {
+    /// No walk begins earlier, unless the disk is short of space.
+    next_walk: Option<Instant>,
+    /// Segments that could not be relocated, and when to try again.
+    retry_at: HashMap<SegmentId, Instant>,
+    /// Segments that held garbage when the disk was last short of space.
+    backlog: BTreeSet<SegmentId>,
+    /// File numbers of the tables that failed a checksum.
+    damaged_tables: BTreeSet<u64>,
+    /// For each table with an illegible block, the segments that existed at its discovery.
+    older_segments: HashMap<u64, Vec<SegmentId>>,
 }
 
 /// When a pass is wanted though nothing more is deleted.
@@ -115,141 +101,169 @@ struct Due {
     at: Option<Instant>,
     /// Or when so many bytes of changes have been written.
     changes: u64,
+    /// Or when the disk is short of space, and was not at the last pass.
+    was_short: bool,
 }
 
 impl Reclaimer {
     /// It will look at what an earlier open has left.
     pub fn new(engine: Arc<Engine>, queue: Arc<CommitQueue>) -> Self {
-        let due = Due { at: Some(Instant::now() + AGE_MIN), changes: GARBAGE_MIN };
-        Self {
-            engine,
-            queue,
-            due: Mutex::new(due),
-            rests: Mutex::new(Rests { walk: Instant::now(), segments: HashMap::new() }),
-        }
+        let due = Due { at: Some(Instant::now() + AGE_MIN), changes: GARBAGE_MIN, was_short: false };
+        Self { engine, queue, due: Mutex::new(due), history: Mutex::default(), pinned_bytes: AtomicU64::new(0) }
     }
 
     /// Whether another pass is wanted.
-    pub fn is_due(&self) -> bool {
+    pub fn is_due(&self, pressure: SpacePressure) -> bool {
         let due = self.due.lock();
         due.at.is_some_and(|at| at <= Instant::now())
             || self.engine.changes_written.load(Ordering::Relaxed) > due.changes
+            || (pressure.is_short && !due.was_short)
     }
 
-    /// One pass. An error is one of the whole store; whatever else fails is told in the log, and tried again later. **Blocks.**
-    pub fn pass(&self, damaged: &impl DamagedTables) -> Result<(), StorageError> {
-        let mut rests = self.rests.lock();
+    /// Bytes of pinned segments that the last pass could neither free nor attribute to a batch.
+    pub fn pinned_bytes(&self) -> u64 {
+        self.pinned_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Runs one pass. Returns an error only if the store has failed; other failures are logged and
+    /// retried later. **Blocks.**
+    pub fn pass(&self, damaged: &impl DamagedTables, pressure: SpacePressure) -> Result<(), StorageError> {
+        let mut history = self.history.lock();
+        let mut pass = Pass::new(self, &mut history, damaged, pressure);
         self.engine.changes_written.store(0, Ordering::Relaxed);
-        if Instant::now() < rests.walk {
-            self.due.lock().at = Some(rests.walk);
+        self.due.lock().was_short = pressure.is_short;
+        if let Some(at) = pass.history.next_walk.filter(|at| Instant::now() < *at && !pressure.is_short) {
+            self.due.lock().at = Some(at);
             // Range tombstones in a memtable make reads expensive.
-            return self.checkpoint();
+            return pass.checkpoint();
         }
-        let next = self.give_back(&mut rests, damaged).or_else(|error| {
-            self.go_on()?;
+        let next = pass.run().or_else(|error| {
+            pass.go_on()?;
             tracing::warn!(%error, "space of deleted records stays used for now");
-            self.checkpoint().map(|()| Some(AGE_MIN))
+            pass.checkpoint().map(|()| Some(AGE_MIN))
         })?;
         self.due.lock().at = next.map(|wait| Instant::now() + wait);
         Ok(())
     }
 
-    /// How soon there is more to do.
-    fn give_back(&self, rests: &mut Rests, damaged: &impl DamagedTables) -> Result<Option<Duration>, StorageError> {
+    /// Merges small tables, as a pass does: checkpoints add them without any deletion. **Blocks.**
+    pub fn merge_tables(&self, damaged: &impl DamagedTables, pressure: SpacePressure) -> Result<(), StorageError> {
+        Pass::new(self, &mut self.history.lock(), damaged, pressure).merge_tables()
+    }
+}
+
+/// By the name of the column family.
+type FamilyKeys = BTreeMap<&'static str, LiveKeys>;
+
+/// One pass. The submodules implement its steps.
+struct Pass<'a> {
+    reclaimer: &'a Reclaimer,
+    engine: &'a Engine,
+    history: &'a mut History,
+    damaged: &'a dyn DamagedTables,
+    pressure: SpacePressure,
+    pauses: Pauses,
+    /// See invariant 4. Walks add to it.
+    pinned: BTreeSet<SegmentId>,
+}
+
+impl<'a> Pass<'a> {
+    fn new(
+        reclaimer: &'a Reclaimer,
+        history: &'a mut History,
+        damaged: &'a dyn DamagedTables,
+        pressure: SpacePressure,
+    ) -> Self {
+        let engine = &reclaimer.engine;
+        Self { reclaimer, engine, history, damaged, pressure, pauses: Pauses::default(), pinned: BTreeSet::new() }
+    }
+
+    /// Returns how soon there is more to do.
+    fn run(&mut self) -> Result<Option<Duration>, StorageError> {
         let stored: u64 = self.engine.segments.list().map_err(io_error)?.iter().map(|segment| segment.bytes).sum();
-        let seal =
-            move |writer: &mut Writer| Ok((writer.seal_above(stored / SEALED_PER_ACTIVE)?, writer.end().segment));
-        let (sealed, active) = self.queue.run(seal)?;
-        if let Some(Err(error)) = sealed.map(|end| self.engine.segments.trim(end)) {
-            tracing::warn!(%error, "the unused end of a segment stays, as garbage");
-        }
-        let (begin, mut pauses) = (Instant::now(), Pauses::default());
-        let (mut files, keys) = self.count(active, damaged, &mut pauses)?;
-        let walked = begin.elapsed().saturating_sub(pauses.taken);
-        self.due.lock().changes = GARBAGE_MIN.max(files.live / LIVE_PER_GARBAGE / 4);
+        let active = self.seal(stored)?;
+        let begin = Instant::now();
+        let (mut files, keys) = self.count(active)?;
+        let walked = begin.elapsed().saturating_sub(self.pauses.taken);
+        self.reclaimer.due.lock().changes = GARBAGE_MIN.max(files.live / LIVE_PER_GARBAGE / 4);
         self.checkpoint()?;
+
+        let pinned = files.set_aside(|file| self.pinned.contains(&file.id));
+        self.reclaimer.pinned_bytes.store(pinned, Ordering::Relaxed);
         let dead: Vec<File> = files.sealed.extract_if(.., |file| file.live == 0).collect();
         dead.iter().try_for_each(|dead| self.remove(dead.id))?;
         // Beside so few, the active one may be worth a look.
         let has_shrunk = dead.iter().map(|dead| dead.bytes).sum::<u64>() > GARBAGE_MIN.max(stored / 2);
-        metrics::gauge!("rookery_storage_garbage_bytes").set(files.garbage(Duration::ZERO) as f64);
-        keys.iter().try_for_each(|keys| self.compact(keys))?;
+        metrics::gauge!("rookery_storage_garbage_bytes").set((files.garbage(Duration::ZERO) + pinned) as f64);
 
-        rests.segments.retain(|_, until| *until > Instant::now());
-        files.sealed.retain(|file| !rests.segments.contains_key(&file.id));
-        let chosen = files.portion(self.free()? / FREE_PER_PORTION);
-        if !chosen.is_empty() {
-            self.relocate(&chosen, files.rate(), rests, damaged, &mut pauses)?;
-            return Ok(Some(Duration::ZERO));
+        let mut next = None;
+        for (family, live) in keys {
+            next = [next, self.compact(family, live)?].into_iter().flatten().min();
         }
-        if walked > Duration::from_secs(1) {
-            rests.walk = begin + walked * REST_PER_WALK;
+        self.merge_tables()?;
+
+        self.history.retry_at.retain(|_, at| *at > Instant::now());
+        let unreadable = files.set_aside(|file| self.history.retry_at.contains_key(&file.id));
+        // Another link keeps the file's blocks allocated, so a copy would only add to them.
+        let linked = files.set_aside(|file| file.is_linked);
+        if let Some(portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
+            return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
         }
-        Ok((has_shrunk || files.has_too_much(Duration::ZERO) || !rests.segments.is_empty()).then_some(AGE_MIN))
+        let is_blocked = self.pressure.is_short && pinned + unreadable + linked >= FILE_GARBAGE_MIN;
+        if is_blocked {
+            tracing::warn!(
+                hard_linked_bytes = linked,
+                damaged_table_bytes = pinned,
+                unreadable_bytes = unreadable,
+                "the disk is short of space, but some deleted records cannot be freed"
+            );
+        }
+        if walked > Duration::from_secs(1) && next != Some(Duration::ZERO) {
+            self.history.next_walk = Some(begin + walked * REST_PER_WALK);
+        }
+        let is_waiting = files.has_too_much(Duration::ZERO) || !self.history.retry_at.is_empty();
+        Ok(next.or((has_shrunk || is_waiting || is_blocked).then_some(AGE_MIN)))
+    }
+
+    /// Seals the active segment if it is large enough to matter. Returns the active one.
+    fn seal(&self, stored: u64) -> Result<SegmentId, StorageError> {
+        let most = if self.pressure.is_short { FILE_GARBAGE_MIN } else { u64::MAX };
+        let above = most.min(stored / SEALED_PER_ACTIVE);
+        let seal = move |writer: &mut Writer| Ok((writer.seal_above(above)?, writer.end().segment));
+        let (sealed, active) = self.reclaimer.queue.run(seal)?;
+        if let Some(Err(error)) = sealed.map(|end| self.engine.segments.trim(end.segment, end.offset)) {
+            tracing::warn!(%error, "the unused end of a segment stays, as garbage");
+        }
+        Ok(active)
+    }
+
+    /// Counts what is live in each sealed segment and in each column family.
+    fn count(&mut self, active: SegmentId) -> Result<(Files, FamilyKeys), StorageError> {
+        let mut sealed = self.engine.segments.list().map_err(io_error)?;
+        sealed.retain(|segment| !segment.id.is_journal() || segment.id < active);
+        let mut live = HashMap::<SegmentId, u64>::new();
+        let mut keys = FamilyKeys::new();
+        for family in LogClass::ALL.map(LogClass::column_family) {
+            let add = |_: &[u8], at: Location| *live.entry(at.segment).or_default() += u64::from(at.length);
+            keys.insert(family, self.walk(family, add)?);
+        }
+        keys.insert(keys::TIME, self.count_keys(keys::TIME)?);
+        let index: u64 = keys.keys().map(|family| self.number(family, TABLE_BYTES)).sum();
+        let sealed = sealed.iter().map(|segment| File {
+            id: segment.id,
+            bytes: segment.bytes,
+            live: live.get(&segment.id).copied().unwrap_or(0),
+            age: segment.age,
+            is_linked: segment.is_linked,
+        });
+        Ok((Files { sealed: sealed.collect(), live: index + live.values().sum::<u64>(), index }, keys))
     }
 
     fn free(&self) -> Result<u64, StorageError> {
         FileSystemSpace::of(self.engine.db.path()).map(|space| space.available).map_err(io_error)
     }
 
-    /// What lives in each segment, and how many keys in each column family that can be compacted.
-    fn count(
-        &self,
-        active: SegmentId,
-        damaged: &impl DamagedTables,
-        pauses: &mut Pauses,
-    ) -> Result<(Files, Vec<Keys>), StorageError> {
-        let mut sealed = self.engine.segments.list().map_err(io_error)?;
-        sealed.retain(|segment| !segment.id.is_journal() || segment.id < active);
-        let (mut live, mut keys, mut index) = (HashMap::<SegmentId, u64>::new(), Vec::new(), 0);
-        for family in LogClass::ALL.iter().map(|class| class.column_family()).chain([keys::TIME]) {
-            let add = |_: &[u8], at: Location| *live.entry(at.segment).or_default() += u64::from(at.length);
-            match self.walk(family, damaged, pauses, add) {
-                // It points nowhere.
-                Err(StorageError::Corrupt(_)) if family == keys::TIME => {}
-                walked => keys.push(Keys { family, live: walked? }),
-            }
-            index += self.number(family, TABLE_BYTES);
-        }
-        keys.retain(|keys| !damaged.contains(keys.family));
-        let of = |id| live.get(&id).copied().unwrap_or(0);
-        let sealed =
-            sealed.iter().map(|file| File { id: file.id, bytes: file.bytes, live: of(file.id), age: file.age });
-        Ok((Files { sealed: sealed.collect(), live: index + live.values().sum::<u64>(), index }, keys))
-    }
-
-    /// Shows every location of a column family, with its key, and counts the keys.
-    fn walk(
-        &self,
-        family: &str,
-        damaged: &impl DamagedTables,
-        pauses: &mut Pauses,
-        mut visit: impl FnMut(&[u8], Location),
-    ) -> Result<u64, StorageError> {
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        let mut at = self.engine.db.raw_iterator_cf_opt(&self.family(family), options);
-        let mut count = 0_u64;
-        at.seek_to_first();
-        while let Some((key, value)) = at.item() {
-            if let Some(location) = Location::decode(value).filter(|_| family != keys::TIME) {
-                visit(key, location);
-            }
-            count += 1;
-            if count.is_multiple_of(STRIDE) {
-                self.go_on()?;
-                pauses.take();
-            }
-            at.next();
-        }
-        at.status().map(|()| count).map_err(store_error).inspect_err(|error| {
-            if let StorageError::Corrupt(what) = error {
-                damaged.note(family, what);
-            }
-        })
-    }
-
-    fn family(&self, name: &str) -> Arc<BoundColumnFamily<'_>> {
+    fn family(&self, name: &str) -> Arc<BoundColumnFamily<'a>> {
         self.engine.db.cf_handle(name).expect("opened with the database")
     }
 
@@ -259,199 +273,29 @@ impl Reclaimer {
 
     /// Something that flushes the index.
     fn while_all_is_synced(&self, work: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
-        self.queue.run(|writer| writer.sync_all(true))?;
+        self.reclaimer.queue.run(|writer| writer.sync_all(true))?;
         // Where nothing else is written there is nobody to leave room for.
         self.engine.pace.hurry();
         let done = work();
-        self.queue.run(|writer| writer.sync_all(false)).and(done)
+        self.reclaimer.queue.run(|writer| writer.sync_all(false)).and(done)
     }
 
     fn checkpoint(&self) -> Result<(), StorageError> {
         self.while_all_is_synced(|| self.engine.checkpoint())
     }
 
-    /// If many are dead, and the disk has room for the others.
-    fn compact(&self, Keys { family, live }: &Keys) -> Result<(), StorageError> {
-        let stored = self.number(family, "rocksdb.estimate-num-keys");
-        let live_bytes = self.number(family, TABLE_BYTES) as f64 * *live as f64 / stored.max(1) as f64;
-        if stored * 9 / 10 <= *live || live_bytes > self.free()? as f64 / 2.0 {
-            return Ok(());
-        }
-        self.while_all_is_synced(|| {
-            // An error takes the store offline, which says why.
-            self.engine.db.compact_range_cf(&self.family(family), None::<&[u8]>, None::<&[u8]>);
-            Ok(())
-        })
-    }
-
     /// An error if the store is being closed, or has failed.
     fn go_on(&self) -> Result<(), StorageError> {
-        self.queue.failure().map_or(Ok(()), Err)
+        self.reclaimer.queue.failure().map_or(Ok(()), Err)
     }
 
     fn remove(&self, id: SegmentId) -> Result<(), StorageError> {
         self.go_on()?;
         self.engine.segments.remove(id).map_err(io_error)
     }
-
-    /// Copies what lives in these segments, so many bytes a second, and removes them.
-    fn relocate(
-        &self,
-        chosen: &BTreeSet<SegmentId>,
-        rate: f64,
-        rests: &mut Rests,
-        damaged: &impl DamagedTables,
-        pauses: &mut Pauses,
-    ) -> Result<(), StorageError> {
-        for class in LogClass::ALL {
-            let mut moves = Vec::new();
-            self.walk(class.column_family(), damaged, pauses, |key, from| {
-                if chosen.contains(&from.segment) {
-                    moves.push(Move { key: key.into(), from, to: from });
-                }
-            })?;
-            for file in up_to(SEGMENT_BYTES, &mut moves) {
-                self.copy(file, rate, rests)?;
-                for moves in file.chunks(MOVES).map(<[Move]>::to_vec) {
-                    self.queue.run(move |writer| writer.relocate(class, &moves))??;
-                }
-            }
-        }
-        self.checkpoint()?;
-        chosen.iter().try_for_each(|id| self.remove(*id))
-    }
-
-    /// Into one new segment, which is on disk afterwards; notes where.
-    fn copy(&self, moves: &mut [Move], rate: f64, rests: &mut Rests) -> Result<(), StorageError> {
-        let segments = &self.engine.segments;
-        let newest = segments.list().map_err(io_error)?.into_iter().rfind(|segment| !segment.id.is_journal());
-        let id = newest.map_or(SegmentId::FIRST_MOVED, |newest| newest.id.next());
-        let file = segments.create(id).map_err(io_error)?;
-        self.fill(id, file, moves, rate, rests).inspect_err(|_| {
-            // It may hold the last free blocks; if it stays, the next pass finds it.
-            let _ = segments.remove(id);
-        })
-    }
-
-    fn fill(
-        &self,
-        id: SegmentId,
-        mut file: Appender,
-        moves: &mut [Move],
-        rate: f64,
-        rests: &mut Rests,
-    ) -> Result<(), StorageError> {
-        let (segments, begin) = (&self.engine.segments, Instant::now());
-        for piece in up_to(PIECE, moves) {
-            self.go_on()?;
-            let mut batches = Vec::new();
-            for of_one in piece.chunk_by(|one, other| one.from.segment == other.from.segment) {
-                let from: Vec<Location> = of_one.iter().map(|one| one.from).collect();
-                let read = segments.reader().read(&from).inspect_err(|_| {
-                    rests.segments.insert(from[0].segment, Instant::now() + RETRY_AFTER);
-                });
-                batches.extend(read.map_err(io_error)?);
-            }
-            let mut offset = file.len();
-            for (one, batch) in piece.iter_mut().zip(&batches) {
-                one.to = Location::of(batch, id, offset);
-                offset += batch.len() as u64;
-            }
-            metrics::counter!("rookery_storage_relocated_bytes_total").increment(offset - file.len());
-            file.append(batches.iter().map(|batch| &batch[..]), Durability::Fsync).map_err(io_error)?;
-            std::thread::sleep(Duration::from_secs_f64(offset as f64 / rate).saturating_sub(begin.elapsed()));
-        }
-        Ok(())
-    }
 }
 
-/// In parts, each of which ends with the batch that brings it to so many bytes.
-fn up_to(bytes: u64, moves: &mut [Move]) -> impl Iterator<Item = &mut [Move]> {
-    let mut sum = 0;
-    moves.chunk_by_mut(move |last, _| {
-        sum += u64::from(last.from.length);
-        let goes_on = sum < bytes;
-        if !goes_on {
-            sum = 0;
-        }
-        goes_on
-    })
-}
-
-/// Of a column family.
-struct Keys {
-    family: &'static str,
-    live: u64,
-}
-
-/// A sealed segment.
-#[derive(Clone, Copy)]
-struct File {
-    id: SegmentId,
-    bytes: u64,
-    /// Bytes that the index points to.
-    live: u64,
-    age: Duration,
-}
-
-impl File {
-    fn garbage(&self) -> u64 {
-        self.bytes.saturating_sub(self.live)
-    }
-
-    fn by_what_lives(&self, other: &Self) -> Order {
-        (u128::from(self.live) * u128::from(other.bytes)).cmp(&(u128::from(other.live) * u128::from(self.bytes)))
-    }
-}
-
-/// What a store has on the disk.
-struct Files {
-    sealed: Vec<File>,
-    /// Bytes of all batches, and of the index.
-    live: u64,
-    /// Bytes of its tables: keys, and small batches.
-    index: u64,
-}
-
-impl Files {
-    /// In files that are at least so old.
-    fn garbage(&self, age: Duration) -> u64 {
-        self.sealed.iter().filter(|file| file.age >= age).map(File::garbage).sum()
-    }
-
-    fn has_too_much(&self, age: Duration) -> bool {
-        self.garbage(age) >= GARBAGE_MIN && self.garbage(age) * LIVE_PER_GARBAGE > self.live
-    }
-
-    /// Bytes a second to relocate.
-    fn rate(&self) -> f64 {
-        RATE_MIN * ((self.garbage(AGE_MIN) * LIVE_PER_GARBAGE) as f64 / self.live.max(1) as f64).max(1.0).powi(2)
-    }
-
-    /// If old files have too much garbage, the emptiest: as many as it takes for a portion of what lives, and as there is `room` for.
-    fn portion(&self, room: u64) -> BTreeSet<SegmentId> {
-        if !self.has_too_much(AGE_MIN) {
-            return BTreeSet::new();
-        }
-        let is_worth_it = |file: &&File| file.age >= AGE_MIN && file.garbage() * LIVE_PER_GARBAGE > file.live;
-        let mut files: Vec<&File> = self.sealed.iter().filter(is_worth_it).collect();
-        files.sort_by(|one, other| one.by_what_lives(other));
-        let mut live = 0;
-        let fits = |file: &&File| {
-            let is_taken = live < PORTION.max(self.index) && live + file.live <= room;
-            live += if is_taken { file.live } else { 0 };
-            is_taken
-        };
-        let chosen: BTreeSet<_> = files.into_iter().filter(fits).map(|file| file.id).collect();
-        if chosen.is_empty() {
-            tracing::warn!(
-                room,
-                "space of deleted records stays used: make room on the disk, for copies of those between them"
-            );
-        }
-        chosen
-    }
-}
-
+#[cfg(test)]
+mod damage_tests;
 #[cfg(test)]
 mod tests;

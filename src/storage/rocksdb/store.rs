@@ -12,11 +12,12 @@
 //! hangs. A queue that was taken from it just before a close refuses everything.
 
 use super::super::batch_header::checked;
+use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{
     LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth, StoreIdentity, StoreWrite, StoredBatch,
-    StoredPartition, WriteCompletion,
+    StoredPartition, TableDamage, WriteCompletion,
 };
 use super::super::time_index::TimeIndexEntry;
 use super::commit::{CommitQueue, CommitThread, store_error};
@@ -109,6 +110,7 @@ pub struct RocksDbStore {
     open_mark: OpenMark,
     /// Column families of which a table is damaged.
     damaged: Mutex<BTreeSet<String>>,
+    space_pressure: Mutex<SpacePressure>,
     /// The last commit that an earlier open in this process has synced.
     synced_here: AtomicU64,
     open: RwLock<Option<Open>>,
@@ -140,6 +142,7 @@ impl RocksDbStore {
             next_partition: AtomicU32::new(0),
             loss: Mutex::new(Loss::Nothing),
             damaged: Mutex::default(),
+            space_pressure: Mutex::default(),
             synced_here: AtomicU64::new(0),
             open: RwLock::new(None),
             queue: Mutex::new(None),
@@ -157,6 +160,15 @@ impl RocksDbStore {
     /// Cancelled when a commit thread has panicked: what it took is neither written nor completed, and nobody is told.
     pub fn broken(&self) -> CancellationToken {
         self.broken.clone()
+    }
+
+    /// Sets how urgently [`reclaim`](LogStore::reclaim) frees space.
+    pub fn set_space_pressure(&self, pressure: SpacePressure) {
+        *self.space_pressure.lock() = pressure;
+    }
+
+    fn space_pressure(&self) -> SpacePressure {
+        *self.space_pressure.lock()
     }
 
     fn database(&self) -> PathBuf {
@@ -645,6 +657,13 @@ impl LogStore for RocksDbStore {
         self.damaged.lock().len()
     }
 
+    fn table_damage(&self) -> Option<TableDamage> {
+        let families: Vec<String> = self.damaged.lock().iter().cloned().collect();
+        let open = self.open.try_read();
+        let pinned_bytes = open.and_then(|open| open.as_ref().map(|open| open.reclaimer.pinned_bytes())).unwrap_or(0);
+        (!families.is_empty()).then_some(TableDamage { families, pinned_bytes })
+    }
+
     fn note_damaged_batch(&self) {
         let checkpoint = |writer: &mut Writer| {
             writer.checkpoint_soon();
@@ -675,12 +694,20 @@ impl LogStore for RocksDbStore {
         self.commit_queue(self.generation())?.settle()?;
         let open = self.open.read();
         let open = online(&open)?;
-        open.reclaimer.pass(&(self, &*open.engine.db))
+        open.reclaimer.pass(&(self, &*open.engine.db), self.space_pressure())
+    }
+
+    fn merge_tables(&self) -> Result<(), StorageError> {
+        let open = self.open.read();
+        let open = online(&open)?;
+        open.reclaimer.merge_tables(&(self, &*open.engine.db), self.space_pressure())
     }
 
     fn wants_to_reclaim(&self) -> bool {
         // Not while it is opened or closed, which may wait for a disk.
-        self.open.try_read().is_some_and(|open| online(&open).is_ok_and(|open| open.reclaimer.is_due()))
+        self.open
+            .try_read()
+            .is_some_and(|open| online(&open).is_ok_and(|open| open.reclaimer.is_due(self.space_pressure())))
     }
 
     fn close(&self) -> Result<(), StorageError> {

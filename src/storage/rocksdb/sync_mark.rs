@@ -5,11 +5,11 @@
 //! only ever names commits that are on disk already; so what it says is true whenever it gets there. In the same interval the thread asks RocksDB how
 //! it does (`properties`).
 
-use super::data_directory::sync_parent;
+use super::data_directory::{sync_parent, write_durably};
 use parking_lot::{Condvar, Mutex};
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -40,6 +40,10 @@ pub struct SyncMark {
 impl SyncMark {
     /// Opens or creates the file.
     pub fn open(path: &Path) -> io::Result<Self> {
+        if path.metadata().is_ok_and(|file| file.nlink() > 1) {
+            // A hard-linked backup must keep its mark: a later one would claim that it lost data.
+            write_durably(path, &std::fs::read(path)?)?;
+        }
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let newest = newest_slot(&file)?;
         let (counter, commit) = newest.unwrap_or((0, 0));

@@ -10,8 +10,7 @@ use super::buffer::BLOCK;
 use super::doorkeeper::Doorkeeper;
 use super::location::Location;
 use super::reader::{OpenSegment, Reader};
-use super::record::Position;
-use super::trash::Trash;
+use super::trash::{Trash, is_linked};
 use parking_lot::RwLock;
 use rustix::fs::{Advice, OFlags};
 use std::fs::{self, File};
@@ -57,6 +56,8 @@ pub struct Segment {
     pub bytes: u64,
     /// Since it was last written to.
     pub age: Duration,
+    /// Whether the file has another hard link.
+    pub is_linked: bool,
 }
 
 /// Those of a directory.
@@ -102,7 +103,7 @@ impl Segments {
             let metadata = entry.metadata()?;
             // The clock may have been set back.
             let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
-            found.push(Segment { id, bytes: metadata.len(), age });
+            found.push(Segment { id, bytes: metadata.len(), age, is_linked: is_linked(&metadata) });
         }
         found.sort_by_key(|segment| segment.id);
         Ok(found)
@@ -135,11 +136,18 @@ impl Segments {
         Appender::new(cached, direct)
     }
 
-    /// Cuts off what lies behind the last record of a sealed segment. **Blocks.**
-    pub fn trim(&self, end: Position) -> io::Result<()> {
-        let file = File::options().write(true).open(self.path(end.segment))?;
-        let (mut bytes, needed) = (file.metadata()?.len(), end.offset.next_multiple_of(BLOCK as u64));
-        while bytes > needed {
+    /// Like [`trim`](Self::trim), where batches after `end` were relocated: waits for reads in
+    /// progress first. **Blocks.**
+    pub fn shorten(&self, id: SegmentId, end: u64) -> io::Result<()> {
+        drop(self.reading.write());
+        self.trim(id, end)
+    }
+
+    /// Cuts a sealed segment off after `end`, unless it has another hard link. **Blocks.**
+    pub fn trim(&self, id: SegmentId, end: u64) -> io::Result<()> {
+        let file = File::options().write(true).open(self.path(id))?;
+        let (mut bytes, needed) = (file.metadata()?.len(), end.next_multiple_of(BLOCK as u64));
+        while bytes > needed && !is_linked(&file.metadata()?) {
             bytes = bytes.saturating_sub(PIECE).max(needed);
             file.set_len(bytes)?;
             file.sync_all()?;

@@ -16,6 +16,8 @@
 //! Where space is short nothing waits: the thread makes no pause, whoever brings a file deletes it at once, and a close leaves nothing behind (a store that has met the end of
 //! its disk stays closed until there is room).
 //!
+//! A file with another hard link belongs to a backup too. It is only unlinked, never cut or reused.
+//!
 //! A file is renamed to `*.deleted` first: from then on it is no segment, and its number is free. What a close or a crash leaves is doomed at the next open.
 //! One lock guards both lists, and is never held over a system call; a file is on one list at most, so none is both cut and written over.
 
@@ -27,6 +29,7 @@ use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
 use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -47,6 +50,11 @@ const RATE_MIN: f64 = (16 << 20) as f64;
 const PIECE_MAX: u64 = 16 * PIECE;
 /// Space is short with fewer bytes free than this, and as many as wait here: four times the usual watermark, below which records are refused.
 const FREE_MIN: u64 = 4 << 30;
+
+/// Whether a file has another name, under which its content must not change.
+pub(super) fn is_linked(file: &fs::Metadata) -> bool {
+    file.nlink() > 1
+}
 
 /// Of one directory. Its thread ends with it, after the piece that it is at.
 pub struct Trash {
@@ -105,10 +113,17 @@ impl Dead {
         Ok(Self { path, bytes: found.len(), since: Instant::now(), rate_max: (RATE as f64).max(2.0 * written_at) })
     }
 
+    /// Whether the file may be cut or written over.
+    fn is_exclusive(&self) -> bool {
+        fs::metadata(&self.path).is_ok_and(|file| !is_linked(&file))
+    }
+
     /// `next_piece` tells how many bytes go next, when it is time for it; `None` breaks off. **Blocks.**
     fn delete(&self, mut next_piece: impl FnMut() -> Option<u64>) -> Option<()> {
         // What cannot be cut goes whole.
-        if let Ok(file) = File::options().write(true).open(&self.path) {
+        if self.is_exclusive()
+            && let Ok(file) = File::options().write(true).open(&self.path)
+        {
             let mut left = self.bytes;
             loop {
                 left = left.saturating_sub(next_piece()?);
@@ -146,7 +161,7 @@ impl Trash {
         let renamed = path.with_extension(format!("{:016x}.{ENDING}", rand::random::<u64>()));
         fs::rename(path, &renamed)?;
         let dead = Dead::at(renamed)?;
-        if self.bin.is_short(0) {
+        if self.bin.is_short(0) || !dead.is_exclusive() {
             dead.delete(|| Some(PIECE_MAX));
             return Ok(());
         }
@@ -313,6 +328,29 @@ mod tests {
         assert!(fs::read_dir(temp.path()).unwrap().all(|file| file.unwrap().path() == left));
         drop(trash);
         assert!(!left.exists());
+    }
+
+    #[test]
+    fn a_file_with_another_link_is_neither_cut_nor_reused() {
+        for free_min in [0, u64::MAX] {
+            let (temp, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            let names = ["1.deleted", "2.journal"];
+            for name in names {
+                File::create(temp.path().join(name)).unwrap().set_len(SEGMENT_BYTES).unwrap();
+                fs::hard_link(temp.path().join(name), backup.path().join(name)).unwrap();
+            }
+            let trash = Trash::on(temp.path(), free_min).unwrap();
+            // From here on, spares are wanted.
+            assert_eq!(trash.take(), None);
+            trash.put(&temp.path().join("2.journal")).unwrap();
+            assert_eq!(trash.take(), None);
+            let begin = Instant::now();
+            while fs::read_dir(temp.path()).unwrap().next().is_some() {
+                assert!(begin.elapsed() < Duration::from_secs(30), "the trash is not emptied");
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            assert_eq!(names.map(|name| backup.path().join(name).metadata().unwrap().len()), [SEGMENT_BYTES; 2]);
+        }
     }
 
     #[test]

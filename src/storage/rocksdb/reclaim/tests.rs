@@ -1,17 +1,36 @@
 use super::super::super::partition_log::PartitionLog;
-use super::super::super::{LogStore, StoreHealth};
+use super::super::super::{Durability, LogStore, StoreHealth};
 use super::super::RocksDbStore;
+use super::super::commit::store_error;
 use super::super::keys::offset_key;
 use super::super::tests::{
     EVERYTHING, append, copy, files_ending, logs, new_partition, open, recovered, stored, synced,
 };
 use super::super::write_batch::class_family;
+use super::super::writer::Move;
+use super::selection::{Portion, RATE_MIN, SMALL_FILES_MAX};
+use super::tables::SMALL_TABLES_MAX;
+use super::walk::{PAUSE, PAUSES_MAX, STRIDE};
 use super::*;
+use ::rocksdb::LiveFile;
 use bytes::Bytes;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
+
+const AMPLE: SpacePressure = SpacePressure { is_short: false, refused_below: 0 };
+pub(super) const SHORT: SpacePressure = SpacePressure { is_short: true, ..AMPLE };
+
+pub(super) fn seal(store: &RocksDbStore) {
+    store.commit_queue(store.generation()).unwrap().run(|writer| writer.seal_above(0)).unwrap();
+}
+
+pub(super) fn tables(store: &RocksDbStore, class: LogClass) -> Vec<LiveFile> {
+    let mut tables = store.with_engine(|engine| engine.db.live_files().map_err(store_error)).unwrap();
+    tables.retain(|table| table.column_family_name == class.column_family());
+    tables
+}
 
 /// Two logs in one segment, of which the larger was deleted.
 struct Shared {
@@ -153,10 +172,8 @@ fn an_index_is_written_anew_once_a_tenth_of_it_is_dead() {
     }
 }
 
-#[test]
-fn a_walk_kept_its_processor_from_the_first_key_to_the_last() {
-    let temp = tempfile::tempdir().unwrap();
-    let store = open(temp.path());
+/// A second one, for tests that run single steps of a pass.
+fn reclaimer(store: &RocksDbStore) -> Reclaimer {
     let queue = store.commit_queue(store.generation()).unwrap();
     let engine = store
         .with_engine(|engine| {
@@ -168,16 +185,152 @@ fn a_walk_kept_its_processor_from_the_first_key_to_the_last() {
             })
         })
         .unwrap();
-    let (db, reclaimer) = (engine.db.clone(), Reclaimer::new(Arc::new(engine), queue));
+    Reclaimer::new(Arc::new(engine), queue)
+}
+
+pub(super) fn with_pass<T>(store: &RocksDbStore, step: impl FnOnce(&mut Pass<'_>) -> T) -> T {
+    let reclaimer = reclaimer(store);
+    step(&mut Pass::new(&reclaimer, &mut History::default(), &(store, &*reclaimer.engine.db), SHORT))
+}
+
+#[test]
+fn a_walk_kept_its_processor_from_the_first_key_to_the_last() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let db = store.with_engine(|engine| Ok(engine.db.clone())).unwrap();
     let family = class_family(&db, LogClass::Hours1);
     (0..3 * STRIDE as i64).for_each(|offset| db.put_cf(&family, key(offset), b"small").unwrap());
     let taken_after = |taken| {
-        let mut pauses = Pauses { taken };
-        reclaimer.count(SegmentId::FIRST_JOURNAL, &(&*store, &*db), &mut pauses).unwrap();
-        pauses.taken
+        with_pass(&store, |pass| {
+            pass.pauses = Pauses { taken };
+            pass.count(SegmentId::FIRST_JOURNAL).unwrap();
+            pass.pauses.taken
+        })
     };
     assert!(taken_after(Duration::ZERO) >= 3 * PAUSE);
     assert_eq!(taken_after(PAUSES_MAX), PAUSES_MAX, "a large index does not hold space for longer");
+}
+
+#[test]
+fn a_shortage_frees_little_and_young_garbage_but_copies_no_hard_linked_segment() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let [kept, gone] = [(); 2].map(|()| directory.get_or_create(new_partition(), LogClass::Hours256).unwrap());
+    append(&kept, 40, 100_000);
+    append(&gone, 2, 100_000);
+    let written = kept.read(0, 40, EVERYTHING).unwrap().batches;
+    directory.delete(&gone.topic_id_partition()).unwrap();
+    store.reclaim().unwrap();
+    let before = stored(temp.path());
+    assert!(before > 4_200_000 && !store.wants_to_reclaim());
+
+    let backup = temp.path().join("backup");
+    fs::hard_link(files_ending(temp.path(), "journal").first().unwrap(), &backup).unwrap();
+    store.set_space_pressure(SHORT);
+    assert!(store.wants_to_reclaim());
+    store.reclaim().unwrap();
+    assert!(files_ending(temp.path(), "moved").is_empty() && !store.wants_to_reclaim());
+
+    fs::remove_file(backup).unwrap();
+    store.reclaim().unwrap();
+    assert!(stored(temp.path()) < before - 190_000);
+    store.reclaim().unwrap();
+    assert!(!store.wants_to_reclaim(), "nothing is left to copy");
+    assert!(kept.read(0, 40, EVERYTHING).unwrap().batches == written);
+}
+
+#[test]
+fn a_segment_larger_than_the_budget_is_relocated_in_parts_that_each_free_what_they_take() {
+    let shared = Shared::new();
+    let segment = files_ending(shared.temp.path(), "journal").pop_first().unwrap();
+    let relocate = |budget| {
+        let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget, rate: RATE_MIN };
+        with_pass(&shared.store, |pass| pass.relocate(portion)).unwrap()
+    };
+    assert!(!relocate(99_000), "not one batch fits");
+    for batches_left in [13, 6] {
+        assert!(relocate(750_000));
+        assert_eq!((segment.metadata().unwrap().len() / 100_000, shared.megabytes()), (batches_left, 2));
+        shared.assert_all_is_kept();
+    }
+    let image = tempfile::tempdir().unwrap();
+    shared.store.with_engine(|engine| engine.db.disable_file_deletions().map_err(store_error)).unwrap();
+    copy(shared.temp.path(), image.path());
+    assert_eq!(recovered(image.path(), shared.kept.topic_id_partition()), (false, 20));
+    assert!(relocate(750_000) && !segment.exists());
+    shared.assert_all_is_kept();
+}
+
+#[test]
+fn a_shortage_purges_a_table_of_which_less_than_a_tenth_is_deleted() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    log.set_durability(Durability::Os).unwrap();
+    append(&log, 6000, 400);
+    store.reclaim().unwrap();
+    let bytes = || tables(&store, LogClass::Hours1).iter().map(|table| table.size).sum::<usize>();
+    let (before, written) = (bytes(), log.read(500, 6000, EVERYTHING).unwrap().batches);
+    log.advance_log_start(500).unwrap();
+    log.when_written().blocking_recv().unwrap().unwrap();
+    // A crash could undo a deletion that is not flushed.
+    let is_deleted = |offset| with_pass(&store, |pass| pass.is_deleted(LogClass::Hours1.column_family())(&key(offset)));
+    assert!(!is_deleted(499));
+    store.reclaim().unwrap();
+    assert!(is_deleted(499) && !is_deleted(500) && bytes() >= before);
+
+    store.set_space_pressure(SHORT);
+    store.reclaim().unwrap();
+    assert!(bytes() < before - 500 * 400, "{} of {before}", bytes());
+    assert!(log.read(500, 6000, EVERYTHING).unwrap().batches == written);
+}
+
+#[test]
+fn tables_of_tombstones_and_of_live_keys_do_not_accumulate() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let count = |class| {
+        store.with_engine(|engine| engine.db.wait_for_compact(&Default::default()).map_err(store_error)).unwrap();
+        tables(&store, class).len()
+    };
+    let emptied = directory.get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    let growing = directory.get_or_create(new_partition(), LogClass::Infinite).unwrap();
+    for round in 1..=4 * SMALL_TABLES_MAX {
+        append(&emptied, 1, 1000);
+        emptied.advance_log_start(round as i64).unwrap();
+        store.reclaim().unwrap();
+        assert!(count(LogClass::Hours1) <= 2 * SMALL_TABLES_MAX);
+    }
+    for _ in 0..4 * SMALL_TABLES_MAX {
+        append(&growing, 1, 1000);
+        store.with_engine(Engine::checkpoint).unwrap();
+        store.merge_tables().unwrap();
+        assert!(count(LogClass::Infinite) <= 2 * SMALL_TABLES_MAX);
+    }
+    assert_eq!(growing.read(0, i64::MAX, EVERYTHING).unwrap().batches.len(), 4 * SMALL_TABLES_MAX);
+}
+
+#[test]
+fn small_files_of_relocated_batches_do_not_accumulate() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let directory = logs(&store);
+    let fast = directory.get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    let slow = [LogClass::Hours256, LogClass::Longer, LogClass::Infinite]
+        .map(|class| directory.get_or_create(new_partition(), class).unwrap());
+    for round in 1..=12 {
+        slow.iter().for_each(|log| append(log, 1, 1000));
+        append(&fast, 1, 200_000);
+        fast.advance_log_start(round).unwrap();
+        for pressure in [SHORT, AMPLE] {
+            store.set_space_pressure(pressure);
+            store.reclaim().unwrap();
+        }
+        assert!((1..SMALL_FILES_MAX).contains(&files_ending(temp.path(), "moved").len()));
+    }
+    assert!(slow.iter().all(|log| log.read(0, 12, EVERYTHING).unwrap().batches.len() == 12));
 }
 
 /// So many of each: live and garbage in MiB, and whether they are old.
@@ -187,7 +340,7 @@ fn files(kinds: &[(usize, u64, u64, bool)], index: u64) -> Files {
     let sealed: Vec<File> = each
         .map(|(_, live, garbage, is_old)| {
             let age = if is_old { AGE_MIN } else { Duration::ZERO };
-            File { id: ids.next().unwrap(), bytes: (live + garbage) * MIB, live: live * MIB, age }
+            File { id: ids.next().unwrap(), bytes: (live + garbage) * MIB, live: live * MIB, age, is_linked: false }
         })
         .collect();
     Files { live: index * MIB + sealed.iter().map(|file| file.live).sum::<u64>(), sealed, index: index * MIB }
@@ -205,11 +358,31 @@ fn garbage_is_too_much_above_a_quarter_of_all_that_lives() {
 
 #[test]
 fn a_portion_is_of_the_emptiest_old_files_and_fits_the_disk() {
-    let chosen = |kinds: &[_], index, room| files(kinds, index).portion(room * MIB).len();
+    let chosen = |kinds: &[_], index, budget: u64| {
+        files(kinds, index).choose(4 * budget * MIB, AMPLE, &mut BTreeSet::new()).unwrap().segments.len()
+    };
     assert_eq!(chosen(&[(100, 24, 8, true)], 0, 9000), 11);
     assert_eq!(chosen(&[(100, 24, 8, true)], 480, 9000), 20, "as much as the index");
     assert_eq!(chosen(&[(3, 1, 31, true), (9, 1, 31, false), (2, 30, 2, true)], 0, 9000), 3, "none young or full");
     assert_eq!(chosen(&[(100, 24, 8, true), (30, 1, 31, true)], 0, 30), 30, "the emptiest first");
     assert_eq!(chosen(&[(9, 12, 52, true), (9, 2, 6, true)], 0, 10), 5, "small ones, where the emptiest do not fit");
-    assert_eq!([50, 20].map(|room| chosen(&[(100, 24, 8, true)], 0, room)), [2, 0]);
+    assert_eq!([50, 20].map(|room| chosen(&[(100, 24, 8, true)], 0, room)), [2, 1], "a part of one, where none fits");
+}
+
+#[test]
+fn the_garbage_of_a_shortage_is_collected_after_it_without_causing_another() {
+    let mut backlog = BTreeSet::new();
+    let mut chosen = |kinds: &[_], pressure| {
+        let portion = files(kinds, 0).choose(1000 * MIB, pressure, &mut backlog);
+        portion.map(|portion| (portion.segments.len(), portion.budget / MIB))
+    };
+    let (two, three) = ([(2, 60, 4, false)], [(3, 60, 4, false)]);
+    assert_eq!(chosen(&two, AMPLE), None);
+    assert_eq!(chosen(&two, SHORT), Some((2, 250)));
+    assert_eq!(chosen(&three, AMPLE), Some((2, 250)), "not the garbage that came later");
+    assert_eq!(chosen(&three, SpacePressure { refused_below: 930 * MIB, ..AMPLE }), Some((1, 70)));
+    assert_eq!(chosen(&three, SpacePressure { refused_below: 1000 * MIB, ..AMPLE }), None);
+    assert_eq!(chosen(&[(2, 100, 1, false)], SHORT), Some((2, 250)), "however little it frees");
+    assert_eq!(chosen(&[(2, 100, 1, false)], AMPLE), None, "but only during the shortage");
+    assert_eq!(chosen(&[(2, 60, 0, true)], SHORT), None, "nothing to gain");
 }

@@ -1,0 +1,190 @@
+//! RocksDB calls that the `rocksdb` crate does not wrap: iteration over chosen tables, and
+//! compaction of chosen tables.
+#![allow(unsafe_code)]
+
+use super::super::super::error::StorageError;
+use super::super::write_batch::Database;
+use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, CompactionDecision, Options};
+use librocksdb_sys as sys;
+use std::cell::RefCell;
+use std::ffi::{CStr, CString, c_char, c_void};
+use std::marker::PhantomData;
+use std::{ptr, slice};
+
+/// Largest output table of [`compact_tables`]: RocksDB's default target size.
+const TABLE_BYTES_MAX: u64 = 64 << 20;
+
+/// The tables, by file number, whose keys an iterator returns. Memtables and the range tombstones
+/// of all tables apply either way.
+#[derive(Clone, Copy)]
+pub enum TableFilter<'a> {
+    Except(&'a [u64]),
+    Only(&'a [u64]),
+}
+
+/// What a [`Cursor`] reads.
+pub struct Scope<'a> {
+    pub tables: TableFilter<'a>,
+    /// Exclusive upper bound.
+    pub end: Option<&'a [u8]>,
+    /// Also returns keys that a range tombstone covers, and therefore reads every block.
+    pub includes_deleted: bool,
+}
+
+/// A key and its value.
+pub type Entry<'a> = (&'a [u8], &'a [u8]);
+
+/// A forward iterator that verifies checksums and does not fill the block cache.
+pub struct Cursor<'a> {
+    iterator: *mut sys::rocksdb_iterator_t,
+    options: *mut sys::rocksdb_readoptions_t,
+    borrowed: PhantomData<(&'a Database, &'a Scope<'a>)>,
+}
+
+impl<'a> Cursor<'a> {
+    /// Positioned at the first key at or after `start`.
+    pub fn at(db: &'a Database, family: &impl AsColumnFamilyRef, scope: &'a Scope<'a>, start: &[u8]) -> Self {
+        // SAFETY: RocksDB keeps pointers to the database, the bound and the filter, which are all
+        // borrowed for `'a`. It copies `start`. `drop` destroys both new handles.
+        unsafe {
+            let options = sys::rocksdb_readoptions_create();
+            sys::rocksdb_readoptions_set_fill_cache(options, 0);
+            sys::rocksdb_readoptions_set_ignore_range_deletions(options, scope.includes_deleted.into());
+            if let Some(end) = scope.end {
+                sys::rocksdb_readoptions_set_iterate_upper_bound(options, end.as_ptr().cast(), end.len());
+            }
+            let filter = ptr::from_ref(&scope.tables).cast_mut().cast();
+            sys::rocksdb_readoptions_set_table_filter(options, filter, None, Some(includes_table));
+            let iterator = sys::rocksdb_create_iterator_cf(db.as_raw_ptr(), options, family.inner());
+            sys::rocksdb_iter_seek(iterator, start.as_ptr().cast(), start.len());
+            Self { iterator, options, borrowed: PhantomData }
+        }
+    }
+
+    /// The current key and value, or `None` at the end.
+    pub fn entry(&self) -> Result<Option<Entry<'_>>, StorageError> {
+        // SAFETY: key and value are read only from a valid iterator. They stay in place until it
+        // moves, which takes `&mut self`.
+        unsafe {
+            if sys::rocksdb_iter_valid(self.iterator) == 0 {
+                let mut error = ptr::null_mut();
+                sys::rocksdb_iter_get_error(self.iterator, &raw mut error);
+                return take_error(error).map(|()| None);
+            }
+            let (mut key_length, mut value_length) = (0, 0);
+            let key = sys::rocksdb_iter_key(self.iterator, &raw mut key_length);
+            let value = sys::rocksdb_iter_value(self.iterator, &raw mut value_length);
+            Ok(Some((slice::from_raw_parts(key.cast(), key_length), slice::from_raw_parts(value.cast(), value_length))))
+        }
+    }
+
+    /// Moves to the next key, if there is a current one.
+    pub fn advance(&mut self) {
+        // SAFETY: only a valid iterator is moved.
+        unsafe {
+            if sys::rocksdb_iter_valid(self.iterator) != 0 {
+                sys::rocksdb_iter_next(self.iterator);
+            }
+        }
+    }
+}
+
+impl Drop for Cursor<'_> {
+    fn drop(&mut self) {
+        // SAFETY: both handles are ours. The iterator refers to the options, so it goes first.
+        unsafe {
+            sys::rocksdb_iter_destroy(self.iterator);
+            sys::rocksdb_readoptions_destroy(self.options);
+        }
+    }
+}
+
+unsafe extern "C" fn includes_table(filter: *mut c_void, table: *const sys::rocksdb_table_properties_t) -> u8 {
+    // SAFETY: `filter` is the pointer from `Cursor::at`, and RocksDB passes live properties.
+    let (filter, number) =
+        unsafe { (*filter.cast::<TableFilter<'_>>(), sys::rocksdb_table_properties_orig_file_number(table)) };
+    u8::from(match filter {
+        TableFilter::Except(numbers) => !numbers.contains(&number),
+        TableFilter::Only(numbers) => numbers.contains(&number),
+    })
+}
+
+/// Converts and frees an error message.
+///
+/// # Safety
+///
+/// `error` is null, or a string that RocksDB allocated and that is not used afterwards.
+unsafe fn take_error(error: *mut c_char) -> Result<(), StorageError> {
+    if error.is_null() {
+        return Ok(());
+    }
+    // SAFETY: by this function's contract.
+    let text = unsafe {
+        let text = CStr::from_ptr(error).to_string_lossy().into_owned();
+        sys::rocksdb_free(error.cast());
+        text
+    };
+    Err(if text.starts_with("Corruption") {
+        StorageError::Corrupt(text.into())
+    } else {
+        StorageError::Offline(text.into())
+    })
+}
+
+/// Returns whether a compaction may drop a key.
+pub type DropKey = Box<dyn Fn(&[u8]) -> bool>;
+
+thread_local! {
+    /// Set while this thread is in [`compact_tables`], which RocksDB runs on the calling thread.
+    static DROP_KEY: RefCell<Option<DropKey>> = const { RefCell::new(None) };
+}
+
+/// Lets [`compact_tables`] drop keys of a column family. Other compactions keep every key.
+pub fn install_compaction_filter(options: &mut Options) {
+    options.set_compaction_filter("rookery.deleted-keys", |_, key: &[u8], _: &[u8]| {
+        match DROP_KEY.with_borrow(|drop_key| drop_key.as_ref().is_some_and(|drop_key| drop_key(key))) {
+            true => CompactionDecision::Remove,
+            false => CompactionDecision::Keep,
+        }
+    });
+    // With a filter, RocksDB would rewrite every table once a month.
+    options.set_periodic_compaction_seconds(0);
+}
+
+/// Rewrites adjacent tables of one level into that level. Flushes nothing. Fails without effect if
+/// another compaction has taken one of them. **Blocks.**
+pub fn compact_tables(
+    db: &Database,
+    family: &impl AsColumnFamilyRef,
+    level: i32,
+    numbers: &[u64],
+    drop_key: Option<DropKey>,
+) -> Result<(), StorageError> {
+    let name = |number| CString::new(format!("/{number:06}.sst")).expect("digits are not NUL");
+    let names: Vec<CString> = numbers.iter().map(name).collect();
+    let names: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();
+    DROP_KEY.set(drop_key);
+    // SAFETY: all handles and names outlive the call. The null pointers are optional outputs.
+    let compacted = unsafe {
+        let options = sys::rocksdb_compaction_options_create();
+        sys::rocksdb_compaction_options_set_output_file_size_limit(options, TABLE_BYTES_MAX);
+        let mut error = ptr::null_mut();
+        sys::rocksdb_compact_files_cf(
+            db.as_raw_ptr(),
+            family.inner(),
+            options,
+            names.as_ptr(),
+            names.len(),
+            level,
+            0,
+            ptr::null_mut(),
+            ptr::null_mut(),
+            ptr::null_mut(),
+            &raw mut error,
+        );
+        sys::rocksdb_compaction_options_destroy(options);
+        take_error(error)
+    };
+    DROP_KEY.set(None);
+    compacted
+}

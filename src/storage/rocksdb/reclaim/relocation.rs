@@ -1,0 +1,161 @@
+//! Copies the live batches out of segments, log by log, and removes the segments.
+//!
+//! If a segment holds more than the budget allows, only the batches at its end are copied, and the
+//! file is shortened. That returns at least the space that the copies took, so repeated passes
+//! empty a segment with any free space that fits a few batches.
+
+use super::super::super::error::StorageError;
+use super::super::super::log_class::LogClass;
+use super::super::super::log_store::Durability;
+use super::super::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
+use super::super::witness::io_error;
+use super::super::writer::Move;
+use super::selection::Portion;
+use super::{MIB, Pass};
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+/// Bytes copied with one sync.
+const PIECE: u64 = MIB;
+/// Locations changed in one commit.
+const MOVES: usize = 512;
+/// After a segment could not be read.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// The batches to copy, for each retention class.
+type Moves = Vec<(LogClass, Vec<Move>)>;
+
+impl Pass<'_> {
+    /// Returns `false` if the budget does not fit one batch.
+    pub(super) fn relocate(&mut self, mut portion: Portion) -> Result<bool, StorageError> {
+        let mut moves = self.list_moves(&mut portion)?;
+        let kept_end = if portion.segments.len() == 1 { keep_to_budget(&mut moves, portion.budget) } else { None };
+        if kept_end.is_some() && moves.iter().all(|(_, moves)| moves.is_empty()) {
+            tracing::warn!(budget = portion.budget, "too little free space to relocate records: free some on the disk");
+            return Ok(false);
+        }
+        if self.pressure.is_short {
+            tracing::info!(segments = portion.segments.len(), "the disk is short of space: relocating live records");
+        }
+        for (class, mut moves) in moves {
+            for file in up_to(SEGMENT_BYTES, &mut moves) {
+                self.copy(file, &portion)?;
+                for moves in file.chunks(MOVES).map(<[Move]>::to_vec) {
+                    self.reclaimer.queue.run(move |writer| writer.relocate(class, &moves))??;
+                }
+            }
+        }
+        self.checkpoint()?;
+        for id in portion.segments {
+            match kept_end {
+                Some(end) => self.engine.segments.shorten(id, end).map_err(io_error)?,
+                None => self.remove(id)?,
+            }
+        }
+        Ok(true)
+    }
+
+    /// Lists the live batches of a portion. Drops the segments that a damaged table holds in place.
+    fn list_moves(&mut self, portion: &mut Portion) -> Result<Moves, StorageError> {
+        let mut all = Moves::new();
+        for class in LogClass::ALL {
+            let family = class.column_family();
+            let mut moves = Vec::new();
+            self.walk(family, |key, from| {
+                if portion.segments.contains(&from.segment) {
+                    moves.push(Move { key: key.into(), from, to: from });
+                }
+            })?;
+            if self.damaged.contains(family) {
+                // The commit thread has to look up each key, which a newer damaged block prevents.
+                let handle = self.family(family);
+                for one in moves.iter().filter(|one| self.engine.db.get_pinned_cf(&handle, &one.key).is_err()) {
+                    portion.segments.remove(&one.from.segment);
+                    self.history.retry_at.insert(one.from.segment, Instant::now() + RETRY_AFTER);
+                }
+            }
+            all.push((class, moves));
+        }
+        portion.segments.retain(|id| !self.pinned.contains(id));
+        for (_, moves) in &mut all {
+            moves.retain(|one| portion.segments.contains(&one.from.segment));
+        }
+        Ok(all)
+    }
+
+    /// Into one new segment, which is on disk afterwards; notes where.
+    fn copy(&mut self, moves: &mut [Move], portion: &Portion) -> Result<(), StorageError> {
+        let segments = &self.engine.segments;
+        let newest = segments.list().map_err(io_error)?.into_iter().rfind(|segment| !segment.id.is_journal());
+        let id = newest.map_or(SegmentId::FIRST_MOVED, |newest| newest.id.next());
+        let file = segments.create(id).map_err(io_error)?;
+        self.fill(id, file, moves, portion).inspect_err(|_| {
+            // It may hold the last free blocks; if it stays, the next pass finds it.
+            let _ = segments.remove(id);
+        })
+    }
+
+    fn fill(
+        &mut self,
+        id: SegmentId,
+        mut file: Appender,
+        moves: &mut [Move],
+        portion: &Portion,
+    ) -> Result<(), StorageError> {
+        let (segments, begin) = (&self.engine.segments, Instant::now());
+        for piece in up_to(PIECE, moves) {
+            self.go_on()?;
+            // At least four times the budget was free at the start, so other writers took the rest.
+            if self.free()? < portion.budget {
+                return Err(StorageError::DiskFull("the disk filled up during a relocation".into()));
+            }
+            let mut batches = Vec::new();
+            for of_one in piece.chunk_by(|one, other| one.from.segment == other.from.segment) {
+                let from: Vec<Location> = of_one.iter().map(|one| one.from).collect();
+                let read = segments.reader().read(&from).inspect_err(|_| {
+                    self.history.retry_at.insert(from[0].segment, Instant::now() + RETRY_AFTER);
+                });
+                batches.extend(read.map_err(io_error)?);
+            }
+            let mut offset = file.len();
+            for (one, batch) in piece.iter_mut().zip(&batches) {
+                one.to = Location::of(batch, id, offset);
+                offset += batch.len() as u64;
+            }
+            metrics::counter!("rookery_storage_relocated_bytes_total").increment(offset - file.len());
+            file.append(batches.iter().map(|batch| &batch[..]), Durability::Fsync).map_err(io_error)?;
+            std::thread::sleep(Duration::from_secs_f64(offset as f64 / portion.rate).saturating_sub(begin.elapsed()));
+        }
+        Ok(())
+    }
+}
+
+/// Of the moves out of one segment, keeps the last in the file that fit the budget. Returns where
+/// the batches that stay end, if any stay.
+fn keep_to_budget(moves: &mut Moves, mut budget: u64) -> Option<u64> {
+    let mut locations: Vec<Location> = moves.iter().flat_map(|(_, moves)| moves).map(|one| one.from).collect();
+    locations.sort_unstable_by_key(|location| Reverse(location.range().end));
+    let last_kept = locations.iter().find(|location| {
+        let fits = u64::from(location.length) <= budget;
+        budget = budget.saturating_sub(location.length.into());
+        !fits
+    })?;
+    let end = last_kept.range().end;
+    for (_, moves) in moves {
+        moves.retain(|one| one.from.range().end > end);
+    }
+    Some(end)
+}
+
+/// In parts, each of which ends with the batch that brings it to so many bytes.
+fn up_to(bytes: u64, moves: &mut [Move]) -> impl Iterator<Item = &mut [Move]> {
+    let mut sum = 0;
+    moves.chunk_by_mut(move |last, _| {
+        sum += u64::from(last.from.length);
+        let goes_on = sum < bytes;
+        if !goes_on {
+            sum = 0;
+        }
+        goes_on
+    })
+}

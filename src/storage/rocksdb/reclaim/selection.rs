@@ -1,0 +1,162 @@
+//! Chooses the segments to relocate. Does no I/O.
+//!
+//! A journal segment holds batches of every log, so one log that stays keeps the space of those
+//! that go early: a shorter retention, a deleted topic, a reassigned replica, DeleteRecords. The
+//! first rule that applies decides, and takes the emptiest segments first:
+//!
+//! | when | segments | why |
+//! |---|---|---|
+//! | the disk is short of space | all with garbage | writes are refused |
+//! | garbage exceeds a quarter of the live data | old ones with that much garbage | at most four bytes are copied for each one freed |
+//! | a shortage has ended | those that had garbage then | otherwise writes would soon be refused again |
+//! | there are many small files | those | each relocation and each start adds some |
+//!
+//! Copies take at most a quarter of the free space. Under the last two rules they also leave enough
+//! for writes to go on. If no segment fits, the emptiest is relocated in parts.
+
+use super::super::super::disk_space::SpacePressure;
+use super::super::super::log_class::LogClass;
+use super::super::journal::{SEGMENT_BYTES, SegmentId};
+use super::{MIB, PORTION};
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The disk holds a quarter more than what lives, at most.
+pub(super) const LIVE_PER_GARBAGE: u64 = 4;
+/// Less garbage is not worth copies, nor a pass of its own.
+pub(super) const GARBAGE_MIN: u64 = 16 * MIB;
+/// Less garbage in one file is left even on a full disk: a file's padding can be half of this.
+pub(super) const FILE_GARBAGE_MIN: u64 = 128 << 10;
+/// Younger files are left alone for two retention checks. Leaders cut their logs one after the
+/// other, so a file that is half dead may soon be all dead.
+pub(super) const AGE_MIN: Duration = Duration::from_secs(20);
+/// Bytes relocated per second with just too much garbage. It grows with the square of the garbage.
+pub(super) const RATE_MIN: f64 = 16.0 * MIB as f64;
+/// Bytes relocated per second, at least, while the disk is short of space.
+const RATE_WHEN_SHORT: f64 = 64.0 * MIB as f64;
+/// The free space divided by this is the budget of a relocation.
+const FREE_PER_BUDGET: u64 = 4;
+/// After a shortage, at most this many bytes are copied for each one freed.
+const BACKLOG_LIVE_PER_GARBAGE: u64 = 64;
+/// The number of small files that starts a merge.
+pub(super) const SMALL_FILES_MAX: usize = 16;
+
+/// A sealed segment.
+#[derive(Clone, Copy)]
+pub(super) struct File {
+    pub id: SegmentId,
+    pub bytes: u64,
+    /// Bytes that the index points to.
+    pub live: u64,
+    pub age: Duration,
+    /// Whether it has another hard link.
+    pub is_linked: bool,
+}
+
+impl File {
+    fn garbage(&self) -> u64 {
+        self.bytes.saturating_sub(self.live)
+    }
+
+    fn by_what_lives(&self, other: &Self) -> Ordering {
+        (u128::from(self.live) * u128::from(other.bytes)).cmp(&(u128::from(other.live) * u128::from(self.bytes)))
+    }
+
+    /// A small store seals its journal segments early, and they usually expire whole. So only tiny
+    /// ones count.
+    fn is_small(&self) -> bool {
+        if self.id.is_journal() { self.bytes < MIB && self.age >= AGE_MIN } else { self.bytes < SEGMENT_BYTES / 4 }
+    }
+}
+
+/// The work of one relocation.
+pub(super) struct Portion {
+    pub segments: BTreeSet<SegmentId>,
+    /// Bytes that the copies may take. Only a portion of one segment can have more live bytes.
+    pub budget: u64,
+    /// Bytes per second.
+    pub rate: f64,
+}
+
+/// What a store has on the disk.
+pub(super) struct Files {
+    pub sealed: Vec<File>,
+    /// Bytes of all batches, and of the index.
+    pub live: u64,
+    /// Bytes of its tables: keys, and small batches.
+    pub index: u64,
+}
+
+impl Files {
+    /// In files that are at least so old.
+    pub fn garbage(&self, age: Duration) -> u64 {
+        self.sealed.iter().filter(|file| file.age >= age).map(File::garbage).sum()
+    }
+
+    pub fn has_too_much(&self, age: Duration) -> bool {
+        self.garbage(age) >= GARBAGE_MIN && self.garbage(age) * LIVE_PER_GARBAGE > self.live
+    }
+
+    /// Bytes a second to relocate.
+    pub fn rate(&self) -> f64 {
+        RATE_MIN * ((self.garbage(AGE_MIN) * LIVE_PER_GARBAGE) as f64 / self.live.max(1) as f64).max(1.0).powi(2)
+    }
+
+    /// Takes files off the list, and returns their garbage in bytes.
+    pub fn set_aside(&mut self, is_excluded: impl Fn(&File) -> bool) -> u64 {
+        self.sealed.extract_if(.., |file| is_excluded(file)).map(|file| file.garbage()).sum()
+    }
+
+    /// Applies the rules above with `free` bytes available, and updates a shortage's `backlog`.
+    pub fn choose(&self, free: u64, pressure: SpacePressure, backlog: &mut BTreeSet<SegmentId>) -> Option<Portion> {
+        let has_garbage = |file: &File| file.garbage() >= FILE_GARBAGE_MIN;
+        let worthwhile = self.sealed.iter().filter(|file| has_garbage(file));
+        let worthwhile = worthwhile.filter(|file| file.garbage() * BACKLOG_LIVE_PER_GARBAGE > file.live);
+        *backlog = worthwhile.map(|file| file.id).filter(|id| pressure.is_short || backlog.contains(id)).collect();
+
+        let budget = free / FREE_PER_BUDGET;
+        if pressure.is_short {
+            let portion = self.emptiest(has_garbage, budget)?;
+            return Some(Portion { rate: portion.rate.max(RATE_WHEN_SHORT), ..portion });
+        }
+        if self.has_too_much(AGE_MIN) {
+            let is_wasteful = |file: &File| file.age >= AGE_MIN && file.garbage() * LIVE_PER_GARBAGE > file.live;
+            return self.emptiest(is_wasteful, budget);
+        }
+        let budget = Some(budget.min(pressure.usable(free))).filter(|budget| *budget >= MIB)?;
+        self.emptiest(|file| backlog.contains(&file.id), budget).or_else(|| self.smallest(budget))
+    }
+
+    fn emptiest(&self, is_candidate: impl Fn(&File) -> bool, budget: u64) -> Option<Portion> {
+        let mut files: Vec<&File> = self.sealed.iter().filter(|file| is_candidate(file)).collect();
+        files.sort_by(|one, other| one.by_what_lives(other));
+        let mut portion = self.fitting(&files, budget);
+        if portion.segments.is_empty() {
+            portion.segments.insert(files.first()?.id);
+        }
+        Some(portion)
+    }
+
+    fn smallest(&self, budget: u64) -> Option<Portion> {
+        let mut files: Vec<&File> = self.sealed.iter().filter(|file| file.is_small()).collect();
+        files.sort_by_key(|file| file.live);
+        let portion = self.fitting(&files, budget);
+        // A relocation may write a small file for each class, and has to end with fewer.
+        (files.len() >= SMALL_FILES_MAX && portion.segments.len() > LogClass::ALL.len()).then_some(portion)
+    }
+
+    /// The first files that fit the budget, up to a [`PORTION`] of live bytes. With a larger index
+    /// it is as much as the index, because each relocation walks through that.
+    fn fitting(&self, files: &[&File], budget: u64) -> Portion {
+        let mut segments = BTreeSet::new();
+        let mut live = 0;
+        for file in files {
+            if live < PORTION.max(self.index) && live + file.live <= budget {
+                live += file.live;
+                segments.insert(file.id);
+            }
+        }
+        Portion { segments, budget, rate: self.rate() }
+    }
+}

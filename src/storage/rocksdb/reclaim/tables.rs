@@ -1,0 +1,209 @@
+//! Compacts the index where RocksDB would not.
+//!
+//! | when | what |
+//! |---|---|
+//! | a tenth of a column family's keys is deleted | the column family is compacted |
+//! | the same, but the disk has no space for that, or one of its tables is damaged | each table of which a tenth is deleted is purged |
+//! | the disk is short of space | each table with deleted keys is purged |
+//! | many small tables lie side by side | they are merged |
+//!
+//! A **purge** rewrites one table without its deleted keys, so it needs space for only that table.
+//! The tombstones are in other tables, so a compaction filter looks up each key. It drops a key
+//! only if the flushed index does not have it: no crash can undo that deletion.
+//!
+//! Small tables accumulate because RocksDB moves a table that overlaps no other to the next level
+//! unchanged, and the keys and tombstones of a log only ascend.
+//!
+//! A compaction that meets a damaged block takes the store offline, so purges and merges read their
+//! input first and leave damaged tables alone.
+
+use super::super::super::error::StorageError;
+use super::super::commit::store_error;
+use super::super::write_batch::family_names;
+use super::damaged_block::table_number;
+use super::ffi::{self, DropKey, Scope, TableFilter};
+use super::selection::{AGE_MIN, FILE_GARBAGE_MIN};
+use super::walk::LiveKeys;
+use super::{MIB, PORTION, Pass, TABLE_BYTES};
+use ::rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions, ReadTier};
+use std::time::Duration;
+
+/// Smaller tables are merged.
+const SMALL_TABLE: u64 = 8 * MIB;
+/// The number of adjacent small tables that starts a merge.
+pub(super) const SMALL_TABLES_MAX: usize = 8;
+/// Bytes of the point tombstone that a purge leaves for a key above the last level.
+const TOMBSTONE_BYTES: u64 = 16;
+
+/// Adjacent tables of one level.
+#[derive(Clone)]
+struct TableRun {
+    level: i32,
+    numbers: Vec<u64>,
+    bytes: u64,
+    /// Entries that are not tombstones.
+    values: u64,
+    first_key: Vec<u8>,
+    last_key: Vec<u8>,
+}
+
+impl TableRun {
+    fn of(table: &LiveFile) -> Option<Self> {
+        Some(Self {
+            level: table.level,
+            numbers: vec![table_number(&table.name)?],
+            bytes: table.size as u64,
+            values: table.num_entries.saturating_sub(table.num_deletions),
+            first_key: table.start_key.clone()?,
+            last_key: table.end_key.clone()?,
+        })
+    }
+
+    fn join(mut self, other: Self) -> Self {
+        self.numbers.extend(other.numbers);
+        Self {
+            bytes: self.bytes + other.bytes,
+            values: self.values + other.values,
+            first_key: self.first_key.min(other.first_key),
+            last_key: self.last_key.max(other.last_key),
+            ..self
+        }
+    }
+
+    /// Level 0 grows only where RocksDB's own compaction is off. There, tables of any size are
+    /// merged, which brings keys and their tombstones together.
+    fn is_mergeable(&self) -> bool {
+        self.level == 0 || self.bytes < SMALL_TABLE * self.numbers.len() as u64
+    }
+
+    /// The more a merge in level 0 has to write, the longer it waits.
+    fn needs_merge(&self) -> bool {
+        let allowance = if self.level == 0 { self.bytes / SMALL_TABLE } else { 0 };
+        self.numbers.len() >= SMALL_TABLES_MAX + allowance as usize
+    }
+}
+
+/// The tables of a column family, in the smallest runs that RocksDB compacts: below level 0, tables
+/// that share a boundary key go together. Level 0 is listed newest first, other levels by key.
+fn compaction_units(tables: &[LiveFile], family: &str) -> Vec<TableRun> {
+    let tables = tables.iter().filter(|table| table.column_family_name == family);
+    let tables: Vec<TableRun> = tables.filter_map(TableRun::of).collect();
+    let units = tables.chunk_by(|one, next| one.level > 0 && one.level == next.level && one.last_key >= next.first_key);
+    units.filter_map(|unit| unit.iter().cloned().reduce(TableRun::join)).collect()
+}
+
+impl Pass<'_> {
+    /// Frees the space of a column family's deleted keys. Returns how soon there is more to do.
+    pub(super) fn compact(&mut self, family: &'static str, live: LiveKeys) -> Result<Option<Duration>, StorageError> {
+        let stored = self.number(family, "rocksdb.estimate-num-keys");
+        let is_worthwhile = stored * 9 / 10 > live.count;
+        let fits = live.bytes.min(self.number(family, TABLE_BYTES)) <= self.free()? / 2;
+        if is_worthwhile && fits && !self.damaged.contains(family) {
+            let mut options = CompactOptions::default();
+            // With a compaction filter, the default is to rewrite the whole last level.
+            options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
+            self.while_all_is_synced(|| {
+                // An error takes the store offline, which says why.
+                self.engine.db.compact_range_cf_opt(&self.family(family), None::<&[u8]>, None::<&[u8]>, &options);
+                Ok(())
+            })?;
+            return Ok(None);
+        }
+        if is_worthwhile || self.pressure.is_short { self.purge(family) } else { Ok(None) }
+    }
+
+    /// Purges a portion of the tables, emptiest first.
+    fn purge(&mut self, family: &'static str) -> Result<Option<Duration>, StorageError> {
+        let mut candidates = Vec::new();
+        for unit in compaction_units(&self.engine.db.live_files().map_err(store_error)?, family) {
+            let Some(live) = self.read_tables(family, &unit, false)? else { continue };
+            let deleted = unit.values.saturating_sub(live.count);
+            let share = deleted as f64 / unit.values.max(1) as f64;
+            if share * unit.bytes as f64 >= FILE_GARBAGE_MIN as f64 && (self.pressure.is_short || share >= 0.1) {
+                candidates.push((share, unit.bytes.min(live.bytes + deleted * TOMBSTONE_BYTES), unit));
+            }
+        }
+        candidates.sort_by(|one, other| other.0.total_cmp(&one.0));
+        let (mut written, mut next) = (0, None);
+        for (_, needed, unit) in candidates {
+            if written >= PORTION {
+                return Ok(Some(Duration::ZERO));
+            }
+            // A table cannot be purged in parts, so it may take more of the disk than a relocation.
+            let free = self.free()?;
+            if needed > self.pressure.usable(free).min(free / 4 * 3) {
+                if self.pressure.is_short {
+                    tracing::warn!(family, needed, free, "too little free space to purge deleted records from a table");
+                    next = Some(AGE_MIN);
+                }
+            } else if self.rewrite(family, &unit, Some(self.is_deleted(family)))? {
+                written += needed;
+            } else {
+                next = Some(AGE_MIN);
+            }
+        }
+        Ok(next)
+    }
+
+    /// Returns a test for keys that the flushed index does not have.
+    pub(super) fn is_deleted(&self, family: &'static str) -> DropKey {
+        let db = self.engine.db.clone();
+        let mut flushed = ReadOptions::default();
+        flushed.set_read_tier(ReadTier::Persisted);
+        Box::new(move |key| {
+            db.cf_handle(family).is_some_and(|family| matches!(db.get_pinned_cf_opt(&family, key, &flushed), Ok(None)))
+        })
+    }
+
+    /// Merges each long run of small tables, as far as the free space allows.
+    pub(super) fn merge_tables(&mut self) -> Result<(), StorageError> {
+        let tables = self.engine.db.live_files().map_err(store_error)?;
+        for family in family_names() {
+            let units = compaction_units(&tables, family);
+            let runs = units.split(|unit| !unit.is_mergeable() || self.is_damaged(unit));
+            let runs: Vec<&[TableRun]> =
+                runs.flat_map(|run| run.chunk_by(|one, next| one.level == next.level)).collect();
+            for run in runs {
+                let mut budget = self.free()? / 4;
+                let fitting =
+                    run.iter().take_while(|unit| budget.checked_sub(unit.bytes).map(|left| budget = left).is_some());
+                if let Some(run) = fitting.cloned().reduce(TableRun::join).filter(TableRun::needs_merge) {
+                    self.rewrite(family, &run, None)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn is_damaged(&self, run: &TableRun) -> bool {
+        run.numbers.iter().any(|number| self.history.damaged_tables.contains(number))
+    }
+
+    /// Counts the keys of a run. `None` if it is damaged.
+    fn read_tables(
+        &mut self,
+        family: &str,
+        run: &TableRun,
+        includes_deleted: bool,
+    ) -> Result<Option<LiveKeys>, StorageError> {
+        if self.is_damaged(run) {
+            return Ok(None);
+        }
+        let end = [&run.last_key[..], &[0]].concat();
+        let scope = Scope { tables: TableFilter::Only(&run.numbers), end: Some(&end), includes_deleted };
+        let mut keys = LiveKeys::default();
+        let damage = self.scan(family, &scope, &run.first_key, |key, value| keys.add(key, value))?;
+        Ok(damage.is_none().then_some(keys))
+    }
+
+    /// Returns whether the run was rewritten.
+    fn rewrite(&mut self, family: &str, run: &TableRun, drop_key: Option<DropKey>) -> Result<bool, StorageError> {
+        self.go_on()?;
+        if self.read_tables(family, run, true)?.is_none() {
+            return Ok(false);
+        }
+        let rewritten = ffi::compact_tables(&self.engine.db, &self.family(family), run.level, &run.numbers, drop_key);
+        // Either RocksDB's own compaction has the tables, or the store goes offline and logs why.
+        Ok(rewritten.inspect_err(|error| tracing::debug!(family, %error, "tables were not rewritten")).is_ok())
+    }
+}

@@ -1,0 +1,197 @@
+//! Walks through the index, and around its damaged blocks.
+//!
+//! A block that fails its checksum stops an iterator. It leaves a **gap**: the keys from the last
+//! one returned to the first one at which a seek no longer reads that block. Every location in the
+//! gap is accounted for:
+//!
+//! | a location in | is |
+//! |---|---|
+//! | another table, or a memtable | visited, by walking the gap without the damaged table |
+//! | the damaged block | pinned: `damaged_block` reads the segment numbers from the file |
+//! | a block that is illegible | pinned with all segments that existed when this open found it; the walk leaves out the rest of that table |
+//! | damage that names no table | pinned with all segments |
+//!
+//! The exception is a location whose own segment number is damaged. No read can reach that batch,
+//! so it is repaired from a replica like any other damaged batch.
+
+use super::super::super::error::StorageError;
+use super::super::journal::{Location, SegmentId};
+use super::super::witness::io_error;
+use super::ffi::{Cursor, Scope, TableFilter};
+use super::{Pass, damaged_block};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// Keys walked without a break: some 0.15 ms.
+pub(super) const STRIDE: u64 = 1024;
+/// After each stride: a walk takes a fifth of a processor.
+pub(super) const PAUSE: Duration = Duration::from_micros(500);
+/// In one pass, which is no later than that for them. They last for some three million keys.
+pub(super) const PAUSES_MAX: Duration = Duration::from_secs(2);
+/// Finding the end of a gap takes 96 seeks. Further damaged blocks count as illegible.
+const GAPS_MAX: usize = 64;
+/// All keys, read as big-endian numbers.
+const ALL_KEYS: Range<u128> = 0..1 << 96;
+/// The most that a table stores for an entry besides its key and value.
+const ENTRY_OVERHEAD: usize = 12;
+
+/// Of the walks of one pass.
+#[derive(Default)]
+pub(super) struct Pauses {
+    pub taken: Duration,
+}
+
+impl Pauses {
+    /// One more, unless there have been enough.
+    fn take(&mut self) {
+        if self.taken < PAUSES_MAX {
+            let begin = Instant::now();
+            std::thread::sleep(PAUSE);
+            self.taken += begin.elapsed();
+        }
+    }
+}
+
+/// The keys that a walk has visited.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LiveKeys {
+    pub count: u64,
+    /// What they take in a table, at most.
+    pub bytes: u64,
+}
+
+impl LiveKeys {
+    pub fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.count += 1;
+        self.bytes += (key.len() + value.len() + ENTRY_OVERHEAD) as u64;
+    }
+}
+
+impl Pass<'_> {
+    /// Visits every location of a retention class with its key, or pins the location's segment.
+    pub(super) fn walk(
+        &mut self,
+        family: &str,
+        mut visit: impl FnMut(&[u8], Location),
+    ) -> Result<LiveKeys, StorageError> {
+        let mut live = LiveKeys::default();
+        self.walk_range(family, ALL_KEYS, &[], &mut |key, value| {
+            live.add(key, value);
+            if let Some(location) = Location::decode(value) {
+                visit(key, location);
+            }
+        })?;
+        Ok(live)
+    }
+
+    /// Counts the keys of a column family that holds no locations, up to its first damaged block.
+    pub(super) fn count_keys(&mut self, family: &str) -> Result<LiveKeys, StorageError> {
+        let mut live = LiveKeys::default();
+        let scope = Scope { tables: TableFilter::Except(&[]), end: None, includes_deleted: false };
+        self.scan(family, &scope, &[], |key, value| live.add(key, value))?;
+        Ok(live)
+    }
+
+    /// Visits the entries of a scope from `start` on. If damage stops the scan, records the damage
+    /// and returns RocksDB's message.
+    pub(super) fn scan(
+        &mut self,
+        family: &str,
+        scope: &Scope<'_>,
+        start: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<Option<String>, StorageError> {
+        let mut cursor = Cursor::at(&self.engine.db, &self.family(family), scope, start);
+        let mut count = 0_u64;
+        loop {
+            match cursor.entry() {
+                Ok(Some((key, value))) => visit(key, value),
+                Ok(None) => return Ok(None),
+                Err(StorageError::Corrupt(damage)) => {
+                    self.damaged.note(family, &damage);
+                    self.history.damaged_tables.extend(damaged_block::table_number(&damage));
+                    return Ok(Some(damage.to_string()));
+                }
+                Err(error) => return Err(error),
+            }
+            count += 1;
+            if count.is_multiple_of(STRIDE) {
+                self.go_on()?;
+                self.pauses.take();
+            }
+            cursor.advance();
+        }
+    }
+
+    /// Walks a range of keys without the `skipped` tables.
+    fn walk_range(
+        &mut self,
+        family: &str,
+        mut keys: Range<u128>,
+        skipped: &[u64],
+        visit: &mut impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), StorageError> {
+        let end = (keys.end < ALL_KEYS.end).then(|| key_of(keys.end));
+        let end = end.as_ref().map(|end| &end[..]);
+        let scope = Scope { tables: TableFilter::Except(skipped), end, includes_deleted: false };
+        let mut gaps = 0;
+        while !keys.is_empty() {
+            let damage = self.scan(family, &scope, &key_of(keys.start), |key, value| {
+                keys.start = number_of(key).map_or(keys.start, |number| number + 1);
+                visit(key, value);
+            })?;
+            let Some(damage) = damage else { break };
+            let Some(table) = damaged_block::table_number(&damage).filter(|table| !skipped.contains(table)) else {
+                tracing::warn!(family, %damage, "the index is damaged in an unknown place: no segment can be freed");
+                let all = self.all_segments()?;
+                self.pinned.extend(all);
+                break;
+            };
+            gaps += 1;
+            let gap_end = match damaged_block::segments(self.engine.db.path(), &damage) {
+                Some(segments) if gaps <= GAPS_MAX => {
+                    self.pinned.extend(segments);
+                    self.end_of_gap(family, &scope, keys.clone(), &damage)
+                }
+                _ => {
+                    let existing = self.all_segments()?;
+                    self.pinned.extend(self.history.older_segments.entry(table).or_insert(existing).iter().copied());
+                    keys.end
+                }
+            };
+            self.walk_range(family, keys.start..gap_end, &[skipped, &[table]].concat(), visit)?;
+            keys.start = gap_end;
+        }
+        Ok(())
+    }
+
+    /// Bisects `keys`, whose first is in a gap, for the first key at which a seek does not fail
+    /// with `damage`. The message includes the block's offset, so it identifies the block.
+    fn end_of_gap(&self, family: &str, scope: &Scope<'_>, keys: Range<u128>, damage: &str) -> u128 {
+        let (mut inside, mut outside) = (keys.start, keys.end);
+        while inside + 1 < outside {
+            let middle = inside.midpoint(outside);
+            match Cursor::at(&self.engine.db, &self.family(family), scope, &key_of(middle)).entry() {
+                Err(StorageError::Corrupt(found)) if *found == *damage => inside = middle,
+                _ => outside = middle,
+            }
+        }
+        outside
+    }
+
+    /// All that a table can point into by now.
+    fn all_segments(&self) -> Result<Vec<SegmentId>, StorageError> {
+        let segments = self.engine.segments.list().map_err(io_error)?;
+        Ok(segments.iter().filter(|segment| segment.bytes > 0).map(|segment| segment.id).collect())
+    }
+}
+
+fn key_of(number: u128) -> [u8; 12] {
+    let [_, _, _, _, key @ ..] = number.to_be_bytes();
+    key
+}
+
+fn number_of(key: &[u8]) -> Option<u128> {
+    let (partition, offset) = key.split_first_chunk::<4>()?;
+    Some(u128::from(u32::from_be_bytes(*partition)) << 64 | u128::from(u64::from_be_bytes(offset.try_into().ok()?)))
+}
