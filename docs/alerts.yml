@@ -103,6 +103,19 @@ groups:
         annotations:
           summary: "Clients of {{ $labels.instance }} have been waiting for memory for 15 minutes: {{ $labels.part }}"
           what_to_do: "docs/memory.md says for each part whether a larger `memory.budget` helps, or a faster disk"
+      - alert: RookeryStateNearLimit
+        expr: rookery_memory_state_bytes / rookery_memory_state_limit_bytes > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.kind }} of {{ $labels.instance }} use {{ $value | humanizePercentage }} of their memory limit"
+          what_to_do: "Look for a client that keeps creating groups or producers, or raise the limit; `rookery health` names the settings"
+      - alert: RookeryStateRefused
+        expr: increase(rookery_memory_state_refused_total[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses new {{ $labels.kind }}: their memory limit is reached"
+          what_to_do: "The node's log names a refused id and the limit; docs/memory.md says how to free the memory"
       - alert: RookerySlowCommits
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m

@@ -184,10 +184,12 @@ fn difference(key: ApiKey) -> &'static str {
         }
         ApiKey::DescribeGroups => "a group that is named twice is answered once",
         ApiKey::OffsetCommit => {
-            "more than an eightieth of `memory.budget` in records (16 MiB) is INVALID_COMMIT_OFFSET_SIZE"
+            "more than an eightieth of `memory.budget` in records (16 MiB) is INVALID_COMMIT_OFFSET_SIZE; so is a new group beyond `group.state.max.bytes`"
         }
+        ApiKey::JoinGroup => "a new group beyond `group.state.max.bytes` is GROUP_MAX_SIZE_REACHED",
         ApiKey::Produce => {
             "for ten minutes after an election, a producer that the partition does not know, and that does not begin at sequence 0, hears NOT_LEADER_OR_FOLLOWER once: its first batch may be under way. \
+             A new producer id beyond `producer.state.max.bytes` is POLICY_VIOLATION. \
              Every record is validated. Unlike Kafka, the broker also refuses what it knows to stop a consumer, and limits decompression (see [validation](validation.md))"
         }
         ApiKey::IncrementalAlterConfigs => {

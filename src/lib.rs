@@ -24,6 +24,7 @@
 //! | 1 | [`peer`] | connections between nodes |
 //! | 1 | [`client`] | a small Kafka client, for the command line and the admin API |
 //! | 0 | [`telemetry`], [`config`], [`memory`] | the process's own log and metrics; settings; bytes counted against a budget |
+//! | 0 | [`state_budget`] | limits on the memory of groups, offsets and producer ids |
 //! | 0 | `rookery-raft` | metadata: records, image, delta, controller, quorum |
 //! | 0 | `rookery-protocol` | the Kafka wire: codec, messages, record batches, compression |
 //!
@@ -62,5 +63,6 @@ pub mod replica;
 pub mod server;
 #[cfg(test)]
 mod simulation;
+pub mod state_budget;
 pub mod storage;
 pub mod telemetry;

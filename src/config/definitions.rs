@@ -96,6 +96,20 @@ pub const OWN: &[ConfigDef] = &[
         "recent batches kept in memory for readers at the tail, in bytes (by default its part of `memory.budget`)",
     ),
     ConfigDef::setting(
+        "group.state.max.bytes",
+        Long(1 << 16, 1 << 45),
+        "425022805",
+        "memory for the groups, members and offsets that this broker coordinates, in bytes or with a unit; beyond it \
+         new groups are refused (by default a third of `memory.budget` beyond its first 64 MiB)",
+    ),
+    ConfigDef::setting(
+        "producer.state.max.bytes",
+        Long(1 << 16, 1 << 45),
+        "425022805",
+        "memory for the idempotent producers of this broker's replicas, in bytes or with a unit; beyond it new \
+         producer ids are refused (by default a third of `memory.budget` beyond its first 64 MiB)",
+    ),
+    ConfigDef::setting(
         "log.dirs.free.bytes.soft",
         Long(0, 1 << 50),
         "1073741824",

@@ -4,6 +4,7 @@
 
 use super::sources::{Settings, Source};
 use super::{ConfigError, definitions, size};
+use crate::state_budget::StateKind;
 use std::fs;
 
 const MIB: u64 = 1 << 20;
@@ -24,6 +25,9 @@ const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
 /// Unless more are asked for: each takes a file descriptor, too.
 const CONNECTIONS_MAX: usize = 10_000;
 const NAME: &str = "memory.budget";
+const STATE_KINDS: [StateKind; 2] = [StateKind::Groups, StateKind::Producers];
+/// The smallest limit for a kind of state, as in the settings' definitions.
+const STATE_LEAST: u64 = 64 << 10;
 
 /// Bytes for each kind of buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +77,18 @@ impl MemoryShares {
         self.commit_queue / 4
     }
 
+    /// The limit for one kind of state, in bytes: its setting, or a third of what is shared out.
+    ///
+    /// State is not one of the shares. Those bound bursts and are mostly unused, so they overlap.
+    pub fn state_limit(&self, s: &Settings, kind: StateKind) -> Result<usize, ConfigError> {
+        let name = kind.setting();
+        let bytes =
+            if is_set(s, name) { size::bytes(s.text(name).trim()) } else { Some(self.budget.saturating_sub(OWN) / 3) };
+        let bytes = bytes.filter(|bytes| (STATE_LEAST..=MOST).contains(bytes));
+        let bytes = bytes.ok_or_else(|| s.invalid(name, "bytes, such as 512MiB, and at least 64KiB"))?;
+        Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
+    }
+
     /// Makes the settings that are not set say what they are with these shares, and the budget its bytes.
     pub(super) fn set_defaults(&self, s: &mut Settings) -> Result<(), ConfigError> {
         let named = self.parts().into_iter().chain([("max.connections", self.connections_max())]);
@@ -80,6 +96,9 @@ impl MemoryShares {
             if *s.source(name) == Source::Default {
                 s.set(name, value.to_string(), Source::Default)?;
             }
+        }
+        for kind in STATE_KINDS {
+            s.set(kind.setting(), self.state_limit(s, kind)?.to_string(), s.source(kind.setting()).clone())?;
         }
         s.set(NAME, self.budget.to_string(), s.source(NAME).clone())
     }
@@ -145,6 +164,15 @@ impl MemoryShares {
                 all as u64 - budget
             )));
         }
+        let [groups, producers] = STATE_KINDS.map(|kind| shares.state_limit(s, kind));
+        let (groups, producers) = (groups?, producers?);
+        if set != 0 && groups.saturating_add(producers) as u64 > budget - OWN {
+            return Err(ConfigError::Conflict(format!(
+                "group.state.max.bytes ({groups}) and producer.state.max.bytes ({producers}) together exceed \
+                 {NAME} ({budget}) less the node's own {}MiB: lower one, or raise the budget (docs/memory.md)",
+                OWN / MIB
+            )));
+        }
         Ok(shares)
     }
 }
@@ -200,6 +228,28 @@ mod tests {
         );
         let named = [("log.cache.bytes", "1048576"), ("queued.max.request.bytes", "2097152")];
         assert_eq!(mib(shares(&named, 64_000).unwrap()), [2, 64, 64, 64, 96, 64, 32, 64, 32, 32, 96, 128, 1, 128, 64]);
+    }
+
+    #[test]
+    fn state_limits_follow_the_budget_unless_they_are_set() {
+        let limits = |pairs: &[(&str, &str)]| {
+            let mut settings = Settings::default();
+            for (name, value) in pairs {
+                settings.set(name, *value, Source::Flag("--set".into())).unwrap();
+            }
+            let shares = MemoryShares::of_machine(&settings, None).map_err(|error| error.to_string())?;
+            shares.set_defaults(&mut settings).unwrap();
+            Ok::<_, String>(STATE_KINDS.map(|kind| settings.number::<usize>(kind.setting()).unwrap() >> 20))
+        };
+        assert_eq!(limits(&[]), Ok([405, 405]));
+        assert_eq!(limits(&[("memory.budget", "128MiB")]), Ok([21, 21]));
+        assert_eq!(limits(&[("producer.state.max.bytes", "2GiB")]), Ok([405, 2048]));
+        let refused = limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "43MiB")]).unwrap_err();
+        assert!(refused.contains("together exceed memory.budget"), "{refused}");
+        for value in ["0", "many"] {
+            let refused = limits(&[("group.state.max.bytes", value)]).unwrap_err();
+            assert!(refused.contains("group.state.max.bytes") && refused.contains("at least 64KiB"), "{refused}");
+        }
     }
 
     #[test]

@@ -12,8 +12,8 @@ pub enum CoordinatorError {
     /// The metadata beside an offset is longer than `offset.metadata.max.bytes`.
     #[error("the metadata of the offset is too large")]
     OffsetMetadataTooLarge,
-    /// The records of one commit are more than all coordinators of this broker have memory for.
-    #[error("too many offsets in one commit: commit fewer at a time, or raise memory.budget")]
+    /// One commit is too large for the coordinators' buffers, or exceeds `group.state.max.bytes`.
+    #[error("no memory for these offsets: commit fewer at a time, delete unused groups, or raise memory.budget")]
     InvalidCommitOffsetSize,
     /// The new leader still replays its log.
     #[error("the coordinator is loading")]
@@ -54,7 +54,7 @@ pub enum CoordinatorError {
     /// Join again with the id in the answer (KIP-394).
     #[error("the member has to join again with the id it was given")]
     MemberIdRequired,
-    /// The group has `group.max.size` members.
+    /// The group has `group.max.size` members, or the request exceeds `group.state.max.bytes`.
     #[error("the group is full")]
     GroupMaxSizeReached,
     /// Another member took over this `group.instance.id` (KIP-345).

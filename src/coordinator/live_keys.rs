@@ -11,6 +11,7 @@
 //! Why nothing old comes back: a copy is made only of a record that is the newest of its key among all that was
 //! **emitted**, not only among what is in the log, and later changes are emitted after it. Offsets never change.
 
+use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -43,10 +44,15 @@ enum Position {
 /// Where the newest record of each key lies, keys whose newest record is a tombstone left out.
 #[derive(Debug, Default)]
 pub struct LiveKeys {
-    positions: BTreeMap<Bytes, Position>,
+    positions: BTreeMap<Box<[u8]>, Position>,
 }
 
 impl LiveKeys {
+    /// The memory of one entry whose key has `key_bytes`.
+    pub(super) fn entry_bytes(key_bytes: usize) -> usize {
+        map_entry_bytes::<Box<[u8]>, Position>() + allocation_bytes(key_bytes)
+    }
+
     /// A record was emitted as the `sequence`-th of this coordinator's life.
     pub(super) fn emitted(&mut self, key: &Bytes, tombstone: bool, sequence: u64) {
         self.set(key, tombstone, Position::Emitted(sequence));
@@ -54,7 +60,7 @@ impl LiveKeys {
 
     /// An emitted record came to lie at `offset`. Without effect if its key has a newer one.
     pub(super) fn placed(&mut self, key: &Bytes, sequence: u64, offset: i64) {
-        if let Some(position) = self.positions.get_mut(key)
+        if let Some(position) = self.positions.get_mut(&key[..])
             && *position == Position::Emitted(sequence)
         {
             *position = Position::At(offset);
@@ -66,19 +72,19 @@ impl LiveKeys {
         self.set(key, tombstone, Position::At(offset));
     }
 
-    fn set(&mut self, key: &Bytes, tombstone: bool, position: Position) {
+    fn set(&mut self, key: &[u8], tombstone: bool, position: Position) {
         if tombstone {
             self.positions.remove(key);
         } else if let Some(known) = self.positions.get_mut(key) {
             *known = position;
         } else {
-            self.positions.insert(key.clone(), position);
+            self.positions.insert(key.into(), position);
         }
     }
 
     /// Whether the record at `offset` is the newest of its key.
     pub fn is_live(&self, key: &Bytes, offset: i64) -> bool {
-        self.positions.get(key) == Some(&Position::At(offset))
+        self.positions.get(&key[..]) == Some(&Position::At(offset))
     }
 
     /// Keys that have a value.

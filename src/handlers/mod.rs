@@ -59,7 +59,7 @@ use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::memory::Held;
 use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler};
-use crate::replica::ReplicaManager;
+use crate::replica::{ProducerAdmission, ReplicaManager};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -76,6 +76,7 @@ pub struct Handlers {
     pub(crate) groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub(crate) fetch_sessions: Arc<fetch::FetchSessions>,
     memory: Arc<memory::Memory>,
+    producers: Option<Arc<ProducerAdmission>>,
 }
 
 /// One request's surroundings.
@@ -107,7 +108,12 @@ impl Handlers {
         let limits = &broker.config.limits;
         let fetch_sessions = Arc::new(fetch::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
         let memory = Arc::new(memory::Memory::new(&limits.memory));
-        Self { broker, replicas, groups, fetch_sessions, memory }
+        Self { broker, replicas, groups, fetch_sessions, memory, producers: None }
+    }
+
+    /// Makes Produce refuse the producer ids that `producers` does not admit.
+    pub fn with_producer_admission(self, producers: Arc<ProducerAdmission>) -> Self {
+        Self { producers: Some(producers), ..self }
     }
 
     /// The request in a frame, which counts for so many bytes, once `held` has room for what is made of it.

@@ -263,6 +263,11 @@ async fn append(
     let batch = validator.validate(batch, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
     let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
+    if handlers.producers.as_ref().is_some_and(|producers| !producers.admit(&partition, header.producer_id)) {
+        // Not retriable: memory returns only when producers expire, and retries hide the cause.
+        let message = "the broker accepts no new producer ids: it has reached producer.state.max.bytes";
+        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+    }
     let appended = partition.append_as_leader(batch.into_bytes(), how)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
     Ok(appended)

@@ -29,8 +29,10 @@ use crate::net::{Admission, Backlog, BoundListener, ConnectionBounds, ListenerEr
 use crate::peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerServer, Runtimes};
 use crate::replica::fetcher::FetcherConfig;
 use crate::replica::{
-    AnswerBudget, Clock, ReplicaConfig, ReplicaLane, ReplicaManager, ReplicaManagerConfig, ScrubConfig, Unpackers,
+    AnswerBudget, Clock, ProducerAdmission, ReplicaConfig, ReplicaLane, ReplicaManager, ReplicaManagerConfig,
+    ScrubConfig, Unpackers,
 };
+use crate::state_budget::{StateBudget, StateKind};
 use crate::storage::disk_space::Watermarks;
 use crate::storage::tail_cache::TailCache;
 use crate::storage::{
@@ -242,6 +244,7 @@ impl Node {
             broker: OnceLock::new(),
             replicas: OnceLock::new(),
             groups: OnceLock::new(),
+            state_budgets: OnceLock::new(),
             gossip: OnceLock::new(),
             space: space.reading(),
             obstacle: seen,
@@ -400,9 +403,13 @@ impl Node {
             );
         }
 
+        let group_budget = self.state_budget(StateKind::Groups)?;
+        let producer_budget = self.state_budget(StateKind::Producers)?;
+        let producers = Arc::new(ProducerAdmission::new(&producer_budget, &log_directory));
+        self.view.state_budgets.get_or_init(|| [group_budget.clone(), producer_budget]);
         let replicas =
             ReplicaManager::new(self.replica_config(), log_directory, clock.clone(), self.pool.clone(), rand::random());
-        let groups = Arc::new(GroupCoordinator::new(self.group_config(), rand::random::<u64>));
+        let groups = Arc::new(GroupCoordinator::with_budget(self.group_config(), rand::random::<u64>, group_budget));
         let channel = ControllerChannel::new(self.config.node_id, Arc::new(self.metadata.clone()), self.pool.clone());
         let registration = watch::Sender::new(None::<Registration>);
         let reports = Arc::new(DirectoryReports::new(store.clone(), replicas.clone()));
@@ -441,6 +448,7 @@ impl Node {
         tokio::spawn(vital.task("the commit thread", store.broken().cancelled_owned()));
         tracker.spawn(vital.task("the group elections", elections.run(stop.clone())));
         tracker.spawn(vital.task("the replicas", replicas.clone().run(Arc::new(channel.clone()), stop.clone())));
+        tracker.spawn(vital.task("the producer count", producers.clone().run(replicas.clone(), stop.clone())));
         let keeper = StoreKeeper {
             store: store.clone(),
             logs,
@@ -459,7 +467,8 @@ impl Node {
         let departures = self.departures.clone();
         let quorum = self.view.admin.clone();
         let shared = Broker::new(self.config.clone(), quorum, metadata, channel, producer_ids, departures);
-        let handlers = Arc::new(Handlers::new(shared, replicas.clone(), groups.clone()));
+        let handlers =
+            Arc::new(Handlers::new(shared, replicas.clone(), groups.clone()).with_producer_admission(producers));
         let limits = &self.config.limits;
         let net = NetConfig {
             admission,
@@ -607,6 +616,11 @@ impl Node {
                 progress: Some(self.config.data_dir.join("scrub.json")),
             },
         }
+    }
+
+    fn state_budget(&self, kind: StateKind) -> Result<StateBudget, StartError> {
+        let limit = self.config.limits.memory.state_limit(&self.config.settings, kind);
+        Ok(StateBudget::new(kind, limit.map_err(|error| StartError::Refused(error.to_string()))?))
     }
 
     fn group_config(&self) -> GroupConfig {

@@ -4,6 +4,7 @@ use super::view::View;
 use crate::broker::{LocalMetadata, Metadata};
 use crate::coordinator::group::{ListGroupsFilter, OffsetFetchRequest};
 use crate::replica::Role;
+use crate::state_budget::StateBudget;
 use crate::telemetry::catalogue::{Metric, ON_REQUEST};
 use metrics::Gauge;
 use parking_lot::Mutex;
@@ -12,8 +13,9 @@ use rookery_raft::quorum::QuorumStatus;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
-/// Gauges of the quorum, and on the active controller of the cluster.
+/// Gauges of the state budgets and the quorum, and on the active controller of the cluster.
 pub fn measure(view: &View) {
+    view.state_budgets.get().into_iter().flatten().for_each(StateBudget::export);
     let image = view.metadata.image();
     let mut is_controller = false;
     metrics::gauge!("rookery_quorum_applied_offset").set(image.offset.0 as f64);

@@ -14,6 +14,7 @@ use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::gossip::MembershipView;
 use crate::replica::ReplicaManager;
+use crate::state_budget::StateBudget;
 use crate::storage::disk_space::SpaceReading;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -38,6 +39,8 @@ pub struct View {
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
     pub replicas: OnceLock<Arc<ReplicaManager>>,
     pub groups: OnceLock<Arc<GroupCoordinator<ReplicaLog>>>,
+    /// The budgets of groups and of producers.
+    pub state_budgets: OnceLock<[StateBudget; 2]>,
     pub gossip: OnceLock<watch::Receiver<Arc<MembershipView>>>,
     pub space: watch::Receiver<SpaceReading>,
     /// Why a store is not open yet, while it waits for something.
@@ -143,6 +146,7 @@ impl NodeView for View {
 
     fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.admin.outdated_settings().into_iter().collect();
+        warnings.extend(self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning));
         let Some(damage) = self.replicas.get().map(|replicas| replicas.damage()) else { return warnings };
         let mending = damage.batches - damage.nowhere_sound;
         if mending > 0 {

@@ -370,6 +370,7 @@ impl Run<'_> {
 
     fn check_producers(&self, op: &Op) {
         let (expected, known) = (self.model.producers(), self.log.producers());
+        assert_eq!(known.snapshot_bytes(), known.encode().len(), "the count of batches after {op:?}");
         for (id, entry) in expected.producers() {
             let last = entry.batches.back().expect("every model producer has written");
             // What lies below the log's start may be forgotten, and may be remembered.

@@ -15,6 +15,7 @@
 use super::error::AppendError;
 use super::partition_log::AppendOrigin;
 use crate::planted::planted;
+use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_protocol::batch::RecordBatchHeader;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,6 +26,18 @@ pub const BATCHES_IN_FLIGHT: usize = 5;
 pub const BATCHES_PER_PRODUCER: usize = 3 * BATCHES_IN_FLIGHT;
 const NO_SEQUENCE: i32 = -1;
 const SNAPSHOT_FORMAT: u8 = 1;
+/// Encoded sizes in a snapshot: its header, a producer without its batches, and a batch.
+const SNAPSHOT_HEADER_BYTES: usize = 5;
+const SNAPSHOT_PRODUCER_BYTES: usize = 27;
+const SNAPSHOT_BATCH_BYTES: usize = 32;
+/// A log normally caches two snapshots: the newest, and one at or below the high watermark.
+pub(super) const USUAL_SNAPSHOTS: usize = 2;
+/// Memory of a producer without its batches, including the allocator's overhead for them.
+const PRODUCER_BYTES: usize = map_entry_bytes::<i64, ProducerEntry>()
+    + (allocation_bytes(size_of::<ProducerBatch>()) - size_of::<ProducerBatch>());
+/// Memory of a producer that has written one batch to a log, snapshots included.
+pub(crate) const NEW_PRODUCER_BYTES: usize =
+    PRODUCER_BYTES + size_of::<ProducerBatch>() + USUAL_SNAPSHOTS * (SNAPSHOT_PRODUCER_BYTES + SNAPSHOT_BATCH_BYTES);
 
 /// `delta` after `sequence`, going from `i32::MAX` to 0.
 pub fn sequence_after(sequence: i32, delta: i32) -> i32 {
@@ -85,6 +98,8 @@ impl ProducerEntry {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ProducerState {
     producers: BTreeMap<i64, ProducerEntry>,
+    /// The number of remembered batches of all producers.
+    batches: usize,
 }
 
 impl ProducerState {
@@ -95,7 +110,21 @@ impl ProducerState {
 
     /// Takes over what an append changed.
     pub fn apply(&mut self, changed: ChangedProducers) {
-        self.producers.extend(changed.0);
+        for (id, mut entry) in changed.0 {
+            entry.batches.shrink_to_fit();
+            self.batches += entry.batches.len();
+            self.batches -= self.producers.insert(id, entry).map_or(0, |replaced| replaced.batches.len());
+        }
+    }
+
+    /// Estimated memory, in constant time.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.producers.len() * PRODUCER_BYTES + self.batches * size_of::<ProducerBatch>()
+    }
+
+    /// The length of [`encode`](Self::encode)'s result.
+    pub(super) fn snapshot_bytes(&self) -> usize {
+        SNAPSHOT_HEADER_BYTES + self.producers.len() * SNAPSHOT_PRODUCER_BYTES + self.batches * SNAPSHOT_BATCH_BYTES
     }
 
     /// Adds a batch that is in the log already (a replica's, or one replayed at open): it is not judged.
@@ -126,6 +155,7 @@ impl ProducerState {
         let before = self.producers.len();
         let idle = |e: &ProducerEntry| now_ms.saturating_sub(e.last_seen_ms) >= expiration_ms;
         self.producers.retain(|_, e| e.transaction_first_offset.is_some() || !idle(e));
+        self.batches = count_batches(&self.producers);
         before - self.producers.len()
     }
 
@@ -136,6 +166,7 @@ impl ProducerState {
             entry.last_seen_ms = known.map_or(entry.last_seen_ms, |e| e.last_seen_ms);
             known.is_some()
         });
+        self.batches = count_batches(&self.producers);
     }
 
     /// First offset of the oldest open transaction.
@@ -145,7 +176,7 @@ impl ProducerState {
 
     /// The bytes of a snapshot.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(8 + self.producers.len() * 64);
+        let mut out = BytesMut::with_capacity(self.snapshot_bytes());
         out.put_u8(SNAPSHOT_FORMAT);
         out.put_u32(self.producers.len() as u32);
         for (id, entry) in &self.producers {
@@ -181,6 +212,7 @@ impl ProducerState {
             if batches > BATCHES_PER_PRODUCER {
                 return None;
             }
+            entry.batches.reserve_exact(batches);
             for _ in 0..batches {
                 entry.batches.push_back(ProducerBatch {
                     first_sequence: input.try_get_i32().ok()?,
@@ -192,8 +224,12 @@ impl ProducerState {
             }
             producers.insert(id, entry);
         }
-        input.is_empty().then_some(Self { producers })
+        input.is_empty().then_some(Self { batches: count_batches(&producers), producers })
     }
+}
+
+fn count_batches(producers: &BTreeMap<i64, ProducerEntry>) -> usize {
+    producers.values().map(|entry| entry.batches.len()).sum()
 }
 
 /// The entries one append replaces.
@@ -266,6 +302,7 @@ impl ProducerUpdate<'_> {
                 if entry.batches.len() == remembered {
                     entry.batches.pop_front();
                 }
+                entry.batches.reserve_exact(1);
                 entry.batches.push_back(ProducerBatch {
                     first_sequence: header.base_sequence,
                     last_sequence: header.last_sequence(),
@@ -375,6 +412,7 @@ mod tests {
             state.replay(&header(i64::from(i), 2, i, 1), 5);
         }
         let bytes = state.encode();
+        assert_eq!(bytes.len(), state.snapshot_bytes());
         assert_eq!(ProducerState::decode(&bytes), Some(state));
         for len in 0..bytes.len() {
             assert_eq!(ProducerState::decode(&bytes[..len]), None);

@@ -23,6 +23,7 @@
 //! | `retention` | a trickle of records expires; a backfill stays, also after a restart or a failover |
 //! | `scrub` | flipped bits, in segments and in tables, are found, and mended or copied anew from another replica |
 //! | `slow_clients` | slow readers and idle connections do not stall other clients or the store |
+//! | `state_limits` | groups, offsets and producer ids are counted, warned about and limited, and stored state always loads |
 //! | `storage_kill` | the store under kill -9 |
 //! | `unclean` | leaders elected by hand; unclean elections, asked for and allowed |
 //! | `without_gossip` | failures are found with gossip switched off |
@@ -76,6 +77,8 @@ mod shutdown;
 mod slow_clients;
 #[cfg(feature = "rocksdb")]
 mod small_disk;
+#[cfg(feature = "rocksdb")]
+mod state_limits;
 #[cfg(feature = "rocksdb")]
 mod storage_kill;
 #[cfg(feature = "rocksdb")]

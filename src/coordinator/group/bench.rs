@@ -6,6 +6,7 @@ use crate::coordinator::{
     Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, EventLoop, LoopLimits, Now, RequestId, Rewriting,
     decode_batches, encode_batch,
 };
+use crate::state_budget::{StateBudget, StateKind};
 use bytes::{Bytes, BytesMut};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -20,6 +21,8 @@ pub(super) struct Bench {
     pub event_loop: EventLoop<GroupShard>,
     pub config: GroupConfig,
     pub limits: LoopLimits,
+    /// Of the current shard. The next failover keeps it, unless the test replaces it.
+    pub budget: StateBudget,
     pub now: Now,
     /// Base offset, last offset, bytes.
     pub log: Vec<(i64, i64, Bytes)>,
@@ -52,13 +55,15 @@ impl Bench {
 
     pub fn with(config: GroupConfig, limits: LoopLimits, seed: u64) -> Self {
         let now = Now { monotonic: Duration::ZERO, unix_ms: 1_700_000_000_000 };
-        let shard = GroupShard::new(Arc::new(config.clone()), StdRng::seed_from_u64(seed));
+        let budget = StateBudget::unlimited(StateKind::Groups);
+        let shard = GroupShard::with_budget(Arc::new(config.clone()), StdRng::seed_from_u64(seed), &budget);
         let mut event_loop = EventLoop::new(shard, limits.clone());
         event_loop.loaded(now);
         Self {
             event_loop,
             config,
             limits,
+            budget,
             now,
             log: Vec::new(),
             log_start: 0,
@@ -113,6 +118,14 @@ impl Bench {
         }
     }
 
+    /// Panics unless the budget shows what a full recount of the shard gives.
+    pub fn check_counts(&self) {
+        let shard = self.event_loop.shard();
+        shard.groups.check_counts();
+        shard.offsets.check_counts();
+        assert_eq!(self.budget.usage(), shard.usage());
+    }
+
     pub fn release(&mut self) {
         self.held = false;
         self.settle();
@@ -165,7 +178,8 @@ impl Bench {
         }
         self.seed += 1;
         self.fail_overs += 1;
-        let shard = GroupShard::new(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed));
+        let shard =
+            GroupShard::with_budget(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed), &self.budget);
         let old = std::mem::replace(&mut self.event_loop, EventLoop::new(shard, self.limits.clone()));
         for answer in old.end(CoordinatorError::NotCoordinator) {
             assert!(self.answers.insert(answer.request, answer.result).is_none(), "answered twice");

@@ -1,17 +1,31 @@
 //! A classic group: its members and what can be asked of them. Who moves it from state to state is in `rebalance`.
 
 use super::records::{GroupMetadata, OffsetAndMetadata, StoredMember, subscribed_topics};
-use super::types::{GroupId, JoinProtocol, JoinedMember, MemberId};
+use super::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
 use crate::coordinator::{CoordinatorError, RequestId};
+use crate::state_budget::{allocation_bytes, shared_text_bytes};
 use bytes::Bytes;
 use rookery_raft::ids::TopicName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// What a consumer says as its protocol type.
 const CONSUMER: &str = "consumer";
+/// One allocation for the protocol type of all idle consumer groups.
+static SHARED_CONSUMER: LazyLock<Arc<str>> = LazyLock::new(|| CONSUMER.into());
+
+/// Memory of a group that is not idle, without its members: the struct and one node of each map.
+pub(super) const ACTIVE_GROUP_BYTES: usize = 3584;
+/// Memory of a member apart from its strings: its entries in the group's maps and in the timers.
+const MEMBER_BYTES: usize = 768;
+/// The same for a pending member.
+const PENDING_MEMBER_BYTES: usize = 256;
+/// The group and the timers hold this many copies of a member id.
+const MEMBER_ID_COPIES: usize = 3;
+/// Memory of a protocol or a subscribed topic, apart from its strings.
+const LIST_ENTRY_BYTES: usize = 96;
 
 /// The state of a classic group; the transitions are listed in [the room's page](crate::coordinator::group).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +79,21 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// The memory of the member that `join` describes, without its id and assignment.
+    pub fn joining_bytes(join: &JoinGroupRequest) -> usize {
+        member_bytes(join.group_instance_id.as_deref(), &join.client_id, &join.client_host, &join.protocols)
+    }
+
+    /// [`joining_bytes`](Self::joining_bytes) of the request that this member last joined with.
+    pub fn joined_bytes(&self) -> usize {
+        member_bytes(self.group_instance_id.as_deref(), &self.client_id, &self.client_host, &self.protocols)
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let id = MEMBER_ID_COPIES * shared_text_bytes(&self.member_id);
+        self.joined_bytes() + id + allocation_bytes(self.assignment.len())
+    }
+
     pub fn session_timeout(&self) -> Duration {
         millis(self.session_timeout_ms)
     }
@@ -77,6 +106,35 @@ impl Member {
     pub fn metadata(&self, protocol: Option<&str>) -> Bytes {
         let found = self.protocols.iter().find(|p| Some(&*p.name) == protocol);
         found.map(|p| p.metadata.clone()).unwrap_or_default()
+    }
+}
+
+fn member_bytes(instance_id: Option<&str>, client_id: &str, client_host: &str, protocols: &[JoinProtocol]) -> usize {
+    let protocol =
+        |p: &JoinProtocol| LIST_ENTRY_BYTES + shared_text_bytes(&p.name) + allocation_bytes(p.metadata.len());
+    let names =
+        instance_id.map_or(0, shared_text_bytes) + shared_text_bytes(client_id) + shared_text_bytes(client_host);
+    MEMBER_BYTES + names + protocols.iter().map(protocol).sum::<usize>()
+}
+
+fn pending_member_bytes(id: &str) -> usize {
+    PENDING_MEMBER_BYTES + MEMBER_ID_COPIES * shared_text_bytes(id)
+}
+
+/// All that is left of a group in state Empty that expects no member.
+#[derive(Debug)]
+pub(super) struct IdleGroup {
+    /// -1 if unknown, as in the group's record.
+    state_unix_ms: i64,
+    protocol_type: Option<Arc<str>>,
+    generation: i32,
+    pub persisted: bool,
+}
+
+impl IdleGroup {
+    /// Heap memory outside the struct.
+    pub fn memory_bytes(&self) -> usize {
+        self.protocol_type.as_deref().filter(|name| *name != CONSUMER).map_or(0, shared_text_bytes)
     }
 }
 
@@ -93,7 +151,8 @@ pub(super) struct InitialDelay {
 ///
 /// Invariants: `static_members` maps the instance id of each static member to its id and nothing else;
 /// `protocol_support[p]` counts the members that offer `p`; `awaiting_join` counts those whose JoinGroup is parked;
-/// while there are members, at least one protocol is offered by all; a leader is a member.
+/// while there are members, at least one protocol is offered by all; a leader is a member;
+/// `member_bytes` is the memory of all members, pending ones included.
 #[derive(Debug)]
 pub(super) struct ClassicGroup {
     pub group_id: GroupId,
@@ -109,7 +168,8 @@ pub(super) struct ClassicGroup {
     protocol_support: BTreeMap<Arc<str>, usize>,
     awaiting_join: usize,
     /// Given an id by MEMBER_ID_REQUIRED and expected back (KIP-394).
-    pub pending_join: BTreeSet<MemberId>,
+    pending_join: BTreeSet<MemberId>,
+    member_bytes: usize,
     /// Got this generation's JoinGroup answer and have not sent SyncGroup.
     pub pending_sync: BTreeSet<MemberId>,
     pub subscribed_topics: Option<BTreeSet<TopicName>>,
@@ -135,12 +195,50 @@ impl ClassicGroup {
             protocol_support: BTreeMap::new(),
             awaiting_join: 0,
             pending_join: BTreeSet::new(),
+            member_bytes: 0,
             pending_sync: BTreeSet::new(),
             subscribed_topics: None,
             initial_delay: None,
             storing: false,
             persisted: false,
         }
+    }
+
+    /// The compact form, if the group is in state Empty and expects no member.
+    pub fn to_idle(&self) -> Option<IdleGroup> {
+        (self.state == GroupState::Empty && self.pending_join.is_empty()).then(|| IdleGroup {
+            state_unix_ms: self.state_unix_ms.unwrap_or(-1),
+            protocol_type: match self.is_consumer_group() {
+                true => Some(SHARED_CONSUMER.clone()),
+                false => self.protocol_type.clone(),
+            },
+            generation: self.generation,
+            persisted: self.persisted,
+        })
+    }
+
+    /// The inverse of [`to_idle`](Self::to_idle).
+    pub fn from_idle(group_id: GroupId, idle: &IdleGroup) -> Self {
+        let mut group = Self::new(group_id, idle.state_unix_ms);
+        group.state_unix_ms = Some(idle.state_unix_ms).filter(|ms| *ms >= 0);
+        group.protocol_type.clone_from(&idle.protocol_type);
+        group.generation = idle.generation;
+        group.persisted = idle.persisted;
+        group.subscribed_topics = group.compute_subscribed_topics();
+        group
+    }
+
+    /// Estimated memory of the group and its members, in constant time.
+    pub fn memory_bytes(&self) -> usize {
+        let topics = self.subscribed_topics.as_ref().map_or(0, BTreeSet::len) * LIST_ENTRY_BYTES;
+        ACTIVE_GROUP_BYTES + self.protocol_type.as_deref().map_or(0, shared_text_bytes) + topics + self.member_bytes
+    }
+
+    /// Panics unless the running total equals a full recount.
+    #[cfg(test)]
+    pub fn check_counts(&self) {
+        let pending: usize = self.pending_join.iter().map(|id| pending_member_bytes(id)).sum();
+        assert_eq!(self.member_bytes, pending + self.members().map(Member::memory_bytes).sum::<usize>());
     }
 
     /// The group as its record tells it: stable with the members of that generation, or empty.
@@ -211,12 +309,34 @@ impl ClassicGroup {
         self.members.get(id)
     }
 
-    pub fn member_mut(&mut self, id: &str) -> Option<&mut Member> {
-        self.members.get_mut(id)
+    /// Runs `change` on a member; `None` if there is no such member.
+    pub fn update_member<R>(&mut self, id: &str, change: impl FnOnce(&mut Member) -> R) -> Option<R> {
+        let member = self.members.get_mut(id)?;
+        self.member_bytes -= member.memory_bytes();
+        let result = change(member);
+        self.member_bytes += member.memory_bytes();
+        Some(result)
     }
 
-    pub fn members_mut(&mut self) -> impl Iterator<Item = &mut Member> {
-        self.members.values_mut()
+    /// The ids that were issued with MEMBER_ID_REQUIRED and have not joined yet.
+    pub fn pending_join(&self) -> &BTreeSet<MemberId> {
+        &self.pending_join
+    }
+
+    pub fn add_pending(&mut self, id: MemberId) {
+        let bytes = pending_member_bytes(&id);
+        if self.pending_join.insert(id) {
+            self.member_bytes += bytes;
+        }
+    }
+
+    /// Returns whether `id` was pending.
+    pub fn remove_pending(&mut self, id: &str) -> bool {
+        let was_pending = self.pending_join.remove(id);
+        if was_pending {
+            self.member_bytes -= pending_member_bytes(id);
+        }
+        was_pending
     }
 
     pub fn size(&self) -> usize {
@@ -250,15 +370,17 @@ impl ClassicGroup {
         self.leader.get_or_insert_with(|| member.member_id.clone());
         self.count_protocols(&member.protocols, 1);
         self.awaiting_join += usize::from(member.awaiting_join.is_some());
-        self.pending_join.remove(&member.member_id);
+        self.remove_pending(&member.member_id);
+        self.member_bytes += member.memory_bytes();
         self.members.insert(member.member_id.clone(), member);
     }
 
     /// Forgets a member, pending or full; the answer to what it waits for is the caller's.
     pub fn remove(&mut self, id: &str) -> Option<Member> {
-        self.pending_join.remove(id);
+        self.remove_pending(id);
         self.pending_sync.remove(id);
         let member = self.members.remove(id)?;
+        self.member_bytes -= member.memory_bytes();
         self.count_protocols(&member.protocols, -1);
         self.awaiting_join -= usize::from(member.awaiting_join.is_some());
         if let Some(instance) = &member.group_instance_id {
@@ -281,7 +403,9 @@ impl ClassicGroup {
         let waited = (member.awaiting_join.take(), member.awaiting_sync.take());
         self.awaiting_join -= usize::from(waited.0.is_some());
         self.pending_sync.remove(&old_id);
+        self.member_bytes -= member.memory_bytes();
         member.member_id = new_id.clone();
+        self.member_bytes += member.memory_bytes();
         self.members.insert(new_id.clone(), member);
         self.static_members.insert(instance_id.clone(), new_id.clone());
         if self.is_leader(&old_id) {
@@ -306,8 +430,8 @@ impl ClassicGroup {
     }
 
     pub fn set_protocols(&mut self, id: &str, protocols: Vec<JoinProtocol>) {
-        let Some(member) = self.members.get_mut(id) else { return };
-        let old = std::mem::replace(&mut member.protocols, protocols.clone());
+        let replace = |member: &mut Member| std::mem::replace(&mut member.protocols, protocols.clone());
+        let Some(old) = self.update_member(id, replace) else { return };
         self.count_protocols(&old, -1);
         self.count_protocols(&protocols, 1);
     }

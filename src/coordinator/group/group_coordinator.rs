@@ -4,6 +4,7 @@ use super::config::GroupConfig;
 use super::shard::GroupShard;
 use super::types::*;
 use crate::coordinator::{CoordinatorError, CoordinatorLog, CoordinatorRuntime, RuntimeConfig};
+use crate::state_budget::{StateBudget, StateKind};
 use futures_util::future::join_all;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -41,10 +42,20 @@ macro_rules! expect {
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Coordinates nothing yet. `random` seeds the member ids.
     pub fn new(config: GroupConfig, random: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        Self::with_budget(config, random, StateBudget::unlimited(StateKind::Groups))
+    }
+
+    /// Like [`new`](Self::new), with the groups and offsets of all shards counted against `budget`.
+    pub fn with_budget(
+        config: GroupConfig,
+        random: impl Fn() -> u64 + Send + Sync + 'static,
+        budget: StateBudget,
+    ) -> Self {
         let mut runtime = RuntimeConfig::new(GROUP_METADATA_TOPIC, config.memory_bytes);
         runtime.limits.write_timeout = config.offset_commit_timeout;
         let config = Arc::new(config);
-        let factory = move |_partition| GroupShard::new(config.clone(), StdRng::seed_from_u64(random()));
+        let factory =
+            move |_partition| GroupShard::with_budget(config.clone(), StdRng::seed_from_u64(random()), &budget);
         Self { runtime: CoordinatorRuntime::new(factory, runtime), partitions: AtomicI32::new(0) }
     }
 

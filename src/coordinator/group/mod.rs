@@ -26,6 +26,8 @@
 //! - An acknowledged offset commit is below the high watermark, hence replayed by every later coordinator.
 //! - Whoever waits has a deadline: a JoinGroup the join timer, a SyncGroup the sync or store timer, a write the
 //!   runtime's write time-out.
+//! - After every event the shard's memory is counted against `group.state.max.bytes`. The limit
+//!   refuses requests only: a log of any size loads.
 //!
 //! # Other than Kafka, on purpose
 //! - No record is written for a group that was just made and has no member: here nothing needs it, and a group
@@ -34,9 +36,11 @@
 //!   without an answer. A leader that repeats its SyncGroup gets what it said first; Kafka writes both and tells one.
 //! - Deleting a topic spares offsets that were committed to its namesake made later.
 
+mod admission;
 mod classic_group;
 mod config;
 mod group_coordinator;
+mod group_table;
 mod offset_store;
 mod offsets;
 mod rebalance;
@@ -44,6 +48,8 @@ mod records;
 mod shard;
 mod types;
 
+#[cfg(test)]
+mod admission_tests;
 #[cfg(test)]
 mod bench;
 #[cfg(test)]

@@ -1,101 +1,194 @@
 //! The offsets of all groups of one partition, each as it is committed and as it will be.
+//!
+//! They share one map, because a map per group or topic costs a whole node even for one offset.
+//!
+//! # Invariants
+//! - `topics` counts the entries of each topic, and their keys share its allocation of the name.
+//! - `bytes` is the memory of all entries and topic names.
 
-use super::records::OffsetAndMetadata;
+use super::records::{OffsetAndMetadata, offset_key_bytes};
 use super::types::GroupId;
+use crate::coordinator::LiveKeys;
+use crate::state_budget::{map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::TopicName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
+use std::sync::Arc;
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    group: GroupId,
+    topic: TopicName,
+    partition: i32,
+}
 
 /// One partition's offset.
-///
-/// Invariant: `pending == 0` means that `latest` is what is committed, and `committed` is not used.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Entry {
     /// What the last written record says; `None`: a tombstone.
     latest: Option<OffsetAndMetadata>,
-    /// While records are pending: what the last committed record says.
-    committed: Option<OffsetAndMetadata>,
-    /// Records of this key that are written and not committed.
-    pending: u32,
+    /// `None` if `latest` is committed.
+    pending: Option<Box<Pending>>,
 }
 
-type Topics = BTreeMap<TopicName, BTreeMap<i32, Entry>>;
+#[derive(Debug)]
+struct Pending {
+    /// What the last committed record says.
+    committed: Option<OffsetAndMetadata>,
+    /// Records of this key that are written and not committed; at least 1.
+    records: u32,
+}
 
 /// Committed offsets by group, topic and partition.
 ///
 /// Two readers: decisions (delete, expire, stable fetch) see the newest value, plain fetches the newest committed one.
 #[derive(Debug, Default)]
 pub(super) struct OffsetStore {
-    groups: BTreeMap<GroupId, Topics>,
+    entries: BTreeMap<Key, Entry>,
+    topics: BTreeMap<TopicName, usize>,
+    bytes: usize,
 }
 
 impl OffsetStore {
     /// A record was written (or replayed): it becomes the newest value.
-    pub fn write(&mut self, group: &GroupId, topic: &TopicName, partition: i32, value: Option<OffsetAndMetadata>) {
-        let entry = self
-            .groups
-            .entry(group.clone())
-            .or_default()
-            .entry(topic.clone())
-            .or_default()
-            .entry(partition)
-            .or_default();
-        if entry.pending == 0 {
-            entry.committed = entry.latest.take();
+    pub fn write(&mut self, group: &GroupId, topic: &TopicName, partition: i32, mut value: Option<OffsetAndMetadata>) {
+        if let Some(value) = value.as_mut().filter(|value| value.metadata.is_empty()) {
+            // The default is static; any other empty `Arc<str>` is an allocation.
+            value.metadata = Arc::default();
         }
-        entry.latest = value;
-        entry.pending += 1;
+        let topic = self.topics.get_key_value(topic).map_or(topic, |(shared, _)| shared).clone();
+        let entry = match self.entries.entry(Key::new(group, &topic, partition)) {
+            btree_map::Entry::Occupied(known) => known.into_mut(),
+            btree_map::Entry::Vacant(new) => {
+                self.bytes += entry_bytes(group, &topic);
+                let uses = self.topics.entry(topic.clone()).or_default();
+                if *uses == 0 {
+                    self.bytes += topic_bytes(&topic);
+                }
+                *uses += 1;
+                new.insert(Entry { latest: None, pending: None })
+            }
+        };
+        self.bytes -= entry.metadata_bytes();
+        let previous = std::mem::replace(&mut entry.latest, value);
+        self.bytes += entry.metadata_bytes();
+        entry.pending.get_or_insert_with(|| Box::new(Pending { committed: previous, records: 0 })).records += 1;
     }
 
     /// The high watermark passed a record; called for each written one, in their order.
     pub fn commit(&mut self, group: &GroupId, topic: &TopicName, partition: i32, value: &Option<OffsetAndMetadata>) {
-        let Some(topics) = self.groups.get_mut(group) else { return };
-        let Some(partitions) = topics.get_mut(topic) else { return };
-        let Some(entry) = partitions.get_mut(&partition) else { return };
-        entry.pending = entry.pending.saturating_sub(1);
-        if entry.pending > 0 {
-            entry.committed.clone_from(value);
+        let btree_map::Entry::Occupied(mut slot) = self.entries.entry(Key::new(group, topic, partition)) else {
+            return;
+        };
+        let entry = slot.get_mut();
+        if let Some(pending) = entry.pending.as_mut().filter(|pending| pending.records > 1) {
+            pending.records -= 1;
+            pending.committed.clone_from(value);
             return;
         }
-        entry.committed = None;
+        entry.pending = None;
         if entry.latest.is_none() {
-            partitions.remove(&partition);
-            if partitions.is_empty() {
-                topics.remove(topic);
-            }
-            if topics.is_empty() {
-                self.groups.remove(group);
+            slot.remove();
+            self.bytes -= entry_bytes(group, topic);
+            let uses = self.topics.get_mut(topic).expect("the topic of every entry is counted");
+            *uses -= 1;
+            if *uses == 0 {
+                self.topics.remove(topic);
+                self.bytes -= topic_bytes(topic);
             }
         }
     }
 
     /// The offset of one partition, with (`stable`) or without what is not committed yet.
-    pub fn get(&self, group: &str, topic: &str, partition: i32, stable: bool) -> Option<&OffsetAndMetadata> {
-        self.groups.get(group)?.get(topic)?.get(&partition)?.read(stable)
+    pub fn get(&self, group: &GroupId, topic: &TopicName, partition: i32, stable: bool) -> Option<&OffsetAndMetadata> {
+        self.entries.get(&Key::new(group, topic, partition))?.read(stable)
     }
 
-    /// All offsets of a group.
-    pub fn of_group(&self, group: &str, stable: bool) -> impl Iterator<Item = (&TopicName, i32, &OffsetAndMetadata)> {
-        let topics = self.groups.get(group).into_iter().flatten();
-        topics.flat_map(move |(topic, partitions)| {
-            partitions.iter().filter_map(move |(partition, entry)| Some((topic, *partition, entry.read(stable)?)))
-        })
+    /// All offsets of a group, in order of topic and partition.
+    pub fn of_group(
+        &self,
+        group: &GroupId,
+        stable: bool,
+    ) -> impl Iterator<Item = (&TopicName, i32, &OffsetAndMetadata)> {
+        self.entries_of(group).filter_map(move |(key, entry)| Some((&key.topic, key.partition, entry.read(stable)?)))
     }
 
-    /// All groups that have an offset, or a tombstone that is not committed.
-    pub fn groups(&self) -> impl Iterator<Item = &GroupId> {
-        self.groups.keys()
+    /// The newest value of every offset of every group.
+    pub fn iter(&self) -> impl Iterator<Item = (&GroupId, &TopicName, i32, &OffsetAndMetadata)> {
+        let entries = self.entries.iter();
+        entries.filter_map(|(key, entry)| Some((&key.group, &key.topic, key.partition, entry.latest.as_ref()?)))
     }
 
     /// Whether anything, even a tombstone in flight, is known of the group.
-    pub fn knows(&self, group: &str) -> bool {
-        self.groups.contains_key(group)
+    pub fn knows(&self, group: &GroupId) -> bool {
+        self.entries_of(group).next().is_some()
+    }
+
+    fn entries_of(&self, group: &GroupId) -> impl Iterator<Item = (&Key, &Entry)> {
+        let first = Key { group: group.clone(), topic: Arc::default(), partition: i32::MIN };
+        self.entries.range(first..).take_while(move |(key, _)| key.group == *group)
+    }
+
+    /// The number of offsets, including those whose tombstone is not committed.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Estimated memory. Uncommitted records are bounded by the event loop and not included.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// How much memory a commit with `metadata` would add.
+    pub fn growth_bytes(&self, group: &GroupId, topic: &TopicName, partition: i32, metadata: &str) -> usize {
+        match self.entries.get(&Key::new(group, topic, partition)) {
+            Some(entry) => metadata_bytes(metadata).saturating_sub(entry.metadata_bytes()),
+            None => entry_bytes(group, topic) + metadata_bytes(metadata),
+        }
+    }
+
+    /// Panics unless the running totals equal a full recount.
+    #[cfg(test)]
+    pub fn check_counts(&self) {
+        let (mut topics, mut bytes) = (BTreeMap::<TopicName, usize>::new(), 0);
+        for (key, entry) in &self.entries {
+            *topics.entry(key.topic.clone()).or_default() += 1;
+            bytes += entry_bytes(&key.group, &key.topic) + entry.metadata_bytes();
+        }
+        assert_eq!(self.topics, topics);
+        assert_eq!(self.bytes, bytes + topics.keys().map(|topic| topic_bytes(topic)).sum::<usize>());
+    }
+}
+
+impl Key {
+    fn new(group: &GroupId, topic: &TopicName, partition: i32) -> Self {
+        Self { group: group.clone(), topic: topic.clone(), partition }
     }
 }
 
 impl Entry {
     fn read(&self, stable: bool) -> Option<&OffsetAndMetadata> {
-        if stable || self.pending == 0 { self.latest.as_ref() } else { self.committed.as_ref() }
+        match &self.pending {
+            Some(pending) if !stable => pending.committed.as_ref(),
+            _ => self.latest.as_ref(),
+        }
     }
+
+    fn metadata_bytes(&self) -> usize {
+        self.latest.as_ref().map_or(0, |value| metadata_bytes(&value.metadata))
+    }
+}
+
+/// Without metadata; includes the entry that [`LiveKeys`] keeps for the offset's record.
+fn entry_bytes(group: &str, topic: &str) -> usize {
+    map_entry_bytes::<Key, Entry>() + LiveKeys::entry_bytes(offset_key_bytes(group, topic))
+}
+
+fn metadata_bytes(metadata: &str) -> usize {
+    if metadata.is_empty() { 0 } else { shared_text_bytes(metadata) }
+}
+
+fn topic_bytes(topic: &str) -> usize {
+    map_entry_bytes::<TopicName, usize>() + shared_text_bytes(topic)
 }
 
 #[cfg(test)]
@@ -115,9 +208,22 @@ mod tests {
     }
 
     #[test]
+    fn groups_with_adjacent_ids_do_not_see_each_others_offsets() {
+        let mut store = OffsetStore::default();
+        for (offset, (group, topic, partition)) in
+            (0..).zip([("", "t", 0), ("g", "u", 0), ("g", "t", 1), ("g", "t", 0), ("g0", "a", 0)])
+        {
+            store.write(&group.into(), &topic.into(), partition, at(offset));
+        }
+        let offsets =
+            |group: &str| store.of_group(&group.into(), true).map(|(.., value)| value.offset).collect::<Vec<_>>();
+        assert_eq!(["", "f", "g", "g0"].map(offsets), [vec![0], vec![], vec![3, 2, 1], vec![4]]);
+    }
+
+    #[test]
     fn committed_reads_lag_behind_writes_and_never_go_back() {
         let (mut store, group, topic) = (OffsetStore::default(), GroupId::from("g"), TopicName::from("t"));
-        let read = |store: &OffsetStore, stable| store.get("g", "t", 0, stable).map(|o| o.offset);
+        let read = |store: &OffsetStore, stable| store.get(&group, &topic, 0, stable).map(|o| o.offset);
         store.write(&group, &topic, 0, at(1));
         assert_eq!((read(&store, false), read(&store, true)), (None, Some(1)));
         store.commit(&group, &topic, 0, &at(1));
@@ -135,6 +241,7 @@ mod tests {
         store.write(&group, &topic, 0, None);
         assert_eq!((read(&store, false), read(&store, true)), (Some(4), None));
         store.commit(&group, &topic, 0, &None);
-        assert!(!store.knows("g"));
+        assert!(!store.knows(&group));
+        assert_eq!((store.len(), store.memory_bytes()), (0, 0));
     }
 }

@@ -21,6 +21,7 @@ impl GroupShard {
         self.commit_keeps_session(now, &commit, out);
         // An offset far in the past or future must not overflow; nobody means more than an age.
         let expire_unix_ms = commit.retention_ms.map(|ms| now.unix_ms.saturating_add(ms.max(0)));
+        let group_id = self.groups.shared_id(&commit.group_id);
         let mut result = Vec::with_capacity(commit.topics.len());
         for topic in commit.topics {
             let mut errors = Vec::with_capacity(topic.partitions.len());
@@ -30,8 +31,12 @@ impl GroupShard {
                     errors.push((number, Some(CoordinatorError::OffsetMetadataTooLarge)));
                     continue;
                 }
+                if !self.admit_offset(&group_id, &topic.name, &partition) {
+                    errors.push((number, Some(CoordinatorError::InvalidCommitOffsetSize)));
+                    continue;
+                }
                 let value = offset_of(partition, topic.topic_id, now, expire_unix_ms);
-                self.write_offset(&commit.group_id, &topic.name, number, Some(value), out);
+                self.write_offset(&group_id, &topic.name, number, Some(value), out);
                 errors.push((number, None));
             }
             result.push((topic.name, errors));
@@ -48,9 +53,11 @@ impl GroupShard {
                     CoordinatorError::IllegalGeneration
                 });
             }
+            if !self.admit_simple_group(&commit.group_id) {
+                return Err(CoordinatorError::InvalidCommitOffsetSize);
+            }
             // A "simple" group: offsets without members.
-            let group = ClassicGroup::new(commit.group_id.clone(), now.unix_ms);
-            self.groups.insert(commit.group_id.clone(), group);
+            self.groups.insert(ClassicGroup::new(commit.group_id.clone(), now.unix_ms));
             return Ok(());
         };
         if commit.generation < 0 && group.state == GroupState::Empty {
@@ -105,7 +112,7 @@ impl GroupShard {
         if stable { out.answer_stable(request, response) } else { out.answer(request, response) }
     }
 
-    fn fetch_topic(&self, group: &str, topic: FetchTopic, stable: bool) -> FetchedTopic {
+    fn fetch_topic(&self, group: &GroupId, topic: FetchTopic, stable: bool) -> FetchedTopic {
         // Committed to a topic of this name that was deleted since: not an offset of this one.
         let is_of_topic = |value: &&OffsetAndMetadata| {
             value.topic_id == TopicId::NONE || topic.topic_id == TopicId::NONE || value.topic_id == topic.topic_id
@@ -118,7 +125,7 @@ impl GroupShard {
         FetchedTopic { name: topic.name, topic_id: topic.topic_id, partitions }
     }
 
-    fn fetch_all(&self, group: &str, stable: bool) -> Vec<FetchedTopic> {
+    fn fetch_all(&self, group: &GroupId, stable: bool) -> Vec<FetchedTopic> {
         let mut topics: Vec<FetchedTopic> = Vec::new();
         for (name, partition, value) in self.offsets.of_group(group, stable) {
             let offset = fetched(partition, Some(value));
@@ -171,11 +178,9 @@ impl GroupShard {
             let same = |id: TopicId| value.topic_id == TopicId::NONE || id == TopicId::NONE || value.topic_id == id;
             topics.iter().any(|(name, id)| name == topic && same(*id))
         };
-        let mut gone = Vec::new();
-        for group_id in self.offsets.groups() {
-            let offsets = self.offsets.of_group(group_id, true).filter(|(topic, _, value)| is_of(topic, value));
-            gone.extend(offsets.map(|(topic, partition, _)| (group_id.clone(), topic.clone(), partition)));
-        }
+        let offsets = self.offsets.iter().filter(|(_, topic, _, value)| is_of(topic, value));
+        let gone: Vec<_> =
+            offsets.map(|(group_id, topic, partition, _)| (group_id.clone(), topic.clone(), partition)).collect();
         for (group_id, topic, partition) in gone {
             self.write_offset(&group_id, &topic, partition, None, out);
         }
@@ -195,19 +200,20 @@ impl GroupShard {
             }
         };
         let (mut expired, mut emptied) = (Vec::new(), Vec::new());
-        for (group_id, group) in &self.groups {
+        for group in self.groups.iter() {
+            let group_id = &group.group_id;
             if expired.len() + emptied.len() >= max {
                 break;
             }
             let mut all = true;
             for (topic, partition, value) in self.offsets.of_group(group_id, true) {
-                if expired.len() < max && is_expired(group, topic, value) {
+                if expired.len() < max && is_expired(&group, topic, value) {
                     expired.push((group_id.clone(), topic.clone(), partition));
                 } else {
                     all = false;
                 }
             }
-            if all && group.state == GroupState::Empty && group.pending_join.is_empty() {
+            if all && group.state == GroupState::Empty && group.pending_join().is_empty() {
                 emptied.push(group_id.clone());
             }
         }

@@ -57,7 +57,7 @@ impl ClassicGroup {
             cx.refuse_join(request, join.member_id, CoordinatorError::InconsistentGroupProtocol);
         } else if join.member_id.is_empty() {
             self.join_new(cx, request, join);
-        } else if self.pending_join.contains(&join.member_id) {
+        } else if self.pending_join().contains(&join.member_id) {
             // A pending member is dynamic; one that comes back with an instance id is another client.
             match join.group_instance_id {
                 Some(_) => cx.refuse_join(request, join.member_id, CoordinatorError::UnknownMemberId),
@@ -97,7 +97,7 @@ impl ClassicGroup {
             None => {
                 let id = cx.new_member_id(&join.client_id);
                 if join.requires_known_member_id {
-                    self.pending_join.insert(id.clone());
+                    self.add_pending(id.clone());
                     cx.schedule(self.session_key(&id), millis(join.session_timeout_ms));
                     cx.refuse_join(request, id, CoordinatorError::MemberIdRequired);
                 } else {
@@ -160,12 +160,12 @@ impl ClassicGroup {
     fn update(&mut self, cx: &mut Context<'_>, request: RequestId, join: JoinGroupRequest) {
         let id = join.member_id;
         self.set_protocols(&id, join.protocols);
-        if let Some(member) = self.member_mut(&id) {
+        self.update_member(&id, |member| {
             member.rebalance_timeout_ms = join.rebalance_timeout_ms.max(0);
             member.session_timeout_ms = join.session_timeout_ms;
             member.client_id = join.client_id;
             member.client_host = join.client_host;
-        }
+        });
         if let Some(superseded) = self.park_join(&id, request) {
             cx.refuse_join(superseded, id, CoordinatorError::RebalanceInProgress);
         }
@@ -316,9 +316,7 @@ impl ClassicGroup {
                 let response = self.joined_response(&id);
                 cx.out.answer(request, GroupResponse::Join(response));
             }
-            if let Some(member) = self.member_mut(&id) {
-                member.is_new = false;
-            }
+            self.update_member(&id, |member| member.is_new = false);
             self.restart_session(cx, &id);
             self.pending_sync.insert(id);
         }
@@ -348,8 +346,8 @@ impl ClassicGroup {
             GroupState::Empty => cx.out.refuse(request, CoordinatorError::UnknownMemberId),
             GroupState::PreparingRebalance => cx.out.refuse(request, CoordinatorError::RebalanceInProgress),
             GroupState::CompletingRebalance => {
-                let member = self.member_mut(&id).expect("validated as a member");
-                if let Some(superseded) = member.awaiting_sync.replace(request) {
+                let parked = self.update_member(&id, |member| member.awaiting_sync.replace(request));
+                if let Some(superseded) = parked.expect("validated as a member") {
                     cx.out.refuse(superseded, CoordinatorError::RebalanceInProgress);
                 }
                 self.has_synced(cx, &id);
@@ -409,16 +407,13 @@ impl ClassicGroup {
         self.storing = false;
         cx.timers.cancel(&TimerKey::Store(self.group_id.clone()));
         for stored in &record.members {
-            if let Some(member) = self.member_mut(&stored.member_id) {
-                member.assignment = stored.assignment.clone();
-            }
+            self.update_member(&stored.member_id, |member| member.assignment = stored.assignment.clone());
         }
         self.transition(GroupState::Stable, cx.now.unix_ms);
         let ids: Vec<_> = self.members().map(|m| m.member_id.clone()).collect();
         for id in ids {
-            let member = self.member_mut(&id).expect("listed above");
-            let assignment = member.assignment.clone();
-            if let Some(request) = member.awaiting_sync.take() {
+            let take = |member: &mut Member| Some((member.awaiting_sync.take()?, member.assignment.clone()));
+            if let Some((request, assignment)) = self.update_member(&id, take).flatten() {
                 let response = self.synced_response(assignment);
                 cx.out.answer(request, response);
                 self.restart_session(cx, &id);
@@ -444,16 +439,16 @@ impl ClassicGroup {
     }
 
     fn abandon_assignment(&mut self, cx: &mut Context<'_>, error: CoordinatorError) {
-        let mut waiting = Vec::new();
-        for member in self.members_mut() {
-            member.assignment = Bytes::new();
-            if let Some(request) = member.awaiting_sync.take() {
-                waiting.push((member.member_id.clone(), request));
+        let ids: Vec<_> = self.members().map(|m| m.member_id.clone()).collect();
+        for id in ids {
+            let waiting = self.update_member(&id, |member| {
+                member.assignment = Bytes::new();
+                member.awaiting_sync.take()
+            });
+            if let Some(request) = waiting.flatten() {
+                cx.out.refuse(request, error);
+                self.restart_session(cx, &id);
             }
-        }
-        for (id, request) in waiting {
-            cx.out.refuse(request, error);
-            self.restart_session(cx, &id);
         }
     }
 
@@ -510,7 +505,7 @@ impl ClassicGroup {
             let known = instance.and_then(|instance| self.static_member(instance));
             known.cloned().ok_or(CoordinatorError::UnknownMemberId)?
         } else {
-            if !self.pending_join.contains(&identity.member_id) {
+            if !self.pending_join().contains(&identity.member_id) {
                 self.validate_member(&identity.member_id, instance)?;
             }
             identity.member_id.clone()
@@ -545,7 +540,7 @@ impl ClassicGroup {
 
     /// A session's timer: the member is removed unless it waits for the group.
     pub fn session_timer(&mut self, cx: &mut Context<'_>, id: &str) {
-        if self.pending_join.remove(id) {
+        if self.remove_pending(id) {
             return self.complete_join_if_all_joined(cx);
         }
         if self.member(id).is_some_and(|member| !member.has_satisfied_heartbeat()) {
@@ -580,7 +575,7 @@ impl ClassicGroup {
 
     /// The group is deleted: its timers go.
     pub fn cancel_timers(&self, timers: &mut Timers<TimerKey>) {
-        for id in self.members().map(|m| &m.member_id).chain(&self.pending_join) {
+        for id in self.members().map(|m| &m.member_id).chain(self.pending_join()) {
             timers.cancel(&self.session_key(id));
         }
         for key in [TimerKey::Join, TimerKey::Sync, TimerKey::Store] {

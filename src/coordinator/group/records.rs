@@ -105,6 +105,16 @@ pub enum GroupChange {
 /// Of an offset's record in a batch, beside its group, topic and metadata; at most.
 pub(super) const OFFSET_BYTES: usize = 96;
 
+/// The length of an offset record's key: type, two strings with their lengths, and partition.
+pub(super) fn offset_key_bytes(group_id: &str, topic: &str) -> usize {
+    10 + group_id.len() + topic.len()
+}
+
+/// The length of a group record's key: type, and one string with its length.
+pub(super) fn group_key_bytes(group_id: &str) -> usize {
+    4 + group_id.len()
+}
+
 /// The bytes of a change. Every string in it was bounded when the request came in, see `GroupRequest::is_well_formed`.
 pub(super) fn encode(change: &GroupChange) -> CoordinatorRecord {
     let (key, value) = match change {
@@ -342,6 +352,8 @@ mod tests {
         assert_eq!(encode(&offset(4)), record(COMMIT_KEY, COMMIT_VALUES[4]));
         assert_eq!(encode(&offset(1)), record(COMMIT_KEY, COMMIT_VALUES[1]));
         assert_eq!(encode(&group(3)), record(GROUP_KEY, GROUP_VALUES[3]));
+        assert_eq!(offset_key_bytes("grüppe", "orders"), bytes(COMMIT_KEY).len());
+        assert_eq!(group_key_bytes("g"), bytes(GROUP_KEY).len());
         let plain = OffsetAndMetadata {
             offset: 1,
             leader_epoch: -1,

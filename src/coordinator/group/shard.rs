@@ -2,6 +2,7 @@
 
 use super::classic_group::{ClassicGroup, GroupState};
 use super::config::GroupConfig;
+use super::group_table::GroupTable;
 use super::offset_store::OffsetStore;
 use super::rebalance::Context;
 use super::records::{self, GroupChange};
@@ -12,9 +13,9 @@ use super::types::{
 use crate::coordinator::{
     CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, Timers,
 };
+use crate::state_budget::{StateAccount, StateBudget, StateKind};
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,14 +44,22 @@ pub struct GroupShard {
     config: Arc<GroupConfig>,
     random: StdRng,
     timers: Timers<TimerKey>,
-    pub(super) groups: BTreeMap<GroupId, ClassicGroup>,
+    pub(super) groups: GroupTable,
     pub(super) offsets: OffsetStore,
+    pub(super) account: StateAccount,
 }
 
 impl GroupShard {
     /// As of an empty log. `random` makes member ids.
     pub fn new(config: Arc<GroupConfig>, random: StdRng) -> Self {
-        Self { config, random, timers: Timers::default(), groups: BTreeMap::new(), offsets: OffsetStore::default() }
+        Self::with_budget(config, random, &StateBudget::unlimited(StateKind::Groups))
+    }
+
+    /// Like [`new`](Self::new), with groups and offsets counted against `budget` until the shard is
+    /// dropped.
+    pub fn with_budget(config: Arc<GroupConfig>, random: StdRng, budget: &StateBudget) -> Self {
+        let (groups, offsets) = (GroupTable::default(), OffsetStore::default());
+        Self { config, random, timers: Timers::default(), groups, offsets, account: budget.account() }
     }
 
     pub(super) fn config(&self) -> &GroupConfig {
@@ -65,9 +74,8 @@ impl GroupShard {
         out: &mut Out,
         event: impl FnOnce(&mut ClassicGroup, &mut Context<'_>) -> R,
     ) -> Option<R> {
-        let group = self.groups.get_mut(group_id)?;
         let (config, timers, random) = (&self.config, &mut self.timers, &mut self.random);
-        Some(event(group, &mut Context { now, config, timers, random, out }))
+        self.groups.update(group_id, |group| event(group, &mut Context { now, config, timers, random, out }))
     }
 
     fn join(&mut self, now: Now, request: RequestId, join: JoinGroupRequest, out: &mut Out) {
@@ -78,21 +86,26 @@ impl GroupShard {
             return out.answer(request, GroupResponse::Join(response));
         }
         let group_id = join.group_id.clone();
-        if !self.groups.contains_key(&group_id) {
-            if !join.member_id.is_empty() {
-                let response = JoinGroupResponse::refused(join.member_id, CoordinatorError::UnknownMemberId);
-                return out.answer(request, GroupResponse::Join(response));
-            }
-            self.groups.insert(group_id.clone(), ClassicGroup::new(group_id.clone(), now.unix_ms));
+        let is_new_group = !self.groups.contains(&group_id);
+        if is_new_group && !join.member_id.is_empty() {
+            let response = JoinGroupResponse::refused(join.member_id, CoordinatorError::UnknownMemberId);
+            return out.answer(request, GroupResponse::Join(response));
+        }
+        if !self.admit_join(&join) {
+            let response = JoinGroupResponse::refused(join.member_id, CoordinatorError::GroupMaxSizeReached);
+            return out.answer(request, GroupResponse::Join(response));
+        }
+        if is_new_group {
+            self.groups.insert(ClassicGroup::new(group_id.clone(), now.unix_ms));
         }
         self.with_group(now, &group_id, out, |group, cx| group.join(cx, request, join));
         self.forget_if_never_used(&group_id);
     }
 
     /// A group nobody ever was in leaves no trace: refused joins must not fill the memory.
-    fn forget_if_never_used(&mut self, group_id: &str) {
+    fn forget_if_never_used(&mut self, group_id: &GroupId) {
         let Some(group) = self.groups.get(group_id) else { return };
-        let unused = group.state == GroupState::Empty && !group.persisted && group.pending_join.is_empty();
+        let unused = group.state == GroupState::Empty && !group.persisted && group.pending_join().is_empty();
         if unused && !self.offsets.knows(group_id) {
             self.groups.remove(group_id);
         }
@@ -130,7 +143,7 @@ impl GroupShard {
         if !passes(&filter.types, "classic") {
             return Vec::new();
         }
-        let groups = self.groups.values().filter(|group| passes(&filter.states, group.state.name()));
+        let groups = self.groups.iter().filter(|group| passes(&filter.states, group.state.name()));
         groups
             .map(|group| ListedGroup {
                 group_id: group.group_id.clone(),
@@ -224,35 +237,36 @@ impl CoordinatorShard for GroupShard {
     fn replay(&mut self, change: &GroupChange) {
         match change {
             GroupChange::Offset { group_id, topic, partition, value } => {
-                if value.is_some() && !self.groups.contains_key(group_id) {
+                let group_id = self.groups.shared_id(group_id);
+                if value.is_some() && !self.groups.contains(&group_id) {
                     let mut simple = ClassicGroup::new(group_id.clone(), 0);
                     simple.state_unix_ms = None;
-                    self.groups.insert(group_id.clone(), simple);
+                    self.groups.insert(simple);
                 }
-                self.offsets.write(group_id, topic, *partition, value.clone());
+                self.offsets.write(&group_id, topic, *partition, value.clone());
             }
             GroupChange::Group { group_id, value: Some(record) } => {
-                self.groups.insert(group_id.clone(), ClassicGroup::from_record(group_id.clone(), record));
+                self.groups.insert(ClassicGroup::from_record(self.groups.shared_id(group_id), record));
             }
             GroupChange::Group { group_id, value: None } => {
                 self.groups.remove(group_id);
             }
         }
+        self.account.set_loaded(self.usage());
     }
 
     fn loaded(&mut self, now: Now, out: &mut Out) {
         // A group's tombstone and an offset of it may have changed places when the log was rewritten.
-        let known: Vec<_> = self.offsets.groups().cloned().collect();
-        for group_id in known {
-            if self.offsets.of_group(&group_id, true).next().is_some() {
-                self.groups.entry(group_id.clone()).or_insert_with(|| ClassicGroup::new(group_id, now.unix_ms));
+        for (group_id, ..) in self.offsets.iter() {
+            if !self.groups.contains(group_id) {
+                self.groups.insert(ClassicGroup::new(group_id.clone(), now.unix_ms));
             }
         }
-        let ids: Vec<_> = self.groups.keys().cloned().collect();
-        for id in ids {
+        for id in self.groups.active_ids() {
             self.with_group(now, &id, out, |group, cx| group.loaded(cx));
         }
         self.schedule_retention(now);
+        self.account.set_loaded(self.usage());
     }
 
     fn handle(&mut self, now: Now, request_id: RequestId, request: GroupRequest, out: &mut Out) {
@@ -261,6 +275,9 @@ impl CoordinatorShard for GroupShard {
         }
         match request {
             GroupRequest::Join(join) => self.join(now, request_id, join, out),
+            GroupRequest::Sync(sync) if !self.admit_sync(&sync) => {
+                out.refuse(request_id, CoordinatorError::GroupMaxSizeReached);
+            }
             GroupRequest::Sync(sync) => {
                 let group_id = sync.group_id.clone();
                 if self.with_group(now, &group_id, out, |group, cx| group.sync(cx, request_id, sync)).is_none() {
@@ -303,6 +320,7 @@ impl CoordinatorShard for GroupShard {
             }
             GroupRequest::TopicsDeleted(topics) => self.topics_deleted(request_id, &topics, out),
         }
+        self.report_usage();
     }
 
     fn committed(&mut self, now: Now, change: &GroupChange, out: &mut Out) {
@@ -315,18 +333,19 @@ impl CoordinatorShard for GroupShard {
             }
             GroupChange::Group { value: None, .. } => {}
         }
+        self.report_usage();
     }
 
     fn tick(&mut self, now: Now, out: &mut Out) {
         while let Some(key) = self.timers.pop_due(now.monotonic) {
             self.fire(now, key, out);
         }
+        self.report_usage();
     }
 
     fn resumed(&mut self, now: Now, stopped: Duration, out: &mut Out) {
         self.timers.postpone(stopped);
-        let ids: Vec<_> = self.groups.keys().cloned().collect();
-        for id in ids {
+        for id in self.groups.active_ids() {
             self.with_group(now, &id, out, |group, cx| group.restart_sessions(cx));
         }
     }

@@ -7,7 +7,8 @@
 //!   do, before and after a fail-over, and that decision was made for `g`;
 //! - *generations rise*: a decision nobody saw before has a higher generation than every one that was seen;
 //! - *group-commit-lost*: a committed offset never goes back, and never lies below an acknowledged one, also where a new coordinator
-//!   knows of a lower high watermark than the one before.
+//!   knows of a lower high watermark than the one before;
+//! - *memory is counted*: the usage in the budget equals a full recount of the shard.
 //!
 //! At the end everything heals, and *stuck* is checked: the clients that run are the members of one stable group, and
 //! every request was answered.
@@ -108,6 +109,7 @@ impl World {
         }
         self.bench.settle();
         self.check_offsets();
+        self.bench.check_counts();
     }
 
     fn disturb(&mut self) {

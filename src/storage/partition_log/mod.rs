@@ -47,6 +47,7 @@ mod checkpoint;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
+mod producer_memory;
 mod read;
 mod rebuild;
 #[cfg(test)]
@@ -391,7 +392,7 @@ impl PartitionLog {
 
     /// Forgets producers idle for `producer.id.expiration.ms` or longer; how many.
     pub fn expire_producers(&self, now_ms: i64, expiration_ms: i64) -> usize {
-        self.state.lock().producers.expire(now_ms, expiration_ms)
+        self.state.lock().expire_producers(now_ms, expiration_ms)
     }
 
     /// First offset of the oldest transaction still open. The last stable offset is the smaller of this and the high

@@ -77,6 +77,32 @@ impl LogListener for Told {
 }
 
 #[test]
+fn expired_producers_release_their_memory_and_the_others_survive_a_truncation() {
+    let rig = rig();
+    let write = |id, sequence, now_ms| {
+        let batch = TestBatch { producer: Some((id, 0, sequence)), ..TestBatch::default() };
+        let info = rig.log.append_as_leader(batch.build(), how(TimestampType::CreateTime, now_ms)).unwrap();
+        rig.log.checkpoint(info.last_offset).unwrap();
+        rig.store.commit();
+        info
+    };
+    for id in 0..100 {
+        write(id, 0, 0);
+    }
+    let full = rig.log.producer_usage();
+    assert_eq!(full.entries, 100);
+    assert_eq!(full.bytes / 100, super::super::producer_state::NEW_PRODUCER_BYTES);
+    write(7, 1, 5000);
+    assert_eq!(rig.log.expire_producers(5000, 1000), 99);
+    let left = rig.log.producer_usage();
+    assert!(left.entries == 1 && left.bytes < full.bytes / 50, "{left:?}");
+    // Restores the state from a snapshot in which producer 7 was as old as the expired ones.
+    assert_eq!(rig.log.truncate_to(100, rig.log.end(), 5000), Ok(100));
+    assert_eq!(rig.log.producer_usage().entries, 1);
+    assert!(write(7, 0, 5000).duplicate);
+}
+
+#[test]
 fn an_append_is_readable_at_once_and_durable_after_its_commit() {
     let rig = rig();
     let told = Arc::new(Told::default());

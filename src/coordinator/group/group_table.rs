@@ -1,0 +1,161 @@
+//! The groups of one shard, and the memory that they use.
+//!
+//! Most groups have no members and only keep their offsets until these expire. Such a group is
+//! stored as an [`IdleGroup`] of 32 bytes, and expanded to a [`ClassicGroup`] for each access,
+//! which allocates nothing.
+//!
+//! # Invariants
+//! - A group is stored as idle exactly when [`ClassicGroup::to_idle`] accepts it.
+//! - `bytes` is the sum of [`Slot::memory_bytes`] over all groups.
+
+use super::classic_group::{ClassicGroup, IdleGroup};
+use super::records::group_key_bytes;
+use super::types::GroupId;
+use crate::coordinator::LiveKeys;
+use crate::state_budget::{map_entry_bytes, shared_text_bytes};
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+#[derive(Debug)]
+enum Slot {
+    Idle(IdleGroup),
+    Active(Box<ClassicGroup>),
+}
+
+/// Read access to a group in either form.
+#[expect(clippy::large_enum_variant, reason = "it lives on the stack; a box would allocate on every read")]
+pub(super) enum GroupRef<'a> {
+    Expanded(ClassicGroup),
+    Stored(&'a ClassicGroup),
+}
+
+/// Groups by id.
+#[derive(Debug, Default)]
+pub(super) struct GroupTable {
+    slots: BTreeMap<GroupId, Slot>,
+    bytes: usize,
+}
+
+impl GroupTable {
+    pub fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Estimated memory of all groups and members, without offsets.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The memory of a group that has neither members nor a record.
+    pub fn empty_group_bytes(id: &str) -> usize {
+        map_entry_bytes::<GroupId, Slot>() + shared_text_bytes(id)
+    }
+
+    pub fn contains(&self, id: &str) -> bool {
+        self.slots.contains_key(id)
+    }
+
+    /// The table's own copy of `id` if it has one, so that long-lived copies share one allocation.
+    pub fn shared_id(&self, id: &GroupId) -> GroupId {
+        self.slots.get_key_value(id).map_or(id, |(shared, _)| shared).clone()
+    }
+
+    pub fn get(&self, id: &str) -> Option<GroupRef<'_>> {
+        self.slots.get_key_value(id).map(|(id, slot)| slot.read(id))
+    }
+
+    /// All groups, in order of their ids.
+    pub fn iter(&self) -> impl Iterator<Item = GroupRef<'_>> {
+        self.slots.iter().map(|(id, slot)| slot.read(id))
+    }
+
+    /// The groups that have members, or expect some.
+    pub fn active_ids(&self) -> Vec<GroupId> {
+        self.slots.iter().filter(|(_, slot)| matches!(slot, Slot::Active(_))).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Adds a group, or replaces the one with its id.
+    pub fn insert(&mut self, group: ClassicGroup) {
+        let id = group.group_id.clone();
+        let slot = Slot::new(group);
+        self.bytes += slot.memory_bytes(&id);
+        if let Some(replaced) = self.slots.insert(id.clone(), slot) {
+            self.bytes -= replaced.memory_bytes(&id);
+        }
+    }
+
+    pub fn remove(&mut self, id: &str) -> Option<ClassicGroup> {
+        let (id, slot) = self.slots.remove_entry(id)?;
+        self.bytes -= slot.memory_bytes(&id);
+        Some(match slot {
+            Slot::Idle(idle) => ClassicGroup::from_idle(id, &idle),
+            Slot::Active(group) => *group,
+        })
+    }
+
+    /// Runs `change` on a group; `None` if there is no such group.
+    pub fn update<R>(&mut self, id: &str, change: impl FnOnce(&mut ClassicGroup) -> R) -> Option<R> {
+        let bounds = (std::ops::Bound::Included(id), std::ops::Bound::Included(id));
+        // Unlike `get_mut`, a range also yields the stored key.
+        let (id, slot) = self.slots.range_mut::<str, _>(bounds).next()?;
+        self.bytes -= slot.memory_bytes(id);
+        let result = match slot {
+            Slot::Idle(idle) => {
+                let mut group = ClassicGroup::from_idle(id.clone(), idle);
+                let result = change(&mut group);
+                *slot = Slot::new(group);
+                result
+            }
+            Slot::Active(group) => {
+                let result = change(group);
+                if let Some(idle) = group.to_idle() {
+                    *slot = Slot::Idle(idle);
+                }
+                result
+            }
+        };
+        self.bytes += slot.memory_bytes(id);
+        Some(result)
+    }
+
+    /// Panics unless the running totals equal a full recount.
+    #[cfg(test)]
+    pub fn check_counts(&self) {
+        self.iter().for_each(|group| group.check_counts());
+        assert_eq!(self.bytes, self.slots.iter().map(|(id, slot)| slot.memory_bytes(id)).sum::<usize>());
+    }
+}
+
+impl Slot {
+    fn new(group: ClassicGroup) -> Self {
+        group.to_idle().map_or_else(|| Self::Active(Box::new(group)), Self::Idle)
+    }
+
+    fn read(&self, id: &GroupId) -> GroupRef<'_> {
+        match self {
+            Self::Idle(idle) => GroupRef::Expanded(ClassicGroup::from_idle(id.clone(), idle)),
+            Self::Active(group) => GroupRef::Stored(group),
+        }
+    }
+
+    /// Includes the entry that [`LiveKeys`] keeps for the group's record.
+    fn memory_bytes(&self, id: &str) -> usize {
+        let (own, persisted) = match self {
+            Self::Idle(idle) => (idle.memory_bytes(), idle.persisted),
+            Self::Active(group) => (group.memory_bytes(), group.persisted),
+        };
+        let key = if persisted { LiveKeys::entry_bytes(group_key_bytes(id)) } else { 0 };
+        GroupTable::empty_group_bytes(id) + own + key
+    }
+}
+
+impl Deref for GroupRef<'_> {
+    type Target = ClassicGroup;
+
+    fn deref(&self) -> &ClassicGroup {
+        match self {
+            Self::Expanded(group) => group,
+            Self::Stored(group) => group,
+        }
+    }
+}

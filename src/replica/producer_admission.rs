@@ -1,0 +1,90 @@
+//! Applies `producer.state.max.bytes`: counts the producer ids of all logs, and refuses new ones.
+//!
+//! Only a leader refuses, and only a producer that the partition does not know. Followers and
+//! recovery take whatever the log holds. InitProducerId is never refused: an id uses no memory
+//! until it writes, and then on other brokers than the one that issued it.
+//!
+//! Usage is measured over all logs every second, so replication, truncation, expiry and deletion
+//! need no bookkeeping. Between two measurements each admitted producer is added as an estimate.
+//!
+//! A producer that recently wrote to any partition of this broker is an existing client: its first
+//! write to another partition may use the [reserve](crate::state_budget).
+
+use super::{Partition, ReplicaManager};
+use crate::state_budget::{Growth, StateAccount, StateBudget, StateUsage};
+use crate::storage::producer_state::NEW_PRODUCER_BYTES;
+use crate::storage::{self, LogDirectory};
+use parking_lot::Mutex;
+use rookery_raft::ids::LeaderEpoch;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+const RECENT_SLOTS: usize = 16 << 10;
+
+/// The producer limit of one broker.
+pub struct ProducerAdmission {
+    account: Mutex<StateAccount>,
+    /// The last producer id that wrote, by id modulo the length. Refused ids are not entered, so
+    /// they displace none.
+    recent: Box<[AtomicI64]>,
+}
+
+impl ProducerAdmission {
+    /// Counts the producers that `directory` has loaded against `budget`.
+    pub fn new(budget: &StateBudget, directory: &LogDirectory) -> Self {
+        let mut account = budget.account();
+        account.set_loaded(usage_of(directory));
+        Self { account: Mutex::new(account), recent: (0..RECENT_SLOTS).map(|_| AtomicI64::new(-1)).collect() }
+    }
+
+    /// Whether a client's batch with `producer_id` (negative: none) may be offered to `partition`.
+    /// True on a replica that does not lead, so that the client gets NOT_LEADER_OR_FOLLOWER.
+    pub fn admit(&self, partition: &Partition, producer_id: i64) -> bool {
+        let Ok(id) = u64::try_from(producer_id) else { return true };
+        let recent = &self.recent[(id % RECENT_SLOTS as u64) as usize];
+        let is_recent = recent.load(Ordering::Relaxed) == producer_id;
+        if !partition.log().knows_producer(producer_id) {
+            if !partition.stands_in(LeaderEpoch::NONE) {
+                return true;
+            }
+            let mut account = self.account.lock();
+            let growth = if is_recent { Growth::Existing } else { Growth::New };
+            if !account.budget().admit(growth, NEW_PRODUCER_BYTES, &producer_id) {
+                return false;
+            }
+            let usage = account.usage();
+            account.set(StateUsage { bytes: usage.bytes + NEW_PRODUCER_BYTES, entries: usage.entries + 1, ..usage });
+        }
+        if !is_recent {
+            recent.store(producer_id, Ordering::Relaxed);
+        }
+        true
+    }
+
+    /// Measures the logs of `replicas` until `stop` is cancelled.
+    pub async fn run(self: Arc<Self>, replicas: Arc<ReplicaManager>, stop: CancellationToken) {
+        let measuring = async {
+            loop {
+                tokio::time::sleep(MEASURE_INTERVAL).await;
+                let directory = replicas.directory();
+                // A log's lock can be held across disk reads.
+                if let Some(usage) = storage::blocking(move || usage_of(&directory)).await {
+                    self.account.lock().set(usage);
+                }
+            }
+        };
+        stop.run_until_cancelled(measuring).await;
+    }
+}
+
+fn usage_of(directory: &LogDirectory) -> StateUsage {
+    let mut total = StateUsage::default();
+    for usage in directory.logs().iter().map(|log| log.producer_usage()) {
+        total.bytes += usage.bytes;
+        total.entries += usage.entries;
+    }
+    total
+}

@@ -1,0 +1,34 @@
+//! The memory that a log uses for its producers: the live state and the cached snapshots.
+
+use super::super::producer_state::{ProducerState, USUAL_SNAPSHOTS};
+use super::{LogState, PartitionLog};
+use crate::state_budget::StateUsage;
+
+impl LogState {
+    /// Removes expired producers from the live state and from the cached snapshots, which a quiet
+    /// log never replaces. The store's snapshots keep them: after a restart they expire again.
+    pub(super) fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
+        let expired = self.producers.expire(now_ms, expiration_ms);
+        if expired > 0 {
+            for (_, bytes) in &mut self.snapshots {
+                if let Some(mut snapshot) = ProducerState::decode(bytes) {
+                    snapshot.take_last_seen(&self.producers);
+                    *bytes = snapshot.encode();
+                }
+            }
+        }
+        expired
+    }
+}
+
+impl PartitionLog {
+    /// The number of known producers and their estimated memory, in constant time. Snapshots that
+    /// the next checkpoints will add are included.
+    pub fn producer_usage(&self) -> StateUsage {
+        let state = self.state.lock();
+        let cached: usize = state.snapshots.iter().map(|(_, bytes)| bytes.len()).sum();
+        let snapshots = cached.max(USUAL_SNAPSHOTS * state.producers.snapshot_bytes());
+        let entries = state.producers.producers().len();
+        StateUsage { bytes: state.producers.memory_bytes() + snapshots, entries, offsets: 0 }
+    }
+}

@@ -1,0 +1,177 @@
+//! `group.state.max.bytes` and `producer.state.max.bytes` on real nodes.
+
+use crate::harness::{Cluster, Role, ask};
+use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::codec::Records;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
+use rookery_protocol::messages::{DeleteGroupsRequest, FindCoordinatorRequest, OffsetCommitRequest, ProduceRequest};
+use std::ops::Range;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+fn name(code: i16) -> &'static str {
+    ErrorCode::from_code(code).unwrap().name()
+}
+
+/// The value of one series; `None` until it is exported.
+fn metric(cluster: &Cluster, node: usize, series: &str) -> Option<f64> {
+    cluster.metrics(node).lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
+fn wait_for_metric(cluster: &Cluster, node: usize, series: &str, value: usize) {
+    let is_reached = || (metric(cluster, node, series) == Some(value as f64)).then_some(());
+    cluster.until(&format!("{series} is {value} on node {}", node + 1), is_reached);
+}
+
+/// Whether the node is ready and its health check warns about `setting`.
+fn warns_of(cluster: &Cluster, node: usize, setting: &str) -> bool {
+    let health = cluster.until("the node is ready", || cluster.get(node, "/health/ready"));
+    health["warnings"].to_string().contains(setting)
+}
+
+fn has_logged(cluster: &Cluster, node: usize, parts: &[&str]) -> bool {
+    let log = std::fs::read_to_string(cluster.log(node)).unwrap();
+    log.lines().any(|line| parts.iter().all(|part| line.contains(part)))
+}
+
+/// Long, so that a few groups reach the limit.
+fn group(number: usize) -> String {
+    format!("{number:01000}")
+}
+
+/// Commits an offset for partition 0 of `t`, retrying until the coordinator decides.
+fn commit(cluster: &Cluster, group: &str) -> &'static str {
+    let partitions = vec![OffsetCommitRequestPartition::default()];
+    let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
+    let request =
+        OffsetCommitRequest { group_id: group.into(), generation_id_or_member_epoch: -1, topics, ..Default::default() };
+    cluster.until("the commit is accepted or refused", || {
+        let error = name(ask(cluster.nodes[0].kafka, 8, &request).topics[0].partitions[0].error_code);
+        (!error.contains("COORDINATOR") && error != "UNKNOWN_TOPIC_OR_PARTITION").then_some(error)
+    })
+}
+
+#[test]
+fn groups_are_limited_after_a_warning_and_load_above_the_limit() {
+    const SETTING: &str = "group.state.max.bytes";
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, &["--set", "group.state.max.bytes=128KiB", "--set", "offsets.topic.num.partitions=3"]);
+    cluster.wait_ready(0);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
+    let port = cluster.nodes[0].kafka;
+    ask(port, 3, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+
+    let mut groups = 0;
+    while !warns_of(&cluster, 0, SETTING) {
+        assert_eq!(commit(&cluster, &group(groups)), "NONE", "refused without a warning");
+        groups += 1;
+        assert!(groups < 100, "no warning");
+    }
+    assert!(has_logged(&cluster, 0, &["WARN", SETTING]) && !has_logged(&cluster, 0, &["refused", SETTING]));
+    let groups = (groups..100).find(|number| commit(&cluster, &group(*number)) != "NONE").expect("no refusal");
+    assert_eq!(commit(&cluster, &group(groups)), "INVALID_COMMIT_OFFSET_SIZE");
+    assert!(has_logged(&cluster, 0, &["request refused", SETTING]));
+    assert_eq!(metric(&cluster, 0, "rookery_memory_state_refused_total{kind=\"groups\"}"), Some(2.0));
+    assert_eq!(metric(&cluster, 0, "rookery_memory_state_limit_bytes{kind=\"groups\"}"), Some(131_072.0));
+
+    cluster.kill(0);
+    cluster.launch_with(0, &["--set", "group.state.max.bytes=64KiB"]);
+    cluster.wait_ready(0);
+    wait_for_metric(&cluster, 0, "rookery_coordinator_groups", groups);
+    wait_for_metric(&cluster, 0, "rookery_coordinator_offsets", groups);
+    assert!((0..groups).all(|number| commit(&cluster, &group(number)) == "NONE"));
+    assert_eq!(commit(&cluster, "new"), "INVALID_COMMIT_OFFSET_SIZE");
+
+    ask(port, 2, &DeleteGroupsRequest { groups_names: (0..groups).map(|number| group(number).into()).collect() });
+    wait_for_metric(&cluster, 0, "rookery_memory_state_bytes{kind=\"groups\"}", 0);
+    assert!(!warns_of(&cluster, 0, SETTING));
+    assert_eq!(commit(&cluster, "new"), "NONE");
+}
+
+/// Sends one batch of each producer in `ids` (-1: not idempotent) to a partition of `t`.
+fn produce(port: u16, index: i32, ids: Range<i64>, sequence: i32) -> Vec<PartitionProduceResponse> {
+    let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
+    let batch = |id| {
+        let mut builder = RecordBatchBuilder::new();
+        if id >= 0 {
+            builder = builder.producer(id, 0, sequence);
+        }
+        builder.push(now, None, Some(b"value"), &[]);
+        PartitionProduceData { index, records: Some(Records::from(builder.build().unwrap().into_bytes())) }
+    };
+    let partition_data = ids.map(batch).collect();
+    let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+    ask(port, 9, &request).responses.remove(0).partition_responses
+}
+
+/// [`produce`] to the partition's leader, repeated until no error is retriable.
+fn produce_to_leader(cluster: &Cluster, index: i32, ids: Range<i64>, sequence: i32) -> Vec<PartitionProduceResponse> {
+    let is_final =
+        |response: &PartitionProduceResponse| ["NONE", "POLICY_VIOLATION"].contains(&name(response.error_code));
+    cluster.until("the batches are accepted or refused", || {
+        let mut live = (0..cluster.nodes.len()).filter(|node| cluster.not_ready(*node).is_none());
+        live.find_map(|node| {
+            let responses = produce(cluster.nodes[node].kafka, index, ids.clone(), sequence);
+            responses.iter().all(is_final).then_some(responses)
+        })
+    })
+}
+
+fn accepted(responses: &[PartitionProduceResponse]) -> usize {
+    responses.iter().filter(|response| response.error_code == 0).count()
+}
+
+#[test]
+fn producer_ids_are_limited_and_expiry_releases_their_memory() {
+    const SETTING: &str = "producer.state.max.bytes";
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, &["--set", "producer.state.max.bytes=64KiB"]);
+    cluster.wait_ready(0);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "2", "--replication-factor", "1"], "");
+
+    let responses = produce_to_leader(&cluster, 0, 0..400, 0);
+    let known = accepted(&responses);
+    assert!((150..300).contains(&known), "{known}");
+    assert!(responses[399].error_message.as_ref().is_some_and(|message| message.contains(SETTING)));
+    assert!(warns_of(&cluster, 0, SETTING) && has_logged(&cluster, 0, &["request refused", SETTING]));
+    wait_for_metric(&cluster, 0, "rookery_replica_producer_ids", known);
+    assert_eq!(accepted(&produce_to_leader(&cluster, 0, 0..100, 1)), 100, "known producers");
+    assert_eq!(accepted(&produce_to_leader(&cluster, 1, 0..2, 0)), 2, "known producers on another partition");
+    assert_eq!(accepted(&produce_to_leader(&cluster, 1, -1..0, 0)), 1, "a producer without an id");
+    assert_eq!(accepted(&produce_to_leader(&cluster, 1, 399..400, 0)), 0, "a new producer");
+
+    assert!(cluster.terminate(0).success());
+    let expiring =
+        ["producer.state.max.bytes=64KiB", "producer.id.expiration.ms=1", "log.retention.check.interval.ms=100"];
+    cluster.launch_with(0, &expiring.map(|setting| ["--set", setting]).concat());
+    cluster.wait_ready(0);
+    wait_for_metric(&cluster, 0, "rookery_replica_producer_ids", 0);
+    assert!(metric(&cluster, 0, "rookery_memory_state_bytes{kind=\"producers\"}").unwrap() < 1000.0);
+    assert!(!warns_of(&cluster, 0, SETTING));
+    assert_eq!(accepted(&produce_to_leader(&cluster, 1, 399..400, 0)), 1);
+}
+
+#[test]
+fn followers_replicate_producers_above_their_limit_and_serve_them_after_a_failover() {
+    let mut cluster = Cluster::planned(&[Role::Both; 3]);
+    cluster.launch(0);
+    (1..3).for_each(|node| cluster.launch_with(node, &["--set", "producer.state.max.bytes=64KiB"]));
+    (0..3).for_each(|node| cluster.wait_ready(node));
+    cluster.rookery(&["topic", "create", "t", "--partitions", "3", "--replication-factor", "3"], "");
+    let led_by_first = || (0..3).find(|index: &i32| cluster.leader("t", &index.to_string()) == 0);
+    let index = cluster.until("node 1 leads a partition", led_by_first);
+
+    let first = produce_to_leader(&cluster, index, 0..600, 0);
+    assert_eq!(accepted(&first), 600);
+    (1..3).for_each(|node| wait_for_metric(&cluster, node, "rookery_replica_producer_ids", 600));
+    let at_follower = produce(cluster.nodes[1].kafka, index, 600..601, 0);
+    assert_eq!(name(at_follower[0].error_code), "NOT_LEADER_OR_FOLLOWER");
+
+    cluster.kill(0);
+    let retried = produce_to_leader(&cluster, index, 599..600, 0);
+    assert_eq!(retried[0].base_offset, first[599].base_offset, "recognised as a duplicate");
+    assert_eq!(accepted(&produce_to_leader(&cluster, index, 0..600, 1)), 600);
+    assert_eq!(accepted(&produce_to_leader(&cluster, index, 600..601, 0)), 0);
+}
