@@ -2,6 +2,7 @@
 
 use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, table};
+use super::quorum_rebuild::{self, RebuildArguments};
 use crate::admin::{VoterToAdd, VoterToRemove};
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -36,7 +37,8 @@ pub struct ClusterArguments {
   rookery quorum add 3                also after the disk of node 3 was replaced
   rookery quorum add 4 --peer n4:9192
   rookery quorum remove 1
-  rookery quorum transfer             before the active controller is stopped")]
+  rookery quorum transfer             before the active controller is stopped
+  rookery quorum rebuild --data-dir DIR    on a stopped voter whose metadata log is damaged")]
 pub struct QuorumArguments {
     #[command(subcommand)]
     command: QuorumCommand,
@@ -79,6 +81,7 @@ enum QuorumCommand {
         #[command(flatten)]
         address: HttpAddress,
     },
+    Rebuild(RebuildArguments),
 }
 
 /// Ask and print.
@@ -233,6 +236,7 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
             let controller = address.post("/admin/v1/quorum/transfer", &json!({}), TRANSFER_MAX)?;
             output.show(&controller, || format!("node {} is the active controller", text(&controller["node_id"])))
         }
+        QuorumCommand::Rebuild(arguments) => quorum_rebuild::run(arguments),
     }
 }
 

@@ -18,6 +18,7 @@ mod health;
 mod http;
 mod output;
 mod produce;
+mod quorum_rebuild;
 mod reassign;
 mod server;
 mod topic;

@@ -50,6 +50,8 @@ mod publishers;
 mod pulse;
 #[cfg(feature = "rocksdb")]
 mod quorum_keeper;
+#[cfg(feature = "rocksdb")]
+mod quorum_membership;
 mod room;
 #[cfg(feature = "rocksdb")]
 mod space_watch;

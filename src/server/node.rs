@@ -7,6 +7,7 @@ use super::peer_services::peer_services;
 use super::publishers::Addresses;
 use super::pulse::while_it_beats;
 use super::quorum_keeper::QuorumKeeper;
+use super::quorum_membership::{Rejoin, keep_voters_recorded, rebuild_advice};
 use super::room::{Room, Steps, until_there_is_room};
 use super::space_watch::SpaceWatch;
 use super::store_keeper::StoreKeeper;
@@ -197,7 +198,7 @@ impl Node {
     ) -> Result<Node, StartError> {
         let vital = Vital::new();
         let clock = NodeClock::start();
-        let me = QuorumNodeId { node_id: config.node_id, directory_id: directory.directory_id() };
+        let me = directory.voter_id();
         let incarnation = IncarnationId::random();
         let identity = LocalIdentity::new(PeerIdentity {
             cluster_id: directory.cluster_id(),
@@ -281,11 +282,7 @@ impl Node {
         let addresses = Arc::new(Addresses::new(me.node_id, voters, book));
         let seeds = addresses.seeds();
         let (gossip_events, gossip_receiver) = mpsc::channel(GOSSIP_EVENTS);
-        let log = if config.is_controller {
-            Some(open_quorum_log(directory, me.node_id, &space, &obstacle).await?)
-        } else {
-            None
-        };
+        let log = if config.is_controller { Some(open_quorum_log(directory, &space, &obstacle).await?) } else { None };
         let early: Vec<Arc<dyn MetadataPublisher>> = vec![addresses, departures.clone()];
         let opening = OpenMetadata { config: &config, me, directory, pool: &pool, early, publishers: &publishers };
         let candidates = ControllerCandidates::new(me.node_id, config.voters.iter().map(|v| v.node_id).collect());
@@ -306,7 +303,13 @@ impl Node {
                     FailureWatch::new(me.node_id, config.timing.broker_heartbeat, pool.clone(), departures.clone());
                 let watching = watch.clone().run(quorum.clone(), connections, gossip_receiver, stop.clone());
                 tracker.spawn_on(vital.task("the failure watch", watching), &control);
+                let recording = keep_voters_recorded(config.data_dir.clone(), quorum.images());
+                tracker.spawn(stop.clone().run_until_cancelled_owned(recording));
                 metadata.open(LocalMetadata::Voter { quorum, watch, candidates });
+                let channel = ControllerChannel::new(me.node_id, Arc::new(metadata.clone()), pool.clone());
+                let former_ids = directory.former_ids().to_vec();
+                let rejoin = Rejoin { me, former_ids, channel, admin: view.admin.clone() };
+                tracker.spawn(stop.clone().run_until_cancelled_owned(rejoin.run()));
             }
             None => {
                 let observer = opening.observer(&control)?;
@@ -779,10 +782,7 @@ impl OpenMetadata<'_> {
             publishers: self.all_publishers(),
             controller: Controller::new(self.controller(), rand::random()),
         };
-        MetadataQuorum::start(parts).await.map_err(|error| match error {
-            QuorumError::Storage(error) => cannot_open(self.directory, self.me.node_id, &error),
-            other => StartError::Metadata(other.to_string()),
-        })
+        MetadataQuorum::start(parts).await.map_err(|error| cannot_open(self.directory, &error))
     }
 
     fn observer(&self, runtime: &Handle) -> Result<MetadataObserver, StartError> {
@@ -809,7 +809,6 @@ fn listed_voters(config: &ServerConfig) -> BTreeMap<NodeId, QuorumNode> {
 /// Opens the metadata log, when there is room for it. A log that lost what it held must not vote again under this directory's id.
 async fn open_quorum_log(
     directory: &mut DataDirectory,
-    me: NodeId,
     space: &Arc<SpaceWatch>,
     obstacle: &watch::Sender<Option<String>>,
 ) -> Result<QuorumLog, StartError> {
@@ -824,19 +823,20 @@ async fn open_quorum_log(
             Err(QuorumStorageError::DiskFull(why)) => {
                 wait_for_room(&directory.path().join("quorum"), &why, space, obstacle, &mut steps).await;
             }
-            Err(error) => return Err(cannot_open(directory, me, &error)),
+            Err(error) => return Err(cannot_open(directory, &error.into())),
         }
     }
 }
 
-fn cannot_open(directory: &DataDirectory, me: NodeId, error: &QuorumStorageError) -> StartError {
-    let path = directory.path().display();
+fn cannot_open(directory: &DataDirectory, error: &QuorumError) -> StartError {
+    let path = directory.path();
     StartError::Metadata(match error {
-        QuorumStorageError::Lost(_) | QuorumStorageError::Corrupt(_) => format!(
-            "{path}: {error}; restore the disk, or, where other voters are left, move the directory away: \
-             node {me} then starts without a vote until `rookery quorum add {me}`"
-        ),
-        _ => format!("{path}: {error}"),
+        QuorumError::Config(_) => error.to_string(),
+        QuorumError::Storage(QuorumStorageError::DiskFull(_) | QuorumStorageError::TooNew { .. }) => {
+            format!("{}: {error}", path.display())
+        }
+        // A missing table or snapshot shows as an I/O error or as a failure of Raft.
+        _ => format!("{}: {error}; {}", path.display(), rebuild_advice(path)),
     })
 }
 

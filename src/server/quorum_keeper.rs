@@ -14,6 +14,7 @@
 //!
 //! One task per node; it alone stops and reopens the quorum while the node runs.
 
+use super::quorum_membership::rebuild_advice;
 use super::room::{Room, Steps, until_there_is_room};
 use crate::broker::MetadataQuorum;
 use crate::storage::{QuorumLog, SyncedCommit};
@@ -92,11 +93,10 @@ impl QuorumKeeper {
             }
             match self.reopen().await {
                 Ok(()) => return Ok(()),
-                Err(
-                    fatal @ (QuorumStorageError::Lost(_)
-                    | QuorumStorageError::Corrupt(_)
-                    | QuorumStorageError::TooNew { .. }),
-                ) => return Err(fatal.to_string()),
+                Err(fatal @ (QuorumStorageError::Lost(_) | QuorumStorageError::Corrupt(_))) => {
+                    return Err(format!("{fatal}; {}", rebuild_advice(&self.path)));
+                }
+                Err(fatal @ QuorumStorageError::TooNew { .. }) => return Err(fatal.to_string()),
                 Err(again) => {
                     tracing::warn!(error = %again, "the metadata log is still offline");
                     error = again;

@@ -59,6 +59,8 @@ pub mod tail_cache;
 pub mod time_index;
 
 #[cfg(feature = "rocksdb")]
+pub(crate) use self::rocksdb::quorum_rebuild;
+#[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbConfig, RocksDbStore, SyncedCommit};
 pub(crate) use blocking::blocking;
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! | `conflicts`, `bad_input` | on the same cluster: changes that contradict each other, and requests that cannot be meant |
 //! | `bad_frames` | on Kafka's port: every API with random values, damaged, and with impossible lengths |
 //! | `quorum` | the first formation, a majority, wiped voters |
+//! | `quorum_rebuild` | a voter with a damaged metadata log rebuilds it and keeps its partition data |
 //! | `roles` | brokers and controllers in processes of their own |
 //! | `listeners` | several named listeners, and what they advertise |
 //! | `settings` | settings of nodes that are defaults of topics' configs, and changes of configs while the cluster runs |
@@ -59,6 +60,8 @@ mod no_quorum;
 mod post_mortem;
 #[cfg(feature = "rocksdb")]
 mod quorum;
+#[cfg(feature = "rocksdb")]
+mod quorum_rebuild;
 #[cfg(feature = "rocksdb")]
 mod reclaim;
 #[cfg(feature = "rocksdb")]

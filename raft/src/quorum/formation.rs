@@ -38,6 +38,7 @@
 //! directories (nothing was stored yet). It is safe for `initialize` to be repeated after a crash, since openraft refuses it on a log that exists.
 
 use super::codec::{DecodeError, Encode, Reader};
+use super::storage::{LogWrite, MetaKey};
 use super::types::QuorumNode;
 use super::voters::without_vote;
 use crate::ids::{ClusterId, NodeId, QuorumNodeId};
@@ -88,6 +89,11 @@ impl Standing {
             Standing::Prepared(set) => Some(set.cluster_id),
             Standing::Joined(id) | Standing::Formed(id) => Some(*id),
         }
+    }
+
+    /// The write that stores this standing in a metadata log on which no quorum is running.
+    pub fn to_write(&self) -> LogWrite {
+        LogWrite::Put { key: MetaKey::Formation, value: self.to_sealed() }
     }
 }
 

@@ -3,7 +3,7 @@
 //! It also names the parts that the directory has had. A directory whose part is gone has lost what it promised under its id (votes, or
 //! records), which an empty part alone could not tell from a new one.
 
-use rookery_raft::ids::{ClusterId, DirectoryId, NodeId};
+use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// The newest layout this version reads and the one it writes. 1 had batches in RocksDB's blob files, and no journal: they are read where they are,
 /// also by each pass of `reclaim`, until they are deleted.
 pub const FORMAT_VERSION: u32 = 2;
-const PROPERTIES: &str = "directory.json";
+pub(super) const PROPERTIES: &str = "directory.json";
 const LOCK: &str = "directory.lock";
 
 /// Why a directory cannot be used. Each is one line for the operator.
@@ -85,7 +85,12 @@ pub enum Part {
 struct Properties {
     format_version: u32,
     node_id: NodeId,
+    /// The id that goes with the metadata log. A version that ignores `former_ids` reports it for
+    /// the partition logs too, which is safe: they count as a replaced disk.
     directory_id: DirectoryId,
+    /// The ids of metadata logs that were rebuilt, oldest first. Partition logs keep the first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former_ids: Vec<DirectoryId>,
     /// Absent until the node has formed or joined a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster_id: Option<ClusterId>,
@@ -126,8 +131,9 @@ impl DataDirectory {
         }
         let Some(text) = text else {
             let directory_id = DirectoryId::random();
-            let (cluster_id, parts) = (None, BTreeSet::new());
-            let properties = Properties { format_version: FORMAT_VERSION, node_id, directory_id, cluster_id, parts };
+            let (former_ids, cluster_id, parts) = (Vec::new(), None, BTreeSet::new());
+            let properties =
+                Properties { format_version: FORMAT_VERSION, node_id, directory_id, former_ids, cluster_id, parts };
             write_durably(&file, &to_json(&properties)).map_err(io_error)?;
             tracing::info!(path = %path.display(), %directory_id, "made a new data directory");
             return Ok(Self { path: path.to_owned(), properties, _lock: lock });
@@ -150,14 +156,45 @@ impl DataDirectory {
         Ok(Self { path: path.to_owned(), properties, _lock: lock })
     }
 
+    /// Opens the directory of whichever node it belongs to; never creates one.
+    pub(super) fn open_existing(path: &Path) -> Result<Self, DirectoryError> {
+        #[derive(Deserialize)]
+        struct Owner {
+            node_id: NodeId,
+        }
+        let file = path.join(PROPERTIES);
+        let text = fs::read(&file).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
+        let owner = serde_json::from_slice::<Owner>(&text);
+        let owner = owner.map_err(|error| DirectoryError::Damaged { path: file, reason: error.to_string() })?;
+        Self::open(path, owner.node_id)
+    }
+
     /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its own id.
+    /// The id under which the controller knows the partition logs in it. Never changes.
     pub fn directory_id(&self) -> DirectoryId {
-        self.properties.directory_id
+        self.former_ids().first().copied().unwrap_or(self.properties.directory_id)
+    }
+
+    /// The node's identity in the metadata quorum. Changes when the metadata log is rebuilt.
+    pub fn voter_id(&self) -> QuorumNodeId {
+        QuorumNodeId { node_id: self.properties.node_id, directory_id: self.properties.directory_id }
+    }
+
+    /// The directory ids of its earlier metadata logs, oldest first.
+    pub fn former_ids(&self) -> &[DirectoryId] {
+        &self.properties.former_ids
+    }
+
+    /// Gives up the identity in the metadata quorum for a new one, durably.
+    pub(super) fn renew_voter_id(&mut self) -> Result<(), DirectoryError> {
+        self.change(|properties| {
+            properties.former_ids.push(properties.directory_id);
+            properties.directory_id = DirectoryId::random();
+        })
     }
 
     /// The cluster it belongs to, once it does.

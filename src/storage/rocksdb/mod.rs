@@ -18,6 +18,7 @@
 //! DIR/log.open         present while the store is open, or was not closed in order (see `open_mark`)
 //! DIR/log.damaged      the column families with a damaged table, if there are any
 //! DIR/quorum/          the metadata quorum's log, with a mark of its own (where the server puts it)
+//! DIR/voters.json      the voters' node ids, as last known (see `quorum_rebuild`)
 //! DIR/log/             segments (`*.journal`, `*.moved`), and RocksDB: `default`, `time`, and one `log.<class>` per retention class
 //! ```
 //!
@@ -40,6 +41,7 @@
 //! | `open_mark` | whether unsynced writes of an earlier open can be missing |
 //! | `store` | `RocksDbStore`: open, read, close, reopen |
 //! | `quorum_log` | `QuorumLog`: the metadata quorum's log, in a RocksDB of its own |
+//! | `quorum_rebuild` | replaces a damaged metadata log on a stopped node |
 //!
 //! # Why loss of synced data cannot pass unseen
 //!
@@ -78,6 +80,7 @@ mod open_mark;
 mod options;
 mod properties;
 mod quorum_log;
+pub(crate) mod quorum_rebuild;
 mod reclaim;
 mod store;
 mod sync_mark;

@@ -86,7 +86,11 @@ impl QuorumLog {
         self.known.clone()
     }
 
-    fn open_at(directory: &Path, mark_interval: Duration, known: SyncedCommit) -> Result<Self, QuorumStorageError> {
+    pub(super) fn open_at(
+        directory: &Path,
+        mark_interval: Duration,
+        known: SyncedCommit,
+    ) -> Result<Self, QuorumStorageError> {
         let io = |error| quorum_error(witness::io_error(error));
         std::fs::create_dir_all(directory).map_err(io)?;
         let database = directory.join("log");

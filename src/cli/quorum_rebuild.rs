@@ -1,0 +1,44 @@
+//! `rookery quorum rebuild`: works on the data directory of a stopped node, not through its API.
+
+use super::output::OutputArgument;
+use crate::storage::quorum_rebuild::{Rebuilt, rebuild};
+use anyhow::{Result, anyhow};
+use clap::Args;
+use rookery_raft::ids::NodeId;
+use serde_json::json;
+use std::path::PathBuf;
+
+/// Rebuild a stopped voter's damaged metadata log from the other voters; partition data is kept
+#[derive(Args)]
+#[command(after_help = "\
+The old log is moved aside, not deleted. When the node starts, it copies the log and becomes a voter again.
+That takes a majority of the voters, not counting this one: rebuild one voter at a time.
+
+  rookery quorum rebuild --data-dir /var/lib/rookery")]
+pub struct RebuildArguments {
+    /// The node's data directory
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Node ids of all current voters; needed only if the directory does not record them
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    voter_ids: Option<Vec<i32>>,
+    #[command(flatten)]
+    output: OutputArgument,
+}
+
+/// Rebuilds the log and prints the next step.
+pub fn run(arguments: &RebuildArguments) -> Result<()> {
+    let voters = arguments.voter_ids.as_ref().map(|ids| ids.iter().copied().map(NodeId).collect());
+    // The message includes its cause; as a source it would be printed twice.
+    let Rebuilt { voter, old_log } = rebuild(&arguments.data_dir, voters).map_err(|error| anyhow!("{error}"))?;
+    let (node, old_log) = (voter.node_id, old_log.display().to_string());
+    let result = json!({ "node_id": node, "directory_id": voter.directory_id.to_string(), "old_log": old_log });
+    arguments.output.show(&result, || {
+        format!(
+            "Node {node} has an empty metadata log; its partition data is unchanged.\n\
+             Start it, with at least one other voter in controller.quorum.voters: it copies the log and becomes a \
+             voter again.\n\
+             Once it is ready, delete the old log: {old_log}"
+        )
+    })
+}

@@ -1,0 +1,92 @@
+//! The running node's part in `rookery quorum rebuild`; `storage::quorum_rebuild` explains the
+//! whole procedure and why it is safe.
+
+use crate::broker::{ControllerChannel, QuorumAdmin, VoterChange};
+use crate::storage::quorum_rebuild::record_voters;
+use rookery_raft::controller::{ControllerRequest, ControllerResponse};
+use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
+use rookery_raft::image::MetadataImage;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// Between two attempts to write the list of voters.
+const WRITE_RETRY: Duration = Duration::from_secs(10);
+/// Between two attempts to rejoin.
+const REJOIN_RETRY: Duration = Duration::from_secs(1);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What an error about a metadata log that cannot be read ends with.
+pub fn rebuild_advice(data_dir: &Path) -> String {
+    format!(
+        "if the metadata log is damaged or missing, `rookery quorum rebuild --data-dir {}` rebuilds it from the \
+         other voters and keeps the partition data",
+        data_dir.display()
+    )
+}
+
+/// Keeps the list of voters in the data directory up to date.
+pub async fn keep_voters_recorded(data_dir: PathBuf, mut images: watch::Receiver<Arc<MetadataImage>>) {
+    let mut recorded = BTreeSet::new();
+    loop {
+        let voters: BTreeSet<NodeId> =
+            images.borrow_and_update().cluster.voters().iter().map(|voter| voter.id.node_id).collect();
+        if voters != recorded {
+            let (path, written) = (data_dir.clone(), voters.clone());
+            if let Some(Err(error)) = crate::storage::blocking(move || record_voters(&path, &written)).await {
+                tracing::warn!(%error, "cannot record the voters in the data directory; retrying");
+                sleep(WRITE_RETRY).await;
+                continue;
+            }
+            recorded = voters;
+        }
+        if images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Restores the vote of a node whose metadata log was rebuilt, as `rookery quorum add` would.
+pub struct Rejoin {
+    pub me: QuorumNodeId,
+    /// The directory ids under which this node had a metadata log before.
+    pub former_ids: Vec<DirectoryId>,
+    pub channel: ControllerChannel,
+    pub admin: QuorumAdmin,
+}
+
+impl Rejoin {
+    /// Returns once no former identity of this node is a voter.
+    pub async fn run(self) {
+        if self.former_ids.is_empty() {
+            return;
+        }
+        let mut logged = String::new();
+        while let Err(error) = self.attempt().await {
+            if error != logged {
+                tracing::warn!(%error, "cannot rejoin the metadata quorum yet; retrying");
+                logged = error;
+            }
+            sleep(REJOIN_RETRY).await;
+        }
+    }
+
+    async fn attempt(&self) -> Result<(), String> {
+        // The local image may be old, and a node that an operator has removed must stay removed.
+        let described = self.channel.ask(ControllerRequest::DescribeQuorum, DESCRIBE_TIMEOUT).await;
+        let ControllerResponse::DescribeQuorum(quorum) = described.map_err(|error| error.to_string())? else {
+            return Err("unexpected response to DescribeQuorum".to_owned());
+        };
+        let mine: Vec<_> = quorum.voters.iter().filter(|voter| voter.id == self.me.node_id).collect();
+        if mine.is_empty() {
+            tracing::info!("this node was removed from the voters and does not rejoin the metadata quorum");
+        } else if mine.iter().any(|voter| self.former_ids.contains(&voter.directory)) {
+            self.admin.change_voters(VoterChange::Add(self.me, None)).await.map_err(|error| error.to_string())?;
+            tracing::info!(voter = %self.me, "the metadata log is rebuilt; this node is a voter again");
+        }
+        Ok(())
+    }
+}
