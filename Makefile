@@ -27,7 +27,7 @@ test-clients: build ## Drive a real cluster with real Kafka clients
 	@scripts/setup clients && tests/clients/run
 root:
 	@[ "$$(id -u)" = 0 ] || { echo "The fault tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
-faults: root build ## Break a real cluster in every way that there is, look for anomalies; needs root (SECONDS= SEED= FAULTS= CLIENTS= RATE= CONFIGS=)
+faults: root build ## Break a real cluster in every way that there is, look for anomalies; needs root (SECONDS= ONCE= SEED= FAULTS= CLIENTS= RATE= RECORD_BYTES= CONFIGS=)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/run run
 faults-gaps: root build ## Measure how long nothing is acknowledged when a node is killed, stopped or cut off; needs root (TIMES= ACTIONS= VICTIMS= BROKERS=rookery,kafka)
 	@scripts/setup clients faults && tests/faults/run gaps

@@ -26,7 +26,6 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 /** A client of the fault test on Kafka's own library: the same roles, options and lines as librdkafka.py. */
 public final class Workload {
     private static final long WRITER_STEP = 1_000_000_000L;
-    private static final String PADDING = ".".repeat(90);
 
     private final Map<String, String> options = new HashMap<>();
     private final BufferedWriter out;
@@ -104,6 +103,7 @@ public final class Workload {
         long writer = Long.parseLong(options.get("writer")), count = 0;
         double rate = Double.parseDouble(options.get("rate"));
         String topic = options.get("topic");
+        String padding = ".".repeat(Integer.parseInt(options.get("bytes")));
         KafkaProducer<byte[], byte[]> p = producer();
         long begun = System.nanoTime();
         while (!stopping) {
@@ -111,7 +111,7 @@ public final class Workload {
             int partition = (int) (count % partitions());
             count++;
             write("send", "\"p\":" + partition + ",\"v\":" + value);
-            byte[] bytes = (value + PADDING).getBytes(StandardCharsets.UTF_8);
+            byte[] bytes = (value + padding.substring(Long.toString(value).length())).getBytes(StandardCharsets.UTF_8);
             try {
                 p.send(new ProducerRecord<>(topic, partition, null, bytes), (done, e) -> {
                     if (e == null) {

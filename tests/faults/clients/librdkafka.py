@@ -2,7 +2,7 @@
 
 It writes what it does to a file of JSON lines (see src/history.rs) and ends when its standard input does.
     librdkafka.py producer|consumer|tail|member|topics --bootstrap A,B --topic T --partitions N --out FILE
-                  [--writer W --rate R] [--group G]
+                  [--writer W --rate R --bytes B] [--group G]
 """
 
 import argparse
@@ -14,7 +14,6 @@ import time
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-PADDING = "." * 90
 WRITER_STEP = 1_000_000_000
 # A consumer that reaches no broker, and begins anew from the bootstrap addresses, may deadlock (librdkafka's issue 5476). The nodes' addresses never change here.
 NO_REBOOTSTRAP = {"metadata.recovery.strategy": "none"}
@@ -85,7 +84,7 @@ def producer(a):
         count += 1
         journal.write("send", p=partition, v=value)
         try:
-            p.produce(a.topic, f"{value}{PADDING}".encode(), partition=partition, on_delivery=delivered(value, partition))
+            p.produce(a.topic, str(value).ljust(a.bytes, ".").encode(), partition=partition, on_delivery=delivered(value, partition))
         except BufferError:
             journal.write("fail", v=value, error="queue full")
         except KafkaException as e:
@@ -207,7 +206,7 @@ def main():
     parser.add_argument("role", choices=["producer", "consumer", "tail", "member", "topics"])
     for text in "name", "bootstrap", "topic", "out", "group":
         parser.add_argument(f"--{text}")
-    for number in "partitions", "writer":
+    for number in "partitions", "writer", "bytes":
         parser.add_argument(f"--{number}", type=int)
     parser.add_argument("--rate", type=float)
     a = parser.parse_args()

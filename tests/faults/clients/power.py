@@ -1,4 +1,4 @@
-"""Power off: PID:MOUNT ... loses what it has not synced, at once.
+"""Power off: PID:MOUNT ... loses what it has not synced, as soon as a line comes on standard input.
 
 On each mounted ext4 file system something is written and not synced; then the process is killed, and the file system is shut down without writing out
 its journal (EXT4_IOC_SHUTDOWN, NOLOGFLUSH). One line per disk is printed once it is off."""
@@ -16,6 +16,8 @@ for argument in sys.argv[1:]:
     pid, mount = argument.split(":", 1)
     unsynced = os.open(os.path.join(mount, "unsynced"), os.O_CREAT | os.O_WRONLY | os.O_TRUNC)
     machines.append((int(pid), mount, os.open(mount, os.O_RDONLY), unsynced))
+if not sys.stdin.readline():
+    sys.exit()
 for _, _, _, unsynced in machines:
     os.write(unsynced, b"x" * 4096)
 for pid, _, mount, _ in machines:

@@ -7,7 +7,7 @@ use crate::history::{Clock, Header, History, Journal, Op, Time, load_lines, path
 use crate::lab::{Lab, Stop};
 use crate::reader::Whole;
 use crate::run::{Place, create_topic};
-use crate::workload::{Client, Goal as Target, Library, Plan, Role};
+use crate::workload::{Client, Goal as Target, Library, Plan, RECORD_BYTES, Role};
 use crate::{reader, report};
 use anyhow::{Result, bail};
 use std::collections::HashSet;
@@ -64,7 +64,8 @@ impl Bench {
     pub fn client(&self, library: Library, role: Role, rate: f64, writer: i64, target: &Target) -> Result<Client> {
         let name = format!("{}-{}-{}", target.topic, library.name(), role.name());
         let group = format!("{}-{}", target.topic, library.name());
-        Plan { name, library, role, writer, rate, group }.start(&self.lab, &self.place.runtimes, &self.dir, target)
+        let plan = Plan { name, library, role, writer, rate, record_bytes: RECORD_BYTES, group };
+        plan.start(&self.lab, &self.place.runtimes, &self.dir, target)
     }
 
     /// Wait until a producer has had an acknowledgement of every partition, and for so much longer: a first one may take a

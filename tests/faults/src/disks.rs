@@ -13,7 +13,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Bytes of a disk; the watermarks of a node are an eighth and a quarter of it at most.
-const SIZE: u64 = 1 << 30;
+pub const SMALL: u64 = 1 << 30;
+/// Bytes of a disk on which a node recycles journal segments: that takes 4 GiB of free space.
+pub const LARGE: u64 = 12 << 30;
 /// A mount that is still in use after its processes were killed will stay so.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// What is between two looks.
@@ -26,6 +28,8 @@ pub struct Disk {
     device: String,
     /// Where it is mounted.
     pub mount: PathBuf,
+    /// Its size.
+    pub bytes: u64,
 }
 
 /// The disks of all nodes; gone when dropped, but for their images.
@@ -41,11 +45,11 @@ impl Disks {
         Disks { all: Vec::new(), missing: Some("disks were not set up".to_owned()) }
     }
 
-    /// A disk for each of these nodes, or why there are none.
-    pub fn set_up(dir: &Path, nodes: &[i32]) -> Disks {
+    /// A disk of this size for each of these nodes, or why there are none.
+    pub fn set_up(dir: &Path, nodes: &[i32], bytes: u64) -> Disks {
         let mut disks = Disks::default();
         for id in nodes {
-            match Disk::create(dir, *id) {
+            match Disk::create(dir, *id, bytes) {
                 Ok(disk) => disks.all.push((*id, disk)),
                 Err(error) => {
                     disks.missing = Some(format!("not available here: needs ext4 on loop devices: {error:#}"));
@@ -96,13 +100,13 @@ impl Drop for Disks {
 }
 
 impl Disk {
-    fn create(dir: &Path, id: i32) -> Result<Disk> {
+    fn create(dir: &Path, id: i32, bytes: u64) -> Result<Disk> {
         let image = dir.join(format!("rkf-{}-n{id}.img", std::process::id()));
-        File::create(&image)?.set_len(SIZE)?;
+        File::create(&image)?.set_len(bytes)?;
         // Nothing kept back for root, who the nodes are.
         run("mkfs.ext4", &["-q", "-F", "-m", "0", &text(&image)])?;
         let device = run("losetup", &["--find", "--show", &text(&image)])?.trim().to_owned();
-        let disk = Disk { image, device, mount: dir.join(format!("disk-{id}")) };
+        let disk = Disk { image, device, mount: dir.join(format!("disk-{id}")), bytes };
         let mounted = fs::create_dir_all(&disk.mount).map_err(anyhow::Error::from).and_then(|()| disk.mount());
         if let Err(error) = mounted {
             let _ = disk.take_away();
@@ -130,6 +134,11 @@ impl Disk {
     pub fn available(&self) -> Result<u64> {
         let found = rustix::fs::statvfs(&self.mount)?;
         Ok(found.f_bavail * found.f_frsize)
+    }
+
+    /// Gives its free blocks back to the machine, where the image's file system can punch holes.
+    pub fn trim(&self) -> Result<()> {
+        run("fstrim", &["--quiet-unsupported", &text(&self.mount)]).map(drop)
     }
 
     /// Whoever writes to it waits.

@@ -200,6 +200,11 @@ impl Nodes {
         operate(&self.binary, &["config", "set", "topic", topic, config, "--bootstrap", &self.bootstrap()])
     }
 
+    /// Run `rookery quorum rebuild` for a node that is stopped.
+    pub fn rebuild_metadata_log(&self, id: i32) -> Result<()> {
+        operate(&self.binary, &["quorum", "rebuild", "--data-dir", &self.data_of(id).to_string_lossy()])
+    }
+
     /// Make another voter the active controller, as an operator would: any node is asked.
     pub fn transfer_controller(&self, ask: i32) -> Result<()> {
         let (status, body) = http::post(admin(ask), "/admin/v1/quorum/transfer", "{}", TRANSFER_MAX)?;

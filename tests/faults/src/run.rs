@@ -7,7 +7,7 @@ use crate::history::{Clock, FaultPhase, Header, History, Journal, Op, Phase, Tim
 use crate::lab::{Lab, Stop};
 use crate::nodes::{Nodes, Role as NodeRole};
 use crate::schedule::{Schedule, Turn};
-use crate::workload::{Client, Goal, Library, Plan, Role, Runtimes};
+use crate::workload::{Client, Goal, Library, Plan, RECORD_BYTES, Role, Runtimes};
 use crate::{reader, report};
 use anyhow::{Context, Result, bail};
 use rand::SeedableRng;
@@ -36,6 +36,9 @@ pub struct RunArguments {
     /// Seconds of faults
     #[arg(long, env = "FAULTS_SECONDS", default_value_t = 300)]
     seconds: u64,
+    /// Inject each chosen fault once, however long that takes; `all` then includes no mixtures
+    #[arg(long, env = "ONCE", value_parser = clap::builder::BoolishValueParser::new())]
+    once: bool,
     /// Where the schedule comes from; a new one if not said
     #[arg(long, env = "SEED")]
     seed: Option<u64>,
@@ -48,6 +51,9 @@ pub struct RunArguments {
     /// Records a second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
+    /// Bytes of each record; batches below 512 bytes are stored in the index, not the journal
+    #[arg(long, env = "RECORD_BYTES", default_value_t = RECORD_BYTES, value_parser = clap::value_parser!(u32).range(16..=500_000))]
+    record_bytes: u32,
     /// Configs of the topic, such as durability=os
     #[arg(long, env = "CONFIGS", value_delimiter = ',', value_name = "NAME=VALUE")]
     configs: Vec<String>,
@@ -94,7 +100,10 @@ impl Place {
 pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     let kinds = catalogue();
-    let mut schedule = Schedule::new(&kinds, &arguments.faults)?;
+    let mut schedule = match arguments.once {
+        true => Schedule::shortest(&kinds, &arguments.faults)?,
+        false => Schedule::new(&kinds, &arguments.faults)?,
+    };
     let lab = Lab::create(NODES)?;
     let dir = arguments.place.directory_for(&seed.to_string())?;
     let roles = [NodeRole::Both; NODES as usize];
@@ -110,7 +119,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         partitions: PARTITIONS,
     };
     History::write_header(&dir, &header)?;
-    report::say(&format!("seed {seed}, {} s, in {}", arguments.seconds, dir.display()));
+    let length =
+        if arguments.once { format!("{} faults", schedule.round()) } else { format!("{} s", arguments.seconds) };
+    report::say(&format!("seed {seed}, {length}, in {}", dir.display()));
     let journal = Journal::create(&dir, "faults")?;
     let world = World {
         lab,
@@ -193,6 +204,7 @@ impl Run {
                     role,
                     writer: n,
                     rate: share,
+                    record_bytes: arguments.record_bytes,
                     group: format!("faults-{}", library.name()),
                 };
                 self.clients.push(plan.start(&self.world.lab, &arguments.place.runtimes, &self.dir, &self.goal)?);
@@ -216,7 +228,8 @@ impl Run {
             self.note_missing(name, why)?;
         }
         let end = Instant::now() + Duration::from_secs(arguments.seconds);
-        while Instant::now() < end {
+        let mut round = 0..schedule.round();
+        while if arguments.once { round.next().is_some() } else { Instant::now() < end } {
             let turn = schedule.deal(&mut self.world.random);
             if turn.faults.iter().any(|k| missing.iter().any(|(name, _)| *name == k.name)) {
                 if missing.len() >= chosen.len() {

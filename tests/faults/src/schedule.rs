@@ -36,6 +36,16 @@ pub struct Schedule<'a> {
 impl<'a> Schedule<'a> {
     /// `wanted`: names or groups of faults, or `all`, each for itself; two of such words with a `+` between them; or `mix`.
     pub fn new(all: &'a [Kind], wanted: &[String]) -> Result<Schedule<'a>> {
+        Self::build(all, wanted, &[ALL, MIX])
+    }
+
+    /// The same, but `all` includes no mixtures: for a run of one round.
+    pub fn shortest(all: &'a [Kind], wanted: &[String]) -> Result<Schedule<'a>> {
+        Self::build(all, wanted, &[MIX])
+    }
+
+    /// `mixing`: the words that add mixtures.
+    fn build(all: &'a [Kind], wanted: &[String], mixing: &[&str]) -> Result<Schedule<'a>> {
         let mut cards: Vec<Card<'a>> = Vec::new();
         for word in wanted.iter().filter(|word| *word != MIX) {
             match word.split_once('+') {
@@ -46,9 +56,8 @@ impl<'a> Schedule<'a> {
                 bail!("{word} cannot be at once: they are of one group, or may cost two voters of three");
             }
         }
-        if wanted.iter().any(|word| word == ALL || word == MIX) {
-            // Not those that wait for the cluster to be well, nor those that leave nobody for the second.
-            let fit: Vec<&Kind> = all.iter().filter(|k| k.group != "rolling" && !k.name.ends_with("-all")).collect();
+        if wanted.iter().any(|word| mixing.contains(&word.as_str())) {
+            let fit: Vec<&Kind> = all.iter().filter(|k| k.mixes()).collect();
             cards.extend(std::iter::repeat_n(pairs(&fit, &fit), (cards.len() / 3).max(1)));
         }
         if cards.is_empty() {
@@ -60,6 +69,11 @@ impl<'a> Schedule<'a> {
     /// Whether it can ever deal this fault.
     pub fn has(&self, kind: &Kind) -> bool {
         self.cards.iter().flatten().flatten().any(|dealt| dealt.name == kind.name)
+    }
+
+    /// How many turns deal every card once.
+    pub fn round(&self) -> usize {
+        self.cards.len()
     }
 
     /// The next turn.
@@ -123,6 +137,19 @@ mod tests {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), 7, "{names:?}");
+    }
+
+    #[test]
+    fn the_shortest_round_of_all_has_each_fault_once() {
+        let all = catalogue();
+        let mut schedule = Schedule::shortest(&all, &[ALL.to_owned()]).unwrap();
+        let random = &mut StdRng::seed_from_u64(1);
+        let dealt = (0..schedule.round()).flat_map(|_| schedule.deal(random).faults);
+        let mut dealt: Vec<&str> = dealt.map(|kind| kind.name).collect();
+        let mut names: Vec<&str> = all.iter().map(|kind| kind.name).collect();
+        dealt.sort_unstable();
+        names.sort_unstable();
+        assert_eq!(dealt, names);
     }
 
     #[test]

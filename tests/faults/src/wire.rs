@@ -5,11 +5,13 @@ use rookery_protocol::SmolStr;
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
+use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::metadata::MetadataRequestTopic;
 use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_protocol::messages::{
-    CreateTopicsRequest, MetadataRequest, MetadataResponse, ProduceRequest, Request, request_frame,
+    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, MetadataRequest, MetadataResponse, ProduceRequest,
+    Request, request_frame,
 };
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -23,6 +25,8 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 const METADATA: i16 = 9;
 const PRODUCE: i16 = 9;
 const CREATE_TOPICS: i16 = 5;
+const DELETE_TOPICS: i16 = 5;
+const DELETE_RECORDS: i16 = 2;
 
 /// A connection.
 pub struct Wire {
@@ -78,10 +82,15 @@ impl Wire {
 
     /// Write one record with acks=all; its offset.
     pub fn produce(&mut self, topic: &str, p: i32, value: i64, deadline: Instant) -> Result<Answer> {
+        self.produce_bytes(topic, p, value.to_string().as_bytes(), deadline)
+    }
+
+    /// The same with any value.
+    pub fn produce_bytes(&mut self, topic: &str, p: i32, value: &[u8], deadline: Instant) -> Result<Answer> {
         let mut batch = RecordBatchBuilder::new();
         // A record of 1970 that is alone in its log is rightly taken by retention.
         let now = std::time::UNIX_EPOCH.elapsed()?.as_millis();
-        batch.push(i64::try_from(now)?, None, Some(value.to_string().as_bytes()), &[]);
+        batch.push(i64::try_from(now)?, None, Some(value), &[]);
         let timeout = left(deadline)?.as_millis();
         let request = ProduceRequest {
             acks: -1,
@@ -116,7 +125,7 @@ impl Wire {
             num_partitions: -1,
             replication_factor: -1,
             assignments: (0..).zip(replicas).map(assignment).collect(),
-            configs: vec![config("min.insync.replicas", "2")],
+            configs: vec![config("min.insync.replicas", if replicas.iter().all(|r| r.len() > 1) { "2" } else { "1" })],
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
         let response = self.ask(&request, CREATE_TOPICS, deadline)?;
@@ -125,6 +134,29 @@ impl Wire {
             0 => Ok(()),
             code if code == ErrorCode::TopicAlreadyExists.code() => Ok(()),
             code => bail!("creating topic {name}: {}", explain(code)),
+        }
+    }
+
+    /// Delete a topic, if it exists.
+    pub fn delete_topic(&mut self, name: &str, deadline: Instant) -> Result<()> {
+        let request = DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 10_000, ..Default::default() };
+        let response = self.ask(&request, DELETE_TOPICS, deadline)?;
+        match response.responses.first().context("the response names no topic")?.error_code {
+            0 => Ok(()),
+            code if code == ErrorCode::UnknownTopicOrPartition.code() => Ok(()),
+            code => bail!("deleting topic {name}: {}", explain(code)),
+        }
+    }
+
+    /// Delete the records of a partition below an offset.
+    pub fn delete_records(&mut self, topic: &str, p: i32, offset: i64, deadline: Instant) -> Result<()> {
+        let partitions = vec![DeleteRecordsPartition { partition_index: p, offset }];
+        let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
+        let response = self.ask(&DeleteRecordsRequest { topics, timeout_ms: 10_000 }, DELETE_RECORDS, deadline)?;
+        let result = response.topics.first().and_then(|topic| topic.partitions.first());
+        match result.context("the response names no partition")?.error_code {
+            0 => Ok(()),
+            code => bail!("deleting records of {topic}: {}", explain(code)),
         }
     }
 }

@@ -18,6 +18,9 @@ use std::time::{Duration, Instant};
 /// Bytes at the end of a client's history: its last second or more.
 const LATELY: u64 = 64 << 10;
 
+/// Bytes of a record's value, by default.
+pub const RECORD_BYTES: u32 = 100;
+
 /// Which client library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Library {
@@ -100,6 +103,8 @@ pub struct Plan {
     pub writer: i64,
     /// How many a second.
     pub rate: f64,
+    /// Bytes of each.
+    pub record_bytes: u32,
     /// Its group.
     pub group: String,
 }
@@ -151,6 +156,7 @@ impl Plan {
         command.arg(self.role.name());
         command.args(["--name", &self.name, "--bootstrap", &goal.bootstrap, "--topic", &goal.topic]);
         command.args(["--partitions", &goal.partitions.to_string(), "--writer", &self.writer.to_string()]);
+        command.args(["--bytes", &self.record_bytes.to_string()]);
         command.args(["--rate", &self.rate.to_string(), "--group", &self.group, "--out"]).arg(&out);
         command.stdin(Stdio::piped()).stdout(errors.try_clone()?).stderr(errors).process_group(0);
         let process = command.spawn().with_context(|| format!("cannot start {}", self.name))?;

@@ -7,7 +7,7 @@
 //! | the newest segment of the journal is cut | says that synced data is missing, fetches what it lost from others |
 //! | a bit in it is flipped | corrects the bit and says so; nothing is missing |
 //! | bits flipped in a table and a sealed segment | serves them to nobody; an operator replaces the node |
-//! | the newest write-ahead log of the metadata log is cut | refuses to start; an operator replaces the voter |
+//! | the newest write-ahead log of the metadata log is cut | refuses to start; an operator rebuilds that log |
 
 use super::{Active, Kind, Need, Target, World, power, wiped};
 use crate::cluster::Cluster;
@@ -40,7 +40,7 @@ enum Then {
     Goes,
     /// It says this, and heals by itself.
     Says(&'static str),
-    /// It says this and ends: an operator replaces it.
+    /// It says this and ends: an operator rebuilds its metadata log.
     Refuses(&'static str),
     /// It may find it at any time: an operator replaces it, after it was read from.
     Hides,
@@ -126,24 +126,34 @@ pub fn kinds() -> Vec<Kind> {
         of(
             "cut-metadata",
             "power loss, and the newest write-ahead log of the metadata log has lost its second half; \
-             mended by an operator: directory moved away, `rookery quorum add`",
-            Then::Refuses("move the directory away"),
+             repaired by an operator: `rookery quorum rebuild`",
+            Then::Refuses("rookery quorum rebuild"),
             |data, _| cut(&newest_wal(&data.join("quorum/log"))?),
         ),
     ]
 }
 
-fn files(database: &Path, extensions: &[&str]) -> Result<Vec<(PathBuf, u64)>> {
+/// The files with one of these extensions, oldest first.
+pub fn paths(database: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(database).with_context(|| database.display().to_string())? {
         let path = entry?.path();
         if path.extension().is_some_and(|e| extensions.iter().any(|x| e == *x)) {
-            let length = fs::metadata(&path)?.len();
-            found.extend((length > 0).then_some((path, length)));
+            found.push(path);
         }
     }
     // Their names are numbers of one width.
     found.sort();
+    Ok(found)
+}
+
+/// Those that are not empty, with their lengths.
+fn files(database: &Path, extensions: &[&str]) -> Result<Vec<(PathBuf, u64)>> {
+    let mut found = Vec::new();
+    for path in paths(database, extensions)? {
+        let length = fs::metadata(&path)?.len();
+        found.extend((length > 0).then_some((path, length)));
+    }
     Ok(found)
 }
 
@@ -316,7 +326,9 @@ impl Active for Damaged {
                 if status.success() {
                     bail!("node {} left with code 0 although its metadata log is damaged", self.node);
                 }
-                wiped::replace(world, self.node)
+                world.nodes.rebuild_metadata_log(self.node)?;
+                world.nodes.mark(self.node, "its metadata log was rebuilt");
+                Box::new(self.off).heal(world)
             }
         }
     }

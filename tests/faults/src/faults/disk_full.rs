@@ -2,14 +2,19 @@
 //! Nobody restarts it.
 
 use super::{Active, Kind, Need, Target, World};
+use crate::disks::Disk;
 use anyhow::{Result, bail};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
 const MIB: u64 = 1 << 20;
-/// Between the hard watermark, 64 MiB by default, and the soft one, 256.
-const LOW: u64 = 150 * MIB;
+
+/// Free bytes between a node's watermarks: 512 and 1,024 MiB, but at most an eighth and a quarter
+/// of its disk.
+fn low(disk: &Disk) -> u64 {
+    (disk.bytes / 6).min(768 * MIB)
+}
 
 struct Full {
     nodes: Vec<i32>,
@@ -19,7 +24,7 @@ struct Full {
 
 /// Nearly full, full; one, all.
 pub fn kinds() -> Vec<Kind> {
-    let of = |name, about, left: u64, choose: fn(&mut World) -> Result<Vec<i32>>| Kind {
+    let of = |name, about, left: fn(&Disk) -> u64, choose: fn(&mut World) -> Result<Vec<i32>>| Kind {
         name,
         group: "disk-full",
         about,
@@ -30,25 +35,32 @@ pub fn kinds() -> Vec<Kind> {
         }),
     };
     vec![
-        of("disk-low-leader", "the disk of a leader fills up below the soft watermark", LOW, |world| {
+        of("disk-low-leader", "the disk of a leader fills up below the soft watermark", low, |world| {
             Ok(vec![world.target(Target::Leader)?])
         }),
-        of("disk-full-leader", "the disk of a leader fills up to its end", 0, |world| {
-            Ok(vec![world.target(Target::Leader)?])
-        }),
-        of("disk-full-controller", "the disk of the active controller fills up to its end", 0, |world| {
-            Ok(vec![world.target(Target::Controller)?])
-        }),
-        of("disk-full-all", "the disks of all nodes fill up to their end", 0, |world| Ok(world.free())),
+        of(
+            "disk-full-leader",
+            "the disk of a leader fills up to its end",
+            |_| 0,
+            |world| Ok(vec![world.target(Target::Leader)?]),
+        ),
+        of(
+            "disk-full-controller",
+            "the disk of the active controller fills up to its end",
+            |_| 0,
+            |world| Ok(vec![world.target(Target::Controller)?]),
+        ),
+        of("disk-full-all", "the disks of all nodes fill up to their end", |_| 0, |world| Ok(world.free())),
     ]
 }
 
-fn fill(world: &mut World, name: &str, nodes: Vec<i32>, left: u64) -> Result<Box<dyn Active>> {
+fn fill(world: &mut World, name: &str, nodes: Vec<i32>, left: fn(&Disk) -> u64) -> Result<Box<dyn Active>> {
     let roles: Vec<String> = nodes.iter().map(|id| world.role(*id)).collect();
     let mut files = Vec::new();
     for id in &nodes {
         world.nodes.mark(*id, name);
         let disk = world.disks.of(*id)?;
+        let left = left(disk);
         let file = disk.mount.join("ballast");
         // The file system needs some blocks for the file itself: what does not fit is given in smaller pieces.
         let (mut length, mut piece) = (0, disk.available()?.saturating_sub(left));

@@ -18,6 +18,7 @@ mod partition;
 mod pause;
 mod power;
 mod reassign;
+mod recycled;
 mod rolling;
 mod shim;
 mod sync_error;
@@ -29,7 +30,7 @@ pub use disk_slow::sweep as sweep_throttles;
 pub use later::LATER;
 pub use shim::Shim;
 
-use crate::disks::Disks;
+use crate::disks::{self, Disks};
 use crate::lab::{Lab, Stop};
 use crate::nodes::Nodes;
 use anyhow::{Context, Result};
@@ -89,6 +90,8 @@ pub enum Need {
     Disks,
     /// Those, and a kernel that limits what a process may write.
     Throttle,
+    /// [`World::disks`] with enough free space for nodes to recycle journal segments.
+    LargeDisks,
 }
 
 impl World {
@@ -97,8 +100,9 @@ impl World {
         if needs.contains(&Need::Clocks) {
             self.clocks = Shim::set_up(self, "clock");
         }
-        if needs.contains(&Need::Disks) || needs.contains(&Need::Throttle) {
-            self.disks = Disks::set_up(&self.scratch, &self.nodes.ids());
+        if needs.iter().any(|need| [Need::Disks, Need::Throttle, Need::LargeDisks].contains(need)) {
+            let bytes = if needs.contains(&Need::LargeDisks) { disks::LARGE } else { disks::SMALL };
+            self.disks = Disks::set_up(&self.scratch, &self.nodes.ids(), bytes);
             self.nodes.place(self.disks.data());
         }
         if needs.contains(&Need::Syncs) {
@@ -116,7 +120,7 @@ impl World {
             }
             Need::Clocks => self.clocks.missing(),
             Need::Syncs => self.syncs.missing(),
-            Need::Disks => self.disks.missing(),
+            Need::Disks | Need::LargeDisks => self.disks.missing(),
             Need::Throttle => self.disks.missing().or_else(|| {
                 let why = "not available here: needs control groups with blkio (version 1) or io (version 2)";
                 disk_slow::Throttle::find().is_none().then(|| why.to_owned())
@@ -178,6 +182,12 @@ impl Kind {
         self.group != other.group && !(costs_a_vote(self) && costs_a_vote(other))
     }
 
+    /// Whether `mix` may deal it. Not those that need a healthy cluster for a long time, nor those
+    /// that leave no node for the second fault.
+    pub fn mixes(&self) -> bool {
+        !["rolling", recycled::GROUP].contains(&self.group) && !self.name.ends_with("-all")
+    }
+
     /// Whether it is an [operator]'s, who begins while all is well.
     pub fn comes_first(&self) -> bool {
         [voters::GROUP, reassign::GROUP].contains(&self.group)
@@ -209,6 +219,7 @@ pub fn catalogue() -> Vec<Kind> {
         delay::kinds(),
         clock::kinds(),
         power::kinds(),
+        recycled::kinds(),
         disk_full::kinds(),
         disk_slow::kinds(),
         disk_hang::kinds(),

@@ -10,8 +10,9 @@ use crate::cluster::Cluster;
 use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use std::fs;
+use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 /// Nodes that have lost power: their disks are mounted again, their processes are gone.
 pub struct Off {
@@ -52,32 +53,57 @@ pub fn kinds() -> Vec<Kind> {
 
 /// Take away the power, and give it back to the disks: the nodes are held until they are started.
 pub fn off(world: &mut World, nodes: Vec<i32>) -> Result<Off> {
-    let roles: Vec<String> = nodes.iter().map(|id| world.role(*id)).collect();
-    let mut command = Command::new("python3");
-    command.arg(world.programs.join("power.py"));
-    for id in &nodes {
-        world.nodes.mark(*id, "power loss");
-        let pid = world.nodes.pid(*id)?.as_raw_nonzero();
-        command.arg(format!("{pid}:{}", world.disks.of(*id)?.mount.display()));
-        world.held.insert(*id);
-    }
-    let done = command.output().context("needs python3")?;
-    if !done.status.success() || String::from_utf8_lossy(&done.stdout).lines().count() != nodes.len() {
-        bail!("power.py: {}", String::from_utf8_lossy(&done.stderr).trim());
-    }
-    let (mut signals, mut forgot) = (Vec::new(), true);
-    for id in &nodes {
-        signals.push(world.nodes.wait(*id)?.signal());
-        let disk = world.disks.of(*id)?;
-        disk.unmount()?;
-        disk.mount()?;
-        let unsynced = disk.mount.join("unsynced");
-        forgot &= !fs::read(&unsynced).is_ok_and(|found| found.contains(&b'x'));
-        if unsynced.exists() {
-            fs::remove_file(unsynced)?;
+    Switch::new(world, nodes)?.off(world)
+}
+
+/// A power loss that is prepared, so that it can come without delay. Dropping it cancels it.
+pub struct Switch {
+    nodes: Vec<i32>,
+    roles: Vec<String>,
+    script: Child,
+}
+
+impl Switch {
+    /// For these nodes, which keep running.
+    pub fn new(world: &mut World, nodes: Vec<i32>) -> Result<Switch> {
+        let roles = nodes.iter().map(|id| world.role(*id)).collect();
+        let mut command = Command::new("python3");
+        command.arg(world.programs.join("power.py"));
+        for id in &nodes {
+            let pid = world.nodes.pid(*id)?.as_raw_nonzero();
+            command.arg(format!("{pid}:{}", world.disks.of(*id)?.mount.display()));
         }
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        Ok(Switch { nodes, roles, script: command.spawn().context("needs python3")? })
     }
-    Ok(Off { nodes, detail: roles.join(", "), signals, forgot })
+
+    /// See [`off`].
+    pub fn off(self, world: &mut World) -> Result<Off> {
+        let Switch { nodes, roles, mut script } = self;
+        for id in &nodes {
+            world.nodes.mark(*id, "power loss");
+            world.held.insert(*id);
+        }
+        // If the script has failed, its output says why.
+        let _ = script.stdin.take().map(|mut input| input.write_all(b"\n"));
+        let done = script.wait_with_output()?;
+        if !done.status.success() || String::from_utf8_lossy(&done.stdout).lines().count() != nodes.len() {
+            bail!("power.py: {}", String::from_utf8_lossy(&done.stderr).trim());
+        }
+        let (mut signals, mut forgot) = (Vec::new(), true);
+        for id in &nodes {
+            signals.push(world.nodes.wait(*id)?.signal());
+            let disk = world.disks.of(*id)?;
+            disk.unmount()?;
+            disk.mount()?;
+            let unsynced = disk.mount.join("unsynced");
+            forgot &= !fs::read(&unsynced).is_ok_and(|found| found.contains(&b'x'));
+            if unsynced.exists() {
+                fs::remove_file(unsynced)?;
+            }
+        }
+        Ok(Off { nodes, detail: roles.join(", "), signals, forgot })
+    }
 }
 
 impl Off {

@@ -1,0 +1,254 @@
+//! Power loss while a node writes into a recycled journal segment, where records of the file's
+//! earlier use lie behind the new ones and a sync changes no file length.
+//!
+//! A node recycles only while it fills and frees segments quickly, with over 4 GiB free. So a
+//! filler topic gets one unreplicated partition on each victim, which is written and purged until
+//! the victim's newest segment is a file that was seen under an earlier number. The clients'
+//! records go into the same segment. The filler's last records have no other replica, so they must
+//! all be there after the restart.
+//!
+//! Seen by: a [power loss](super::power), after which each disk has such a newest segment.
+
+use super::operator::insist;
+use super::{Active, Kind, Need, Target, World, damage, power};
+use crate::cluster::address;
+use crate::history::{Clock, Journal, Offset, Op, Value};
+use crate::reader;
+use crate::run::create_topic;
+use crate::wire::{Answer, Wire};
+use anyhow::{Result, bail};
+use std::collections::HashMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+/// The name of these faults together.
+pub const GROUP: &str = "power-recycled";
+/// Records that fill segments. One per [`PACE`] is 40 MiB/s: a segment of 64 MiB has to fill
+/// between two reclaim passes, which come every 10 s or sooner and seal it.
+const FILL_BYTES: usize = 4 << 20;
+const PACE: Duration = Duration::from_millis(100);
+/// A purge starts a reclaim pass, so it is done only while the newest segment is smaller than this.
+const PURGE_BELOW: u64 = 16 << 20;
+/// Records written into a recycled segment: small enough to leave most of its old content.
+const CHECK_BYTES: usize = 3000;
+/// How many of those each victim acknowledges before the power loss.
+const CHECKS: usize = 8;
+/// Segments are freed 20 to 30 s after they were written.
+const RECYCLES_WITHIN: Duration = Duration::from_secs(180);
+/// A segment may be sealed between the last check and the power loss.
+const ATTEMPTS: usize = 5;
+const REQUEST_MAX: Duration = Duration::from_secs(30);
+
+/// A leader, all nodes.
+pub fn kinds() -> Vec<Kind> {
+    let of = |name, about, choose: fn(&mut World) -> Result<Vec<i32>>| Kind {
+        name,
+        group: GROUP,
+        about,
+        need: Need::LargeDisks,
+        inject: Box::new(move |world: &mut World, tag: &str| {
+            let nodes = choose(world)?;
+            let topic = format!("filler-{tag}");
+            inject(world, &nodes, &topic).inspect_err(|_| {
+                // The first error is the one to report.
+                let _ = delete_topic(&world.nodes.ids(), &topic);
+            })
+        }),
+    };
+    vec![
+        of("recycled-leader", "power loss of a leader that writes into a recycled journal segment", |world| {
+            Ok(vec![world.target(Target::Leader)?])
+        }),
+        of("recycled-all", "the same with all nodes at once", |world| Ok(world.free())),
+    ]
+}
+
+fn inject(world: &mut World, nodes: &[i32], topic: &str) -> Result<Box<dyn Active>> {
+    let replicas: Vec<Vec<i32>> = nodes.iter().map(|node| vec![*node]).collect();
+    create_topic(nodes, topic, &replicas, REQUEST_MAX, &world.stop)?;
+    world.nodes.configure(topic, &format!("max.message.bytes={}", 2 * FILL_BYTES))?;
+    let mut fillers = Vec::new();
+    for (partition, node) in (0..).zip(nodes) {
+        world.nodes.mark(*node, "filling and purging segments");
+        let segments = Segments::of(world.disks.of(*node)?.data().join("log"));
+        let (node, topic) = (*node, topic.to_owned());
+        fillers.push(Filler { node, topic, partition, segments, wire: None, acked: Vec::new(), sent: 0, checks: 0 });
+    }
+    for _ in 0..ATTEMPTS {
+        let switch = power::Switch::new(world, nodes.to_vec())?;
+        fill_until_recycled(world, &mut fillers)?;
+        let off = switch.off(world)?;
+        let evidence = fillers.iter_mut().map(|filler| {
+            let recycled = filler.segments.recycled()?;
+            Ok(recycled.map(|recycled| format!("node {}: {recycled}", filler.node)))
+        });
+        if let Some(evidence) = evidence.collect::<Result<Option<Vec<String>>>>()? {
+            return Ok(Box::new(Recycled { off, topic: topic.to_owned(), fillers, evidence: evidence.join(", ") }));
+        }
+        Box::new(off).heal(world)?;
+    }
+    bail!("in {ATTEMPTS} power losses a recycled segment had just been sealed")
+}
+
+fn fill_until_recycled(world: &World, fillers: &mut [Filler]) -> Result<()> {
+    let end = Instant::now() + RECYCLES_WITHIN;
+    let mut last_error = String::new();
+    while Instant::now() < end {
+        let next = Instant::now() + PACE;
+        std::thread::scope(|scope| {
+            let steps: Vec<_> = fillers.iter_mut().map(|filler| (filler.node, scope.spawn(|| filler.step()))).collect();
+            for (node, step) in steps {
+                if let Err(error) = step.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+                    last_error = format!("; last error, of node {node}: {error:#}");
+                }
+            }
+        });
+        if fillers.iter().all(|filler| filler.checks >= CHECKS) {
+            return Ok(());
+        }
+        world.stop.sleep(next.saturating_duration_since(Instant::now()))?;
+    }
+    let seconds = RECYCLES_WITHIN.as_secs();
+    let records = fillers.iter().map(|filler| filler.sent).min().unwrap_or_default();
+    bail!("not every node wrote into a recycled segment within {seconds} s and {records} records{last_error}")
+}
+
+fn delete_topic(nodes: &[i32], topic: &str) -> Result<()> {
+    reader::any(nodes, |wire, deadline| wire.delete_topic(topic, deadline))
+}
+
+/// One victim's partition of the filler topic.
+struct Filler {
+    node: i32,
+    topic: String,
+    partition: i32,
+    segments: Segments,
+    wire: Option<Wire>,
+    /// Acknowledged and not purged.
+    acked: Vec<(Offset, Value)>,
+    sent: Value,
+    /// Records acknowledged since the newest segment became a recycled one.
+    checks: usize,
+}
+
+impl Filler {
+    /// Writes one record.
+    fn step(&mut self) -> Result<()> {
+        let checks = std::mem::take(&mut self.checks);
+        let is_recycled = self.segments.recycled()?.is_some();
+        let deadline = Instant::now() + REQUEST_MAX;
+        let mut wire = self.wire.take().map_or_else(|| Wire::open(address(self.node), deadline), Ok)?;
+        if !is_recycled
+            && self.segments.newest_bytes < PURGE_BELOW
+            && let Some((last, _)) = self.acked.pop()
+        {
+            self.acked.clear();
+            wire.delete_records(&self.topic, self.partition, last + 1, deadline)?;
+        }
+        self.sent += 1;
+        let mut record = self.sent.to_string().into_bytes();
+        record.resize(if is_recycled { CHECK_BYTES } else { FILL_BYTES }, b'.');
+        match wire.produce_bytes(&self.topic, self.partition, &record, deadline)? {
+            Answer::Written(offset) => self.acked.push((offset, self.sent)),
+            Answer::Refused(error) => bail!("{error}"),
+        }
+        self.checks = if is_recycled { checks + 1 } else { 0 };
+        self.wire = Some(wire);
+        Ok(())
+    }
+}
+
+/// Follows the journal files of one store through renames.
+struct Segments {
+    directory: PathBuf,
+    /// By inode and time of creation: a new file may get the inode of a deleted one.
+    first_names: HashMap<(u64, SystemTime), PathBuf>,
+    /// The length of the newest segment, as last seen.
+    newest_bytes: u64,
+}
+
+impl Segments {
+    fn of(directory: PathBuf) -> Self {
+        Self { directory, first_names: HashMap::new(), newest_bytes: 0 }
+    }
+
+    /// Describes the newest segment if its file had another name at an earlier call.
+    fn recycled(&mut self) -> Result<Option<String>> {
+        let mut newest = None;
+        for path in damage::paths(&self.directory, &["journal"])? {
+            // The node may have removed it since the listing.
+            let Ok(file) = fs::metadata(&path) else { continue };
+            let first = self.first_names.entry((file.ino(), file.created()?)).or_insert_with(|| path.clone());
+            newest = (*first != path).then(|| format!("{} was {}", name(&path), name(first)));
+            self.newest_bytes = file.len();
+        }
+        Ok(newest)
+    }
+}
+
+fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+struct Recycled {
+    off: power::Off,
+    topic: String,
+    fillers: Vec<Filler>,
+    evidence: String,
+}
+
+impl Active for Recycled {
+    fn detail(&self) -> String {
+        format!("{}: {}", self.off.detail(), self.evidence)
+    }
+
+    fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
+        Ok(self.off.effect(world)?.map(|off| format!("{off}; {}", self.evidence)))
+    }
+
+    fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
+        Box::new(self.off).heal(world)?;
+        let (journal, since) = (Journal::create(&world.scratch, &self.topic)?, Clock::now());
+        for Filler { node, topic, partition, acked, .. } in &self.fillers {
+            let detail = match insist(&[*node], &world.stop, |ask| reader::whole(&[ask], topic, *partition)) {
+                Ok(whole) => {
+                    let lost = acked.iter().find(|record| !whole.rows.contains(record));
+                    lost.map(|(offset, _)| format!("offset {offset} is lost"))
+                }
+                Err(error) => Some(format!("{error:#}")),
+            };
+            world.stop.check()?;
+            let what = format!("node {node} has its {} acknowledged records of {topic}", acked.len());
+            journal.write(Op::Awaited {
+                what,
+                since,
+                reached: detail.is_none(),
+                detail: detail.unwrap_or_default(),
+            })?;
+        }
+        insist(&world.nodes.ids(), &world.stop, |ask| delete_topic(&[ask], &self.topic))?;
+        // The freed blocks would add up to the full size of the images.
+        self.fillers.iter().try_for_each(|filler| world.disks.of(filler.node)?.trim())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_newest_segment_that_had_another_number_counts_as_recycled() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = |number: u32| temp.path().join(format!("{number:02}.journal"));
+        let mut segments = Segments::of(temp.path().to_owned());
+        fs::write(path(0), "old").unwrap();
+        fs::write(path(2), "old").unwrap();
+        assert_eq!(segments.recycled().unwrap(), None);
+        fs::rename(path(0), path(4)).unwrap();
+        assert_eq!(segments.recycled().unwrap().as_deref(), Some("04.journal was 00.journal"));
+        fs::write(path(6), "").unwrap();
+        assert_eq!(segments.recycled().unwrap(), None);
+    }
+}
