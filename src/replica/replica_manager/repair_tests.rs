@@ -269,8 +269,9 @@ fn isr(n: i32, leader: NodeId, isr: &[NodeId]) -> MetadataRecord {
 #[tokio::test]
 async fn a_log_that_cannot_be_opened_counted_as_in_sync_and_was_never_copied_anew() {
     let mut pair = Pair::new();
-    pair.follower.corrupt(2); // an open replays it
     let store = pair.follower.store.clone();
+    // The offset delta of a batch that an open replays: its header is beyond recovery.
+    [25, 26].into_iter().for_each(|at| store.rot(P, 2, at));
     store.crash(0);
     store.reopen().unwrap();
     pair.follower = Broker::start(&pair.wire, OTHER, store);

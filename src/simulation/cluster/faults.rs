@@ -321,6 +321,10 @@ impl World {
         self.seen.add("rotten");
         let byte = self.rng.random_range(8..sound.len());
         self.machines[at].store.rot(id, offset, byte);
+        if byte.is_multiple_of(3) {
+            // The offset delta too: a log cannot recover such a header when it opens.
+            [25, 26].into_iter().for_each(|byte| self.machines[at].store.rot(id, offset, byte));
+        }
         self.rotten.push(Rot { at, id, offset });
     }
 

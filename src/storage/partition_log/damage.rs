@@ -13,9 +13,9 @@
 //! Where keys are damaged, or what the store finds them by, nobody can say which batches are missing. Such a log is **unreadable** there: its
 //! reads fail at that place, until the replica gives it up ([`PartitionLog::give_up`]) for the sake of another one's copy.
 //!
-//! Producer state and the time index are rebuilt from batch headers at an open. A committed batch
-//! that is damaged does not fail its log there if its header can be recovered
-//! ([`LogState::salvaged_header`]).
+//! Producer state and the time index are rebuilt from batch headers at an open and after a
+//! truncation. A damaged batch does not fail its log there if its header can be recovered
+//! ([`LogState::salvaged_header`]). It is noted, as if the damage had come a moment later.
 //!
 //! # Invariants
 //!
@@ -33,8 +33,9 @@ use super::super::batch_header::checked;
 use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;
 use super::super::log_store::StoreOp;
+use super::super::producer_state::ProducerState;
 use super::read::{DiskBatch, DiskPass};
-use super::{LogState, PartitionLog};
+use super::{AppendOrigin, LogState, PartitionLog};
 use crate::planted::planted;
 use bytes::Bytes;
 use rookery_protocol::batch::{HEADER_BYTES, RecordBatchHeader};
@@ -67,6 +68,31 @@ pub(super) struct Note {
 pub(super) struct Unreadable {
     what: Arc<str>,
     only_copy: bool,
+}
+
+/// The header of a damaged batch. Its offsets are right.
+pub(super) struct SalvagedHeader {
+    pub header: RecordBatchHeader,
+    /// Whether the CRC confirms the other fields. It cannot if more than one bit has flipped.
+    is_verified: bool,
+}
+
+impl SalvagedHeader {
+    /// The header without the unverified fields that are implausible. A wrong timestamp would
+    /// delete records early or block retention, and a wrong epoch would fence a live producer.
+    pub(super) fn plausible(self, producers: &ProducerState, now_ms: i64) -> RecordBatchHeader {
+        let Self { mut header, is_verified } = self;
+        if is_verified {
+            return header;
+        }
+        if !(header.record_timestamp(0)..=now_ms).contains(&header.max_timestamp) {
+            header.max_timestamp = -1;
+        }
+        if !matches!(producers.begin().check(&header, AppendOrigin::Client), Ok(None)) {
+            header.producer_id = -1;
+        }
+        header
+    }
 }
 
 /// One step of a scrub.
@@ -111,20 +137,13 @@ impl LogState {
     /// `base_offset`, for rebuilding what is kept in memory. It is exact after one flipped bit
     /// anywhere in the batch, and after any damage to its records alone.
     ///
-    /// `None` unless the header agrees with the key and with itself. Also `None` above the high
-    /// watermark: no replica repairs such a batch, and a truncation could not pass it.
-    pub(super) fn salvaged_header(
-        &self,
-        base_offset: i64,
-        last_offset: i64,
-        batch: &[u8],
-    ) -> Option<RecordBatchHeader> {
-        if last_offset >= self.high_watermark || batch.len() < HEADER_BYTES {
+    /// `None` unless the header agrees with the key and with itself.
+    pub(super) fn salvaged_header(&self, base_offset: i64, last_offset: i64, batch: &[u8]) -> Option<SalvagedHeader> {
+        if batch.len() < HEADER_BYTES {
             return None;
         }
         let mut bytes = batch.to_vec();
-        // If more than one bit has flipped, the header is taken as it is.
-        checksum::correct(&mut bytes[BATCH_PREFIX..], checksum::batch_crc(batch)?);
+        let is_verified = checksum::correct(&mut bytes[BATCH_PREFIX..], checksum::batch_crc(batch)?);
         // Of the fields outside the CRC: the length, the leader epoch and the magic byte.
         bytes[8..12].copy_from_slice(&i32::try_from(batch.len() - 12).ok()?.to_be_bytes());
         bytes[12..16].copy_from_slice(&self.epochs.epoch_of(last_offset)?.0.to_be_bytes());
@@ -135,7 +154,8 @@ impl LogState {
             bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
             let header = RecordBatchHeader::parse(&bytes).ok()?;
             let offsets = i64::from(header.last_offset_delta) + 1;
-            (header.last_offset() == last_offset && i64::from(header.records_count) == offsets).then_some(header)
+            let fits = header.last_offset() == last_offset && i64::from(header.records_count) == offsets;
+            fits.then_some(SalvagedHeader { header, is_verified })
         })
     }
 

@@ -169,7 +169,9 @@ fn a_stale_note_is_forgotten() {
 fn truncation_and_a_new_log_start_leave_nothing_to_mend() {
     let rig = rig();
     rig.scrub();
-    rig.log.truncate_to(1, rig.log.end(), 0).unwrap_err(); // it cannot be told where the damaged batch begins
+    // Without its offset delta, the log cannot tell where the damaged batch begins.
+    [25, 26].into_iter().for_each(|at| rig.corrupt(1, at));
+    rig.log.truncate_to(1, rig.log.end(), 0).unwrap_err();
     rig.log.advance_log_start(2).unwrap();
     assert_eq!(rig.noted(), [0; 0]);
     assert_eq!(rig.log.repair(1, 4, &rig.batches[1]), Err(RepairError::NotDamaged));
@@ -206,16 +208,52 @@ fn a_deleted_log_and_one_of_an_earlier_open_are_not_mended() {
 }
 
 #[test]
-fn a_log_with_a_damaged_batch_above_the_high_watermark_opens_as_failed() {
+fn a_damaged_batch_above_the_stored_high_watermark_is_noted_at_open_and_can_be_truncated() {
     let rig = rig();
     rig.store.crash(0);
     rig.store.reopen().unwrap();
-    let directory = LogDirectory::open(rig.store.clone(), LogConfig::default(), 0).unwrap();
-    assert!(matches!(directory.logs()[0].failure(), Some(StorageError::Corrupt(_))), "the last chunk is replayed");
+    let log = LogDirectory::open(rig.store.clone(), LogConfig::default(), 0).unwrap().logs().remove(0);
+    assert_eq!((log.failure(), log.damaged().len()), (None, 1));
+    assert_eq!(log.read(2, i64::MAX, EVERYTHING).unwrap().batches, rig.batches[2..]);
+    assert_eq!(log.truncate_to(1, log.end(), 0), Ok(1));
+    assert_eq!(log.damaged(), []);
 }
 
 #[test]
-fn a_flipped_bit_anywhere_in_a_committed_batch_leaves_its_log_open_with_the_same_state() {
+fn implausible_fields_of_a_header_that_cannot_be_verified_are_ignored() {
+    // Bytes of the largest timestamp and of the producer epoch.
+    for (at, is_timestamp_kept, is_producer_kept) in [(PAYLOAD + 1, true, true), (37, false, true), (52, true, false)] {
+        let store = MemoryStore::new(DirectoryId::random(), ClusterId::random(), Arc::new(|| Duration::ZERO));
+        let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
+        let open = || LogDirectory::open(store.clone(), LogConfig::default(), 9000).unwrap();
+        let log = open().get_or_create(partition, LogClass::Hours1).unwrap();
+        let batches = [0, 1].map(|n| {
+            let producer = Some((7, 0, n));
+            let payload = vec![7; 100];
+            TestBatch {
+                base_offset: n.into(),
+                leader_epoch: 1,
+                timestamp: 1000,
+                producer,
+                payload,
+                ..TestBatch::default()
+            }
+            .build()
+        });
+        log.append_as_follower(batches.concat().into(), log.end(), 0).unwrap();
+        store.commit();
+        [PAYLOAD, at].into_iter().for_each(|at| store.rot(partition, 1, at));
+        store.crash(0);
+        store.reopen().unwrap();
+        let log = open().get(&partition).unwrap();
+        let producer = &log.producers().producers()[&7].clone();
+        assert_eq!((producer.epoch, producer.batches.len()), (0, 1 + usize::from(is_producer_kept)), "byte {at}");
+        assert_eq!(log.state.lock().chunk.max_timestamp(), if is_timestamp_kept { 1000 } else { 9000 }, "byte {at}");
+    }
+}
+
+#[test]
+fn a_flipped_bit_anywhere_in_a_batch_leaves_its_log_open_with_the_same_state() {
     let store = MemoryStore::new(DirectoryId::random(), ClusterId::random(), Arc::new(|| Duration::ZERO));
     let partition = TopicIdPartition { topic_id: TopicId::random(), partition: 0 };
     let open = || LogDirectory::open(store.clone(), LogConfig::default(), 0).unwrap();

@@ -33,6 +33,8 @@ pub(super) struct Rebuilt {
     chunk: OpenChunk,
     producers: ProducerState,
     replayed: u64,
+    /// The last offset of each damaged batch that was met, and what is wrong with it.
+    damaged: Vec<(i64, String)>,
 }
 
 impl LogState {
@@ -46,10 +48,13 @@ impl LogState {
         }
     }
 
-    pub(super) fn take_rebuilt(&mut self, rebuilt: Rebuilt) {
+    /// Returns the damage that is new, for the caller to report once it has released the lock.
+    #[must_use]
+    pub(super) fn take_rebuilt(&mut self, rebuilt: Rebuilt) -> Vec<String> {
         self.chunk = rebuilt.chunk;
         self.producers = rebuilt.producers;
         self.bytes_since_snapshot = rebuilt.replayed;
+        rebuilt.damaged.into_iter().filter_map(|(offset, what)| self.note(offset, &what).then_some(what)).collect()
     }
 }
 
@@ -102,8 +107,9 @@ impl PartitionLog {
         // No other thread has the log yet, so nothing removes batches.
         let rebuilt = log.rebuilt(&replay, now_ms);
         let mut state = log.state.lock();
+        let mut damage = Vec::new();
         match rebuilt {
-            Ok(rebuilt) => state.take_rebuilt(rebuilt),
+            Ok(rebuilt) => damage = state.take_rebuilt(rebuilt),
             Err(StorageError::Corrupt(what)) => {
                 tracing::error!(%partition, %what, "the log is damaged and stays offline");
                 state.failed = Some(StorageError::Corrupt(what));
@@ -111,6 +117,7 @@ impl PartitionLog {
             Err(error) => return Err(error),
         }
         drop(state);
+        damage.iter().for_each(|what| log.tell_damage(what));
         Ok(log)
     }
 
@@ -150,13 +157,19 @@ impl PartitionLog {
             None => (self.bounded_replay_start(replay, last_entry)?, ProducerState::default()),
         };
         let mut replayed = 0;
+        let mut damaged = Vec::new();
         let mut at = chunk_from.min(producers_from).max(replay.log_start);
         for stored in self.batches(at..replay.end, REPLAY_READ_BYTES) {
             let stored = stored?;
-            let header = stored.header.or_else(|what| {
-                let salvaged = self.state.lock().salvaged_header(at, stored.last_offset, &stored.batch);
-                salvaged.ok_or_else(|| StorageError::corrupt(what))
-            })?;
+            let header = match stored.header {
+                Ok(header) => header,
+                Err(what) => {
+                    let salvaged = self.state.lock().salvaged_header(at, stored.last_offset, &stored.batch);
+                    let salvaged = salvaged.ok_or_else(|| StorageError::corrupt(what.as_str()))?;
+                    damaged.push((stored.last_offset, what));
+                    salvaged.plausible(&producers, now_ms)
+                }
+            };
             at = stored.last_offset + 1;
             if header.last_offset() >= chunk_from {
                 chunk.add(&header, now_ms);
@@ -166,7 +179,7 @@ impl PartitionLog {
                 replayed += header.size() as u64;
             }
         }
-        Ok(Rebuilt { chunk, producers, replayed })
+        Ok(Rebuilt { chunk, producers, replayed, damaged })
     }
 
     /// The producers as they were when the log ended where the replay does, without the times at

@@ -9,6 +9,7 @@ use super::super::leader_epoch_cache::OffsetAndEpoch;
 use super::super::log_store::StoreOp;
 use super::super::partition_meta::Extent;
 use super::super::time_index::OpenChunk;
+use super::read::DiskBatch;
 use super::{Answered, LogState, PartitionLog};
 use bytes::Bytes;
 use parking_lot::MutexGuard;
@@ -79,7 +80,13 @@ impl PartitionLog {
         }
         let spanning =
             MutexGuard::unlocked(&mut state, || self.batches(offset..expected.offset, 0).next()).transpose()?;
-        let base = spanning.map(|stored| stored.header.map_err(StorageError::corrupt)).transpose()?;
+        let header_of = |stored: DiskBatch| {
+            stored.header.or_else(|what| {
+                let salvaged = state.salvaged_header(offset, stored.last_offset, &stored.batch);
+                salvaged.map(|salvaged| salvaged.header).ok_or_else(|| StorageError::corrupt(what))
+            })
+        };
+        let base = spanning.map(header_of).transpose()?;
         let end = base.map_or(offset, |header| header.base_offset.clamp(state.log_start, offset));
         let replay = state.replay_to(end);
         let rebuilt = MutexGuard::unlocked(&mut state, || self.rebuilt(&replay, now_ms))?;
@@ -104,9 +111,10 @@ impl PartitionLog {
         state.snapshots.retain(|s| s.0 <= end);
         let lost = state.lower_end(end);
         state.tail.truncate(end);
-        state.take_rebuilt(rebuilt);
+        let damage = state.take_rebuilt(rebuilt);
         drop(state);
         notify(lost);
+        damage.iter().for_each(|what| self.tell_damage(what));
         Ok(end)
     }
 

@@ -5,7 +5,7 @@
 //! only ever names commits that are on disk already; so what it says is true whenever it gets there. In the same interval the thread asks RocksDB how
 //! it does (`properties`).
 
-use super::data_directory::{sync_parent, write_durably};
+use super::data_directory::write_durably;
 use parking_lot::{Condvar, Mutex};
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -44,13 +44,18 @@ impl SyncMark {
             // A hard-linked backup must keep its mark: a later one would claim that it lost data.
             write_durably(path, &std::fs::read(path)?)?;
         }
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        if !path.try_exists()? {
+            // Atomically: an empty file left by a crash would read as a damaged mark.
+            // Both slots, so that later writes need no space on a full disk.
+            let padding = vec![0; SLOT_DISTANCE as usize];
+            write_durably(path, &[&slot(0, 0)[..], &padding].concat())?;
+        }
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
         let newest = newest_slot(&file)?;
         let (counter, commit) = newest.unwrap_or((0, 0));
         let mut mark = Self { file, counter, commit };
         if newest.is_none() {
             mark.write(0)?;
-            sync_parent(path)?;
         }
         Ok(mark)
     }
@@ -71,17 +76,21 @@ impl SyncMark {
     /// Names a commit, durably.
     pub fn write(&mut self, commit: u64) -> io::Result<()> {
         let counter = self.counter + 1;
-        let mut slot = [0; SLOT_BYTES];
-        slot[..8].copy_from_slice(&MAGIC);
-        slot[8..16].copy_from_slice(&counter.to_be_bytes());
-        slot[16..24].copy_from_slice(&commit.to_be_bytes());
-        let checksum = crc32c::crc32c(&slot[..24]);
-        slot[24..].copy_from_slice(&checksum.to_be_bytes());
-        self.file.write_all_at(&slot, (counter % 2) * SLOT_DISTANCE)?;
+        self.file.write_all_at(&slot(counter, commit), (counter % 2) * SLOT_DISTANCE)?;
         self.file.sync_data()?;
         (self.counter, self.commit) = (counter, commit);
         Ok(())
     }
+}
+
+fn slot(counter: u64, commit: u64) -> [u8; SLOT_BYTES] {
+    let mut slot = [0; SLOT_BYTES];
+    slot[..8].copy_from_slice(&MAGIC);
+    slot[8..16].copy_from_slice(&counter.to_be_bytes());
+    slot[16..24].copy_from_slice(&commit.to_be_bytes());
+    let checksum = crc32c::crc32c(&slot[..24]);
+    slot[24..].copy_from_slice(&checksum.to_be_bytes());
+    slot
 }
 
 fn newest_slot(file: &File) -> io::Result<Option<(u64, u64)>> {
@@ -184,6 +193,19 @@ fn run(mut mark: SyncMark, shared: &(Mutex<Noted>, Condvar), interval: Duration,
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_creation_that_fails_leaves_no_mark() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("sync.mark");
+        let obstacle = temp.path().join("sync.mark.tmp");
+        std::fs::create_dir(&obstacle).unwrap();
+        assert!(SyncMark::open(&path).is_err());
+        assert_eq!(SyncMark::read(&path).unwrap(), Mark::Absent);
+        std::fs::remove_dir(&obstacle).unwrap();
+        SyncMark::open(&path).unwrap();
+        assert_eq!(SyncMark::read(&path).unwrap(), Mark::Commit(0));
+    }
 
     #[test]
     fn one_torn_slot_leaves_the_other_and_two_are_damage() {

@@ -46,9 +46,13 @@ pub fn takes_direct_io(directory: &Path) -> bool {
 }
 
 /// The unit in which the device under a file writes: [`BLOCK`], unless the kernel reports more.
+/// File systems without a block device of their own (major number 0) are not asked: ZFS reports its
+/// record size, although it never overwrites in place.
 fn sector_bytes(file: &File) -> usize {
-    let found = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
-    found.map_or(BLOCK, |found| (found.stx_dio_offset_align as usize).next_power_of_two().clamp(BLOCK, AHEAD))
+    let found = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok();
+    found
+        .filter(|found| found.stx_dev_major != 0)
+        .map_or(BLOCK, |found| (found.stx_dio_offset_align as usize).next_power_of_two().clamp(BLOCK, AHEAD))
 }
 
 /// The end of a file. Of no use after an error.

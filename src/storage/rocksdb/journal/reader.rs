@@ -39,6 +39,7 @@ impl<'a> Reader<'a> {
         for of_one in locations.chunk_by(|one, other| one.segment == other.segment) {
             match self.segments.open(of_one) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.segments.report_missing(of_one[0].segment);
                     found.in_buffer.extend(of_one.iter().map(|_| 0..0));
                 }
                 segment => found.read(&segment?, of_one)?,

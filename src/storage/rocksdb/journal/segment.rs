@@ -11,8 +11,9 @@ use super::doorkeeper::Doorkeeper;
 use super::location::Location;
 use super::reader::{OpenSegment, Reader};
 use super::trash::{Trash, is_linked};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rustix::fs::{Advice, OFlags};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -70,6 +71,8 @@ pub struct Segments {
     reading: RwLock<()>,
     doorkeeper: Doorkeeper,
     trash: Trash,
+    /// The segments that were reported as missing.
+    missing: Mutex<BTreeSet<SegmentId>>,
 }
 
 impl Segments {
@@ -82,6 +85,7 @@ impl Segments {
             reading: RwLock::new(()),
             doorkeeper: Doorkeeper::new(),
             trash: Trash::of(directory)?,
+            missing: Mutex::default(),
         })
     }
 
@@ -177,6 +181,14 @@ impl Segments {
     /// To be taken before the index is asked: what that points to stays as long as this.
     pub fn reader(&self) -> Reader<'_> {
         Reader::new(self, self.reading.read())
+    }
+
+    /// Logs, once, that the index points into a segment that does not exist.
+    pub(super) fn report_missing(&self, id: SegmentId) {
+        if self.missing.lock().insert(id) {
+            let path = self.path(id);
+            tracing::error!(path = %path.display(), "a segment is missing; its batches count as damaged until it is put back");
+        }
     }
 
     /// For reading these batches, which lie in one.
