@@ -7,7 +7,7 @@
 //!    retention class each. `selection` chooses the segments and `relocation` copies.
 //!
 //! With enough free space, a pass tolerates some garbage to avoid copying. While the disk is short
-//! of space ([`SpacePressure`]), it collects all garbage, in steps that fit the free space.
+//! of space ([`SpacePressure`]), it copies much more, in steps that fit the free space.
 //!
 //! # Invariants
 //!
@@ -28,6 +28,7 @@
 
 mod damaged_block;
 mod ffi;
+mod illegible;
 mod relocation;
 mod selection;
 mod tables;
@@ -46,7 +47,7 @@ use super::{keys, properties};
 use ::rocksdb::BoundColumnFamily;
 use parking_lot::Mutex;
 use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -92,8 +93,9 @@ struct History {
     backlog: BTreeSet<SegmentId>,
     /// File numbers of the tables that failed a checksum.
     damaged_tables: BTreeSet<u64>,
-    /// For each table with an illegible block, the segments that existed at its discovery.
-    older_segments: HashMap<u64, Vec<SegmentId>>,
+    /// For each column family, the inputs of recent purges. An output that equals its input is not
+    /// purged again.
+    purged: HashMap<&'static str, HashSet<tables::Contents>>,
 }
 
 /// When a pass is wanted though nothing more is deleted.
@@ -165,6 +167,8 @@ struct Pass<'a> {
     pauses: Pauses,
     /// See invariant 4. Walks add to it.
     pinned: BTreeSet<SegmentId>,
+    /// Garbage in tables that were not purged because they have another hard link.
+    linked_table_bytes: u64,
 }
 
 impl<'a> Pass<'a> {
@@ -175,7 +179,8 @@ impl<'a> Pass<'a> {
         pressure: SpacePressure,
     ) -> Self {
         let engine = &reclaimer.engine;
-        Self { reclaimer, engine, history, damaged, pressure, pauses: Pauses::default(), pinned: BTreeSet::new() }
+        let (pauses, pinned) = (Pauses::default(), BTreeSet::new());
+        Self { reclaimer, engine, history, damaged, pressure, pauses, pinned, linked_table_bytes: 0 }
     }
 
     /// Returns how soon there is more to do.
@@ -203,18 +208,18 @@ impl<'a> Pass<'a> {
         self.merge_tables()?;
 
         self.history.retry_at.retain(|_, at| *at > Instant::now());
-        let unreadable = files.set_aside(|file| self.history.retry_at.contains_key(&file.id));
+        let deferred = files.set_aside(|file| self.history.retry_at.contains_key(&file.id));
         // Another link keeps the file's blocks allocated, so a copy would only add to them.
-        let linked = files.set_aside(|file| file.is_linked);
+        let linked = files.set_aside(|file| file.is_linked) + self.linked_table_bytes;
         if let Some(portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
             return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
         }
-        let is_blocked = self.pressure.is_short && pinned + unreadable + linked >= FILE_GARBAGE_MIN;
+        let is_blocked = self.pressure.is_short && pinned + deferred + linked >= FILE_GARBAGE_MIN;
         if is_blocked {
             tracing::warn!(
                 hard_linked_bytes = linked,
                 damaged_table_bytes = pinned,
-                unreadable_bytes = unreadable,
+                deferred_bytes = deferred,
                 "the disk is short of space, but some deleted records cannot be freed"
             );
         }

@@ -3,7 +3,8 @@
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{LogDirectory, LogStore, StoreHealth};
 use super::super::RocksDbStore;
-use super::super::tests::{EVERYTHING, append, logs, new_partition, newest_journal, open, synced};
+use super::super::commit::store_error;
+use super::super::tests::{EVERYTHING, append, files_ending, logs, new_partition, newest_journal, open, synced};
 use super::super::write_batch::class_family;
 use super::tables::SMALL_TABLES_MAX;
 use super::tests::{SHORT, seal, tables, with_pass};
@@ -157,6 +158,83 @@ fn an_illegible_block_pins_the_segments_that_existed_when_it_was_found() {
         assert!(!indexed.reclaim_beside_damage());
         assert!(indexed.store.table_damage().unwrap().pinned_bytes >= 1_000_000);
     }
+}
+
+#[test]
+fn an_illegible_block_pins_nothing_once_its_records_are_deleted() {
+    for is_log_deleted in [false, true] {
+        let indexed = Indexed::new();
+        indexed.overwrite(0, &[0; 512]);
+        indexed.directory.delete(&indexed.old.topic_id_partition()).unwrap();
+        indexed.hit.advance_log_start(20).unwrap();
+        indexed.store.reclaim().unwrap();
+        assert!(indexed.old_segment.exists(), "the block has live keys");
+        match is_log_deleted {
+            true => indexed.directory.delete(&indexed.hit.topic_id_partition()).unwrap(),
+            false => drop(indexed.hit.advance_log_start(300).unwrap()),
+        }
+        indexed.store.reclaim().unwrap();
+        assert!(!indexed.old_segment.exists());
+        assert_eq!(indexed.store.table_damage().unwrap().pinned_bytes, 0);
+        if !is_log_deleted {
+            indexed.overwrite(0, &indexed.intact);
+            assert!(indexed.hit.read(300, i64::MAX, EVERYTHING).unwrap().batches == indexed.written[300..]);
+        }
+    }
+}
+
+#[test]
+fn an_illegible_block_pins_for_a_log_that_has_changed_its_class() {
+    let indexed = Indexed::new();
+    indexed.hit.set_class(LogClass::Hours1).unwrap();
+    indexed.overwrite(0, &[0; 512]);
+    assert!(!indexed.reclaim_beside_damage());
+}
+
+#[test]
+fn a_restart_does_not_extend_the_pin_of_an_illegible_block() {
+    let indexed = Indexed::new();
+    indexed.overwrite(0, &[0; 512]);
+    indexed.store.reclaim().unwrap();
+    seal(&indexed.store);
+    let new = indexed.directory.get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    append(&new, 10, 100_000);
+    let new_segment = newest_journal(indexed.temp.path());
+    for log in [&new, &indexed.old] {
+        indexed.directory.delete(&log.topic_id_partition()).unwrap();
+    }
+    indexed.store.reopen().unwrap();
+    indexed.store.reclaim().unwrap();
+    assert!(!new_segment.exists() && indexed.old_segment.exists());
+    indexed.overwrite(0, &indexed.intact);
+    let hit = logs(&indexed.store).get(&indexed.hit.topic_id_partition()).unwrap();
+    assert!(hit.read(0, i64::MAX, EVERYTHING).unwrap().batches == indexed.written);
+}
+
+#[test]
+fn a_damaged_blob_of_format_1_starts_no_compaction_and_fails_none() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let db = store.with_engine(|engine| Ok(engine.db.clone())).unwrap();
+    let family = class_family(&db, CLASS);
+    db.set_options_cf(&family, &[("enable_blob_files", "true")]).unwrap();
+    let directory = logs(&store);
+    let both = [(); 2].map(|()| directory.get_or_create(new_partition(), CLASS).unwrap());
+    // Two tables that overlap, so a compaction has to rewrite them.
+    for _ in 0..2 {
+        both.iter().for_each(|log| append(log, 10, 400));
+        store.with_engine(Engine::checkpoint).unwrap();
+    }
+    let blob = files_ending(temp.path(), "blob").pop_first().unwrap();
+    fs::File::options().write(true).open(blob).unwrap().write_all_at(b"rot", 200).unwrap();
+
+    store.reclaim().unwrap();
+    assert_eq!(tables(&store, CLASS).len(), 2, "keys that the walk did not reach are not deleted");
+    db.compact_range_cf(&family, None::<&[u8]>, None::<&[u8]>);
+    assert_eq!(tables(&store, CLASS).len(), 1);
+    append(&both[1], 1, 400);
+    store.with_engine(|engine| engine.db.flush_cf(&family).map_err(store_error)).unwrap();
+    assert_eq!((store.health(), store.damaged_tables()), (StoreHealth::Online, 0));
 }
 
 #[test]

@@ -4,10 +4,10 @@
 
 use super::super::super::error::StorageError;
 use super::super::write_batch::Database;
-use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, CompactionDecision, Options};
+use ::rocksdb::{AsColumnFamilyRef, AsRawPtr, Options};
 use librocksdb_sys as sys;
 use std::cell::RefCell;
-use std::ffi::{CStr, CString, c_char, c_void};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::{ptr, slice};
 
@@ -139,16 +139,50 @@ thread_local! {
     static DROP_KEY: RefCell<Option<DropKey>> = const { RefCell::new(None) };
 }
 
-/// Lets [`compact_tables`] drop keys of a column family. Other compactions keep every key.
+/// Lets [`compact_tables`] drop keys of a column family. Other compactions get no filter: with one,
+/// RocksDB reads the value of every key, which in format 1 is a whole batch in a blob file.
 pub fn install_compaction_filter(options: &mut Options) {
-    options.set_compaction_filter("rookery.deleted-keys", |_, key: &[u8], _: &[u8]| {
-        match DROP_KEY.with_borrow(|drop_key| drop_key.as_ref().is_some_and(|drop_key| drop_key(key))) {
-            true => CompactionDecision::Remove,
-            false => CompactionDecision::Keep,
-        }
-    });
-    // With a filter, RocksDB would rewrite every table once a month.
+    // SAFETY: `options` is live and takes ownership of the factory. The callbacks use no state.
+    unsafe {
+        let factory =
+            sys::rocksdb_compactionfilterfactory_create(ptr::null_mut(), Some(no_state), Some(new_filter), Some(name));
+        sys::rocksdb_options_set_compaction_filter_factory(options.as_raw_ptr(), factory);
+    }
+    // With a filter factory, RocksDB would rewrite every table once a month.
     options.set_periodic_compaction_seconds(0);
+}
+
+extern "C" fn no_state(_: *mut c_void) {}
+
+extern "C" fn name(_: *mut c_void) -> *const c_char {
+    c"rookery.deleted-keys".as_ptr()
+}
+
+extern "C" fn new_filter(
+    _: *mut c_void,
+    _: *mut sys::rocksdb_compactionfiltercontext_t,
+) -> *mut sys::rocksdb_compactionfilter_t {
+    if DROP_KEY.with_borrow(Option::is_none) {
+        return ptr::null_mut();
+    }
+    // SAFETY: the callbacks use no state. RocksDB takes ownership of the filter.
+    unsafe { sys::rocksdb_compactionfilter_create(ptr::null_mut(), Some(no_state), Some(drops_key), Some(name)) }
+}
+
+unsafe extern "C" fn drops_key(
+    _: *mut c_void,
+    _level: c_int,
+    key: *const c_char,
+    key_length: usize,
+    _value: *const c_char,
+    _value_length: usize,
+    _new_value: *mut *mut c_char,
+    _new_value_length: *mut usize,
+    _is_changed: *mut u8,
+) -> u8 {
+    // SAFETY: RocksDB passes a key that is valid during the call.
+    let key = unsafe { slice::from_raw_parts(key.cast(), key_length) };
+    DROP_KEY.with_borrow(|drop_key| drop_key.as_ref().is_some_and(|drop_key| drop_key(key))).into()
 }
 
 /// Rewrites adjacent tables of one level into that level. Flushes nothing. Fails without effect if

@@ -19,19 +19,20 @@ use std::time::{Duration, Instant};
 const PIECE: u64 = MIB;
 /// Locations changed in one commit.
 const MOVES: usize = 512;
-/// After a segment could not be read.
+/// After a segment could not be read, or its last batch did not fit the budget.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// The batches to copy, for each retention class.
 type Moves = Vec<(LogClass, Vec<Move>)>;
 
 impl Pass<'_> {
-    /// Returns `false` if the budget does not fit one batch.
+    /// Returns `false` if the budget does not fit the segment's last batch.
     pub(super) fn relocate(&mut self, mut portion: Portion) -> Result<bool, StorageError> {
         let mut moves = self.list_moves(&mut portion)?;
         let kept_end = if portion.segments.len() == 1 { keep_to_budget(&mut moves, portion.budget) } else { None };
         if kept_end.is_some() && moves.iter().all(|(_, moves)| moves.is_empty()) {
             tracing::warn!(budget = portion.budget, "too little free space to relocate records: free some on the disk");
+            self.history.retry_at.extend(portion.segments.iter().map(|id| (*id, Instant::now() + RETRY_AFTER)));
             return Ok(false);
         }
         if self.pressure.is_short {

@@ -6,10 +6,14 @@
 //!
 //! | when | segments | why |
 //! |---|---|---|
-//! | the disk is short of space | all with garbage | writes are refused |
+//! | the disk is short of space | those with a byte of garbage for 64 live ones | writes are refused |
+//! | the same, and the remaining garbage can end the shortage | all with garbage | nothing else lets writes resume |
 //! | garbage exceeds a quarter of the live data | old ones with that much garbage | at most four bytes are copied for each one freed |
 //! | a shortage has ended | those that had garbage then | otherwise writes would soon be refused again |
 //! | there are many small files | those | each relocation and each start adds some |
+//!
+//! Record headers, index changes and padding are garbage too, so nearly every journal segment has
+//! some although nothing was deleted. The cost limits keep that from rewriting the whole store.
 //!
 //! Copies take at most a quarter of the free space. Under the last two rules they also leave enough
 //! for writes to go on. If no segment fits, the emptiest is relocated in parts.
@@ -37,8 +41,10 @@ pub(super) const RATE_MIN: f64 = 16.0 * MIB as f64;
 const RATE_WHEN_SHORT: f64 = 64.0 * MIB as f64;
 /// The free space divided by this is the budget of a relocation.
 const FREE_PER_BUDGET: u64 = 4;
-/// After a shortage, at most this many bytes are copied for each one freed.
-const BACKLOG_LIVE_PER_GARBAGE: u64 = 64;
+/// In and after a shortage, at most this many bytes are copied for each one freed.
+const SHORT_LIVE_PER_GARBAGE: u64 = 64;
+/// The same once the free space is twice the watermark.
+const RECOVERED_LIVE_PER_GARBAGE: u64 = 16;
 /// The number of small files that starts a merge.
 pub(super) const SMALL_FILES_MAX: usize = 16;
 
@@ -111,13 +117,19 @@ impl Files {
     /// Applies the rules above with `free` bytes available, and updates a shortage's `backlog`.
     pub fn choose(&self, free: u64, pressure: SpacePressure, backlog: &mut BTreeSet<SegmentId>) -> Option<Portion> {
         let has_garbage = |file: &File| file.garbage() >= FILE_GARBAGE_MIN;
-        let worthwhile = self.sealed.iter().filter(|file| has_garbage(file));
-        let worthwhile = worthwhile.filter(|file| file.garbage() * BACKLOG_LIVE_PER_GARBAGE > file.live);
+        let with_garbage = self.sealed.iter().filter(|file| has_garbage(file));
+        let has_recovered = !pressure.is_short && free / 2 >= pressure.refused_below;
+        let cost_max = if has_recovered { RECOVERED_LIVE_PER_GARBAGE } else { SHORT_LIVE_PER_GARBAGE };
+        let worthwhile = with_garbage.clone().filter(|file| file.garbage() * cost_max > file.live);
         *backlog = worthwhile.map(|file| file.id).filter(|id| pressure.is_short || backlog.contains(id)).collect();
 
         let budget = free / FREE_PER_BUDGET;
         if pressure.is_short {
-            let portion = self.emptiest(has_garbage, budget)?;
+            // Writes resume a quarter above the watermark.
+            let missing = pressure.refused_below.saturating_add(pressure.refused_below / 4).saturating_sub(free);
+            let can_end_shortage = (1..=with_garbage.map(File::garbage).sum()).contains(&missing);
+            let portion = self.emptiest(|file| backlog.contains(&file.id), budget);
+            let portion = portion.or_else(|| self.emptiest(|file| can_end_shortage && has_garbage(file), budget))?;
             return Some(Portion { rate: portion.rate.max(RATE_WHEN_SHORT), ..portion });
         }
         if self.has_too_much(AGE_MIN) {

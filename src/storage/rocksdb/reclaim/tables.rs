@@ -11,6 +11,12 @@
 //! The tombstones are in other tables, so a compaction filter looks up each key. It drops a key
 //! only if the flushed index does not have it: no crash can undo that deletion.
 //!
+//! A purge keeps the old value of a key that was deleted and written again, as when a follower
+//! truncates and fetches the same offsets. Such a table is not purged again until more is deleted.
+//!
+//! While the disk is short of space, tables with another hard link are left alone: their blocks
+//! would stay allocated beside the copy.
+//!
 //! Small tables accumulate because RocksDB moves a table that overlaps no other to the next level
 //! unchanged, and the keys and tombstones of a log only ascend.
 //!
@@ -26,6 +32,8 @@ use super::selection::{AGE_MIN, FILE_GARBAGE_MIN};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
 use ::rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions, ReadTier};
+use std::collections::HashSet;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 /// Smaller tables are merged.
@@ -34,6 +42,15 @@ const SMALL_TABLE: u64 = 8 * MIB;
 pub(super) const SMALL_TABLES_MAX: usize = 8;
 /// Bytes of the point tombstone that a purge leaves for a key above the last level.
 const TOMBSTONE_BYTES: u64 = 16;
+
+/// Recognizes the output of a purge that dropped nothing, which has new file numbers.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Contents {
+    first_key: Vec<u8>,
+    last_key: Vec<u8>,
+    values: u64,
+    live: u64,
+}
 
 /// Adjacent tables of one level.
 #[derive(Clone)]
@@ -96,9 +113,9 @@ impl Pass<'_> {
     /// Frees the space of a column family's deleted keys. Returns how soon there is more to do.
     pub(super) fn compact(&mut self, family: &'static str, live: LiveKeys) -> Result<Option<Duration>, StorageError> {
         let stored = self.number(family, "rocksdb.estimate-num-keys");
-        let is_worthwhile = stored * 9 / 10 > live.count;
+        let is_worthwhile = !live.is_partial && stored * 9 / 10 > live.count;
         let fits = live.bytes.min(self.number(family, TABLE_BYTES)) <= self.free()? / 2;
-        if is_worthwhile && fits && !self.damaged.contains(family) {
+        if is_worthwhile && fits && !self.damaged.contains(family) && !self.has_linked_table(family)? {
             let mut options = CompactOptions::default();
             // With a compaction filter, the default is to rewrite the whole last level.
             options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
@@ -115,17 +132,29 @@ impl Pass<'_> {
     /// Purges a portion of the tables, emptiest first.
     fn purge(&mut self, family: &'static str) -> Result<Option<Duration>, StorageError> {
         let mut candidates = Vec::new();
+        let mut purged = HashSet::new();
         for unit in compaction_units(&self.engine.db.live_files().map_err(store_error)?, family) {
             let Some(live) = self.read_tables(family, &unit, false)? else { continue };
             let deleted = unit.values.saturating_sub(live.count);
             let share = deleted as f64 / unit.values.max(1) as f64;
-            if share * unit.bytes as f64 >= FILE_GARBAGE_MIN as f64 && (self.pressure.is_short || share >= 0.1) {
-                candidates.push((share, unit.bytes.min(live.bytes + deleted * TOMBSTONE_BYTES), unit));
+            let garbage = (share * unit.bytes as f64) as u64;
+            if garbage < FILE_GARBAGE_MIN || (share < 0.1 && !self.pressure.is_short) {
+                continue;
+            }
+            let (first_key, last_key) = (unit.first_key.clone(), unit.last_key.clone());
+            let contents = Contents { first_key, last_key, values: unit.values, live: live.count };
+            if self.history.purged.get(family).is_some_and(|earlier| earlier.contains(&contents)) {
+                purged.insert(contents);
+            } else if self.is_held_by_link(&unit) {
+                self.linked_table_bytes += garbage;
+            } else {
+                candidates.push((share, unit.bytes.min(live.bytes + deleted * TOMBSTONE_BYTES), unit, contents));
             }
         }
+        self.history.purged.insert(family, purged);
         candidates.sort_by(|one, other| other.0.total_cmp(&one.0));
         let (mut written, mut next) = (0, None);
-        for (_, needed, unit) in candidates {
+        for (_, needed, unit, contents) in candidates {
             if written >= PORTION {
                 return Ok(Some(Duration::ZERO));
             }
@@ -138,6 +167,7 @@ impl Pass<'_> {
                 }
             } else if self.rewrite(family, &unit, Some(self.is_deleted(family)))? {
                 written += needed;
+                self.history.purged.entry(family).or_default().insert(contents);
             } else {
                 next = Some(AGE_MIN);
             }
@@ -160,7 +190,7 @@ impl Pass<'_> {
         let tables = self.engine.db.live_files().map_err(store_error)?;
         for family in family_names() {
             let units = compaction_units(&tables, family);
-            let runs = units.split(|unit| !unit.is_mergeable() || self.is_damaged(unit));
+            let runs = units.split(|unit| !unit.is_mergeable() || self.is_damaged(unit) || self.is_held_by_link(unit));
             let runs: Vec<&[TableRun]> =
                 runs.flat_map(|run| run.chunk_by(|one, next| one.level == next.level)).collect();
             for run in runs {
@@ -173,6 +203,17 @@ impl Pass<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the disk is short of space and a table of the run has another hard link.
+    fn is_held_by_link(&self, run: &TableRun) -> bool {
+        let metadata = |number| self.engine.db.path().join(format!("{number:06}.sst")).metadata();
+        self.pressure.is_short && run.numbers.iter().any(|number| metadata(number).is_ok_and(|file| file.nlink() > 1))
+    }
+
+    fn has_linked_table(&self, family: &str) -> Result<bool, StorageError> {
+        let units = compaction_units(&self.engine.db.live_files().map_err(store_error)?, family);
+        Ok(units.iter().any(|unit| self.is_held_by_link(unit)))
     }
 
     fn is_damaged(&self, run: &TableRun) -> bool {

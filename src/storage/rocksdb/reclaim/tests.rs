@@ -248,7 +248,11 @@ fn a_segment_larger_than_the_budget_is_relocated_in_parts_that_each_free_what_th
         let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget, rate: RATE_MIN };
         with_pass(&shared.store, |pass| pass.relocate(portion)).unwrap()
     };
-    assert!(!relocate(99_000), "not one batch fits");
+    with_pass(&shared.store, |pass| {
+        let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget: 99_000, rate: RATE_MIN };
+        assert!(!pass.relocate(portion).unwrap(), "not one batch fits");
+        assert!(pass.history.retry_at.contains_key(&SegmentId::FIRST_JOURNAL), "other segments get their turn");
+    });
     for batches_left in [13, 6] {
         assert!(relocate(750_000));
         assert_eq!((segment.metadata().unwrap().len() / 100_000, shared.megabytes()), (batches_left, 2));
@@ -266,10 +270,7 @@ fn a_segment_larger_than_the_budget_is_relocated_in_parts_that_each_free_what_th
 fn a_shortage_purges_a_table_of_which_less_than_a_tenth_is_deleted() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
-    log.set_durability(Durability::Os).unwrap();
-    append(&log, 6000, 400);
-    store.reclaim().unwrap();
+    let log = small_batches(&store);
     let bytes = || tables(&store, LogClass::Hours1).iter().map(|table| table.size).sum::<usize>();
     let (before, written) = (bytes(), log.read(500, 6000, EVERYTHING).unwrap().batches);
     log.advance_log_start(500).unwrap();
@@ -382,7 +383,98 @@ fn the_garbage_of_a_shortage_is_collected_after_it_without_causing_another() {
     assert_eq!(chosen(&three, AMPLE), Some((2, 250)), "not the garbage that came later");
     assert_eq!(chosen(&three, SpacePressure { refused_below: 930 * MIB, ..AMPLE }), Some((1, 70)));
     assert_eq!(chosen(&three, SpacePressure { refused_below: 1000 * MIB, ..AMPLE }), None);
-    assert_eq!(chosen(&[(2, 100, 1, false)], SHORT), Some((2, 250)), "however little it frees");
-    assert_eq!(chosen(&[(2, 100, 1, false)], AMPLE), None, "but only during the shortage");
     assert_eq!(chosen(&[(2, 60, 0, true)], SHORT), None, "nothing to gain");
+
+    let costly = [(2, 60, 1, false)];
+    assert_eq!(chosen(&costly, SHORT), Some((2, 250)));
+    assert_eq!(chosen(&costly, SpacePressure { refused_below: 600 * MIB, ..AMPLE }), Some((2, 250)));
+    assert_eq!(chosen(&costly, SpacePressure { refused_below: 500 * MIB, ..AMPLE }), None, "far from the watermark");
+}
+
+#[test]
+fn a_shortage_exceeds_the_cost_limit_only_if_that_can_end_it() {
+    // Writes resume at 1000 MiB.
+    let pressure = SpacePressure { refused_below: 800 * MIB, ..SHORT };
+    let chosen = |kinds: &[_], free: u64| {
+        files(kinds, 0).choose(free * MIB, pressure, &mut BTreeSet::new()).map(|portion| portion.segments.len())
+    };
+    assert_eq!([989, 990, 999, 1000].map(|free| chosen(&[(10, 100, 1, true)], free)), [None, Some(2), Some(2), None]);
+    assert_eq!([700, 995].map(|free| chosen(&[(10, 100, 1, true), (1, 60, 1, true)], free)), [Some(1); 2]);
+}
+
+/// A log of 6000 small batches in one table.
+fn small_batches(store: &Arc<RocksDbStore>) -> Arc<PartitionLog> {
+    let log = logs(store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    log.set_durability(Durability::Os).unwrap();
+    append(&log, 6000, 400);
+    store.reclaim().unwrap();
+    log
+}
+
+fn table_names(store: &RocksDbStore) -> BTreeSet<String> {
+    tables(store, LogClass::Hours1).into_iter().map(|table| table.name).collect()
+}
+
+#[test]
+fn a_shortage_rewrites_no_hard_linked_table() {
+    // Enough for a purge, and for a compaction of the column family.
+    for start in [500, 3000] {
+        let temp = tempfile::tempdir().unwrap();
+        let store = open(temp.path());
+        let log = small_batches(&store);
+        let (table, backup) = (table_names(&store).pop_first().unwrap(), temp.path().join("backup"));
+        fs::hard_link(temp.path().join("log").join(&table[1..]), &backup).unwrap();
+        store.set_space_pressure(SHORT);
+        log.advance_log_start(start).unwrap();
+        store.reclaim().unwrap();
+        assert!(table_names(&store).contains(&table));
+        with_pass(&store, |pass| {
+            pass.run().unwrap();
+            assert!(pass.linked_table_bytes > start as u64 * 400);
+        });
+        fs::remove_file(backup).unwrap();
+        store.reclaim().unwrap();
+        assert!(!table_names(&store).contains(&table));
+    }
+}
+
+#[test]
+fn a_shortage_merges_no_hard_linked_table() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let log = logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap();
+    for _ in 0..2 * SMALL_TABLES_MAX {
+        append(&log, 1, 100);
+        store.with_engine(Engine::checkpoint).unwrap();
+    }
+    store.with_engine(|engine| engine.db.wait_for_compact(&Default::default()).map_err(store_error)).unwrap();
+    let linked = table_names(&store);
+    for name in &linked {
+        fs::hard_link(temp.path().join("log").join(&name[1..]), temp.path().join(&name[1..])).unwrap();
+    }
+    for pressure in [SHORT, AMPLE] {
+        store.set_space_pressure(pressure);
+        store.merge_tables().unwrap();
+        assert_eq!(table_names(&store) == linked, pressure.is_short);
+    }
+}
+
+#[test]
+fn a_purge_that_drops_nothing_is_repeated_only_after_another_deletion() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let log = small_batches(&store);
+    log.truncate_to(5500, log.end(), 0).unwrap();
+    append(&log, 500, 400);
+    store.set_space_pressure(SHORT);
+    store.reclaim().unwrap();
+    let purged = table_names(&store);
+    for _ in 0..2 {
+        store.reclaim().unwrap();
+        assert_eq!(table_names(&store), purged);
+    }
+    log.advance_log_start(10).unwrap();
+    store.reclaim().unwrap();
+    assert!(!table_names(&store).is_superset(&purged));
+    assert_eq!(log.read(10, 6000, EVERYTHING).unwrap().batches.len(), 5990);
 }

@@ -8,7 +8,8 @@
 //! |---|---|
 //! | another table, or a memtable | visited, by walking the gap without the damaged table |
 //! | the damaged block | pinned: `damaged_block` reads the segment numbers from the file |
-//! | a block that is illegible | pinned with all segments that existed when this open found it; the walk leaves out the rest of that table |
+//! | an illegible block that may hold live keys (`illegible`) | pinned with all segments that existed at its discovery; the walk leaves out the rest of that table |
+//! | any other illegible block | deleted |
 //! | damage that names no table | pinned with all segments |
 //!
 //! The exception is a location whose own segment number is damaged. No read can reach that batch,
@@ -58,6 +59,8 @@ pub(super) struct LiveKeys {
     pub count: u64,
     /// What they take in a table, at most.
     pub bytes: u64,
+    /// Whether damage outside the tables, such as in a blob file of format 1, ended the walk.
+    pub is_partial: bool,
 }
 
 impl LiveKeys {
@@ -75,21 +78,21 @@ impl Pass<'_> {
         mut visit: impl FnMut(&[u8], Location),
     ) -> Result<LiveKeys, StorageError> {
         let mut live = LiveKeys::default();
-        self.walk_range(family, ALL_KEYS, &[], &mut |key, value| {
+        let is_complete = self.walk_range(family, ALL_KEYS, &[], &mut |key, value| {
             live.add(key, value);
             if let Some(location) = Location::decode(value) {
                 visit(key, location);
             }
         })?;
-        Ok(live)
+        Ok(LiveKeys { is_partial: !is_complete, ..live })
     }
 
     /// Counts the keys of a column family that holds no locations, up to its first damaged block.
     pub(super) fn count_keys(&mut self, family: &str) -> Result<LiveKeys, StorageError> {
         let mut live = LiveKeys::default();
         let scope = Scope { tables: TableFilter::Except(&[]), end: None, includes_deleted: false };
-        self.scan(family, &scope, &[], |key, value| live.add(key, value))?;
-        Ok(live)
+        let damage = self.scan(family, &scope, &[], |key, value| live.add(key, value))?;
+        Ok(LiveKeys { is_partial: damage.is_some_and(|damage| damaged_block::table_number(&damage).is_none()), ..live })
     }
 
     /// Visits the entries of a scope from `start` on. If damage stops the scan, records the damage
@@ -123,14 +126,14 @@ impl Pass<'_> {
         }
     }
 
-    /// Walks a range of keys without the `skipped` tables.
+    /// Walks a range of keys without the `skipped` tables. Returns whether it reached the end.
     fn walk_range(
         &mut self,
         family: &str,
         mut keys: Range<u128>,
         skipped: &[u64],
         visit: &mut impl FnMut(&[u8], &[u8]),
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
         let end = (keys.end < ALL_KEYS.end).then(|| key_of(keys.end));
         let end = end.as_ref().map(|end| &end[..]);
         let scope = Scope { tables: TableFilter::Except(skipped), end, includes_deleted: false };
@@ -145,24 +148,28 @@ impl Pass<'_> {
                 tracing::warn!(family, %damage, "the index is damaged in an unknown place: no segment can be freed");
                 let all = self.all_segments()?;
                 self.pinned.extend(all);
-                break;
+                return Ok(false);
             };
             gaps += 1;
-            let gap_end = match damaged_block::segments(self.engine.db.path(), &damage) {
-                Some(segments) if gaps <= GAPS_MAX => {
-                    self.pinned.extend(segments);
-                    self.end_of_gap(family, &scope, keys.clone(), &damage)
+            let mut gap = keys.clone();
+            if gaps <= GAPS_MAX {
+                gap.end = self.end_of_gap(family, &scope, keys.clone(), &damage);
+            }
+            match damaged_block::segments(self.engine.db.path(), &damage) {
+                Some(segments) if gaps <= GAPS_MAX => self.pinned.extend(segments),
+                _ if self.may_hold_live_keys(family, table, &gap) => {
+                    let older = self.older_segments(table)?;
+                    self.pinned.extend(older);
+                    gap.end = keys.end;
                 }
-                _ => {
-                    let existing = self.all_segments()?;
-                    self.pinned.extend(self.history.older_segments.entry(table).or_insert(existing).iter().copied());
-                    keys.end
-                }
-            };
-            self.walk_range(family, keys.start..gap_end, &[skipped, &[table]].concat(), visit)?;
-            keys.start = gap_end;
+                _ => {}
+            }
+            keys.start = gap.end;
+            if !self.walk_range(family, gap, &[skipped, &[table]].concat(), visit)? {
+                return Ok(false);
+            }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Bisects `keys`, whose first is in a gap, for the first key at which a seek does not fail
@@ -180,13 +187,13 @@ impl Pass<'_> {
     }
 
     /// All that a table can point into by now.
-    fn all_segments(&self) -> Result<Vec<SegmentId>, StorageError> {
+    pub(super) fn all_segments(&self) -> Result<Vec<SegmentId>, StorageError> {
         let segments = self.engine.segments.list().map_err(io_error)?;
         Ok(segments.iter().filter(|segment| segment.bytes > 0).map(|segment| segment.id).collect())
     }
 }
 
-fn key_of(number: u128) -> [u8; 12] {
+pub(super) fn key_of(number: u128) -> [u8; 12] {
     let [_, _, _, _, key @ ..] = number.to_be_bytes();
     key
 }
