@@ -14,7 +14,8 @@
 //! when there is. So only what is just being made is not counted.
 //!
 //! Nobody waits in a circle: a fetch or another request takes its bytes only when it is the next of its connection to be answered, and waits for no request
-//! while it has them; JoinGroup and SyncGroup, which do, take none, since what they bring becomes part of their group.
+//! while it has them; JoinGroup and SyncGroup, which do, take none, since what they bring becomes
+//! part of their group.
 //!
 //! A client that reads slowly holds its bytes until it is disconnected: after 30 s, if the pool has
 //! a waiter. Enough such clients delay requests of the same pool that long.

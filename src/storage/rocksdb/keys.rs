@@ -7,6 +7,7 @@
 //! | `default` | `c` | number of the last commit u64, last synced commit before it u64 |
 //! | `default` | `j` | where that commit ends in the journal: a `Position` |
 //! | `default` | `n` | the next unused partition id u32 |
+//! | `default` | `o`, table number u64 | optional: which segments a damaged table pins (`reclaim::illegible`) |
 //! | `default` | `p`, partition u32 | `PartitionMeta` |
 //! | `default` | `s`, partition u32, offset u64 | producer snapshot |
 
