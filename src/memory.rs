@@ -7,14 +7,19 @@
 //! and made again [when there is room](Held::wait_for).
 //!
 //! A task can record which pools it holds bytes of (`track_holdings`) and check whether any of them
-//! has a waiter (`holdings_are_awaited`). A connection uses this to decide whether its slow client
-//! delays others.
+//! has a waiter or was recently missed (`holdings_are_awaited`). A connection uses this to decide
+//! whether its slow client delays others.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// How long a pool counts as awaited after [`Pool::note_missed`].
+const MISSED_FOR: Duration = Duration::from_secs(5);
 
 /// So many bytes. Cloning shares them.
 #[derive(Clone, Debug)]
@@ -27,6 +32,7 @@ struct Shared {
     total: usize,
     uncounted: usize,
     waiting: AtomicUsize,
+    missed_at: Mutex<Option<Instant>>,
 }
 
 /// Bytes taken; given back when dropped.
@@ -52,7 +58,7 @@ pub(crate) fn track_holdings<F: Future>(work: F) -> impl Future<Output = F::Outp
 
 /// Whether the caller holds bytes of a pool that has a waiter. False outside [`track_holdings`].
 pub(crate) fn holdings_are_awaited() -> bool {
-    HOLDINGS.try_with(|pools| pools.lock().iter().any(|pool| pool.waiting() > 0)).unwrap_or(false)
+    HOLDINGS.try_with(|pools| pools.lock().iter().any(Pool::is_awaited)).unwrap_or(false)
 }
 
 /// Counts a waiter until it is served or cancelled.
@@ -80,7 +86,14 @@ impl Pool {
     /// One in which up to `uncounted` bytes count as none, and so never wait: for where the number of those who ask has a bound of its own.
     pub fn above(uncounted: usize, part: &'static str, total: usize) -> Self {
         let total = total.min(Semaphore::MAX_PERMITS);
-        Self(Arc::new(Shared { part, free: Semaphore::new(total), total, uncounted, waiting: AtomicUsize::new(0) }))
+        Self(Arc::new(Shared {
+            part,
+            free: Semaphore::new(total),
+            total,
+            uncounted,
+            waiting: AtomicUsize::new(0),
+            missed_at: Mutex::default(),
+        }))
     }
 
     /// All of it.
@@ -96,6 +109,16 @@ impl Pool {
     /// The number of callers that wait in [`take`](Self::take).
     pub fn waiting(&self) -> usize {
         self.0.waiting.load(Ordering::Relaxed)
+    }
+
+    /// Records that a caller made do with less because this pool was full. For a few seconds that
+    /// counts like a waiter.
+    pub(crate) fn note_missed(&self) {
+        *self.0.missed_at.lock() = Some(Instant::now());
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.waiting() > 0 || self.0.missed_at.lock().is_some_and(|at| at.elapsed() < MISSED_FOR)
     }
 
     /// Nothing yet.

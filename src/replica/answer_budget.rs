@@ -88,6 +88,16 @@ impl AnswerBudget {
         select_all(waits).await.0
     }
 
+    /// Reports a response that leaves records behind because it had only `reserved` of the `wanted`
+    /// bytes. If it came from the small pool, slow clients in the other pools are disconnected, so
+    /// that they cannot keep all responses small.
+    pub(super) fn note_backlog(&self, reserved: usize, wanted: usize) {
+        if reserved <= SMALL && reserved < wanted {
+            self.general.note_missed();
+            self.medium.note_missed();
+        }
+    }
+
     /// Takes so many bytes if answers have plenty without them. Never waits, nor goes before one that does.
     pub fn spare(&self, bytes: usize) -> Option<Held> {
         (self.in_use().saturating_add(bytes) <= self.total() / SPARED).then(|| self.general.try_take(bytes))?
@@ -122,6 +132,23 @@ mod tests {
         held.clear();
         assert_eq!(first.now_or_never().unwrap().bytes(), 10 * MIB);
         assert_eq!(budget.in_use(), 0, "a waiter that goes away takes nothing");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn memory_is_awaited_while_a_backlog_gets_only_small_responses() {
+        use crate::memory::{holdings_are_awaited, track_holdings};
+        let budget = AnswerBudget::new(64 * MIB);
+        track_holdings(async {
+            let _stalled = budget.reserve(MIB, MIB).await;
+            budget.note_backlog(LEAST, 50 * MIB);
+            budget.note_backlog(SMALL, SMALL);
+            assert!(!holdings_are_awaited(), "these got a full share, or all that they asked for");
+            budget.note_backlog(SMALL, 50 * MIB);
+            assert!(holdings_are_awaited());
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+            assert!(!holdings_are_awaited());
+        })
+        .await;
     }
 
     #[test]

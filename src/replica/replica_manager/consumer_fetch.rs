@@ -100,7 +100,11 @@ impl ReplicaManager {
             if !is_due && short_read_aheads.count() > 0 {
                 continue;
             }
-            let permit = match is_due || (size > 0 && reads.iter().any(PartitionRead::has_backlog)) {
+            let has_backlog = size > 0 && reads.iter().any(PartitionRead::has_backlog);
+            if has_backlog {
+                self.context.config.answer_budget.note_backlog(room, bounds.max_bytes);
+            }
+            let permit = match is_due || has_backlog {
                 true => None,
                 false => self.context.config.fetch_purgatory.try_acquire(),
             };
