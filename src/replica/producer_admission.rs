@@ -7,6 +7,9 @@
 //! Usage is measured over all logs every second, so replication, truncation, expiry and deletion
 //! need no bookkeeping. Between two measurements each admitted producer is added as an estimate.
 //!
+//! Near the limit the broker first frees what it can: it expires producers at once, and forgets the
+//! older batches of idle ones, which are most of their size.
+//!
 //! A producer that recently wrote to any partition of this broker is an existing client: its first
 //! write to another partition may use the [reserve](crate::state_budget).
 
@@ -22,6 +25,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// Near the limit, state is shrunk before one in this many measurements.
+const SHRINK_EVERY: u64 = 5;
+/// Far beyond the time for which clients retry by default (`delivery.timeout.ms`, 2 to 5 minutes).
+const TRIM_IDLE_MS: i64 = 15 * 60 * 1000;
 const RECENT_SLOTS: usize = 16 << 10;
 
 /// The producer limit of one broker.
@@ -67,11 +74,18 @@ impl ProducerAdmission {
     /// Measures the logs of `replicas` until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, replicas: Arc<ReplicaManager>, stop: CancellationToken) {
         let measuring = async {
-            loop {
+            for round in 0_u64.. {
                 tokio::time::sleep(MEASURE_INTERVAL).await;
-                let directory = replicas.directory();
+                let shrinks = round.is_multiple_of(SHRINK_EVERY) && self.account.lock().budget().warning().is_some();
+                let replicas = replicas.clone();
+                let measure = move || {
+                    if shrinks {
+                        replicas.shrink_producer_state(TRIM_IDLE_MS);
+                    }
+                    usage_of(&replicas.directory())
+                };
                 // A log's lock can be held across disk reads.
-                if let Some(usage) = storage::blocking(move || usage_of(&directory)).await {
+                if let Some(usage) = storage::blocking(measure).await {
                     self.account.lock().set(usage);
                 }
             }

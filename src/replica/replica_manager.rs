@@ -271,6 +271,18 @@ impl ReplicaManager {
         self.directory.load_full()
     }
 
+    /// Expires producers without waiting for the next retention check, and keeps only the last
+    /// batch of those that have been idle for `idle_ms`. **Blocks.**
+    pub(super) fn shrink_producer_state(&self, idle_ms: i64) {
+        let now_ms = self.clock.wall_ms();
+        let table = self.table.load_full();
+        let expiration_ms = self.config.broker_configs.number(&self.image.load(), "producer.id.expiration.ms");
+        for (_, partition) in table.iter() {
+            partition.log().expire_producers(now_ms, expiration_ms);
+            partition.log().trim_idle_producers(now_ms, idle_ms);
+        }
+    }
+
     /// Told when the store fails; the owner reopens it and calls [`store_reopened`](Self::store_reopened).
     pub fn store_failure(&self) -> watch::Receiver<Option<StorageError>> {
         self.store_failure.subscribe()

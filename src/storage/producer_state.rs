@@ -159,6 +159,19 @@ impl ProducerState {
         before - self.producers.len()
     }
 
+    /// Forgets all but the last batch of each producer that has been idle for `idle_ms`, and
+    /// returns whether there were any. A retry of a forgotten batch is refused as out of order,
+    /// never stored twice.
+    pub(super) fn trim_idle(&mut self, now_ms: i64, idle_ms: i64) -> bool {
+        let before = self.batches;
+        let is_idle = |entry: &&mut ProducerEntry| now_ms.saturating_sub(entry.last_seen_ms) >= idle_ms;
+        for entry in self.producers.values_mut().filter(is_idle) {
+            self.batches -= entry.batches.drain(..entry.batches.len().saturating_sub(1)).len();
+            entry.batches.shrink_to_fit();
+        }
+        self.batches < before
+    }
+
     /// Takes over when each producer was last seen from `newer`; forgets those that `newer` does not know any more.
     pub fn take_last_seen(&mut self, newer: &ProducerState) {
         self.producers.retain(|id, entry| {

@@ -10,18 +10,33 @@ impl LogState {
     pub(super) fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let expired = self.producers.expire(now_ms, expiration_ms);
         if expired > 0 {
-            for (_, bytes) in &mut self.snapshots {
-                if let Some(mut snapshot) = ProducerState::decode(bytes) {
-                    snapshot.take_last_seen(&self.producers);
-                    *bytes = snapshot.encode();
-                }
-            }
+            self.shrink_snapshots(|_| {});
         }
         expired
+    }
+
+    fn shrink_snapshots(&mut self, shrink: impl Fn(&mut ProducerState)) {
+        for (_, bytes) in &mut self.snapshots {
+            if let Some(mut snapshot) = ProducerState::decode(bytes) {
+                snapshot.take_last_seen(&self.producers);
+                shrink(&mut snapshot);
+                *bytes = snapshot.encode();
+            }
+        }
     }
 }
 
 impl PartitionLog {
+    /// Keeps only the last batch of each producer that has been idle for `idle_ms`.
+    pub(crate) fn trim_idle_producers(&self, now_ms: i64, idle_ms: i64) {
+        let mut state = self.state.lock();
+        if state.producers.trim_idle(now_ms, idle_ms) {
+            state.shrink_snapshots(|snapshot| {
+                snapshot.trim_idle(now_ms, idle_ms);
+            });
+        }
+    }
+
     /// The number of known producers and their estimated memory, in constant time. Snapshots that
     /// the next checkpoints will add are included.
     pub fn producer_usage(&self) -> StateUsage {
