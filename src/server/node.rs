@@ -240,6 +240,7 @@ impl Node {
         let view = Arc::new(View {
             node: me.node_id,
             is_broker: config.is_broker,
+            was_rebuilt: !directory.former_ids().is_empty(),
             metadata: metadata.clone(),
             admin,
             broker: OnceLock::new(),

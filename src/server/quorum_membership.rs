@@ -11,12 +11,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Between two attempts to write the list of voters.
 const WRITE_RETRY: Duration = Duration::from_secs(10);
 /// Between two attempts to rejoin.
 const REJOIN_RETRY: Duration = Duration::from_secs(1);
+/// The first attempts to rejoin normally fail, because the node is still starting.
+const REJOIN_QUIET: Duration = Duration::from_secs(5);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What an error about a metadata log that cannot be read ends with.
@@ -25,6 +27,14 @@ pub fn rebuild_advice(data_dir: &Path) -> String {
         "if the metadata log is damaged or missing, `rookery quorum rebuild --data-dir {}` rebuilds it from the \
          other voters and keeps the partition data",
         data_dir.display()
+    )
+}
+
+/// Why a rebuilt node is not ready while the voters still list its former identity.
+pub fn waiting_to_rejoin(node: NodeId) -> String {
+    format!(
+        "node {node} has no vote yet: its metadata log was rebuilt, and it waits for the other voters to form a \
+         majority and add it again"
     )
 }
 
@@ -64,11 +74,10 @@ impl Rejoin {
         if self.former_ids.is_empty() {
             return;
         }
-        let mut logged = String::new();
+        let (began, mut warnings) = (Instant::now(), RejoinWarnings::default());
         while let Err(error) = self.attempt().await {
-            if error != logged {
+            if warnings.is_due(&error, began.elapsed()) {
                 tracing::warn!(%error, "cannot rejoin the metadata quorum yet; retrying");
-                logged = error;
             }
             sleep(REJOIN_RETRY).await;
         }
@@ -88,5 +97,34 @@ impl Rejoin {
             tracing::info!(voter = %self.me, "the metadata log is rebuilt; this node is a voter again");
         }
         Ok(())
+    }
+}
+
+/// Selects the failed attempts to log: none at first, then each change of the error.
+#[derive(Default)]
+struct RejoinWarnings {
+    logged: String,
+}
+
+impl RejoinWarnings {
+    fn is_due(&mut self, error: &str, waited: Duration) -> bool {
+        let is_due = waited >= REJOIN_QUIET && error != self.logged;
+        if is_due {
+            error.clone_into(&mut self.logged);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_to_rejoin_is_logged_once_and_only_after_the_first_seconds() {
+        let mut warnings = RejoinWarnings::default();
+        let attempts = [("a", 0), ("a", 4), ("a", 5), ("a", 6), ("b", 7)];
+        let due = attempts.map(|(error, seconds)| warnings.is_due(error, Duration::from_secs(seconds)));
+        assert_eq!(due, [false, false, true, false, true]);
     }
 }

@@ -1,6 +1,7 @@
 //! What the admin API shows of a node, at every stage of its start.
 
 use super::node_metrics;
+use super::quorum_membership::waiting_to_rejoin;
 use crate::admin::why::Scene;
 use crate::admin::{
     BrokerSummary, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView, PartitionSummary,
@@ -34,6 +35,8 @@ const STALL_SHOWN: Duration = Duration::from_secs(1);
 pub struct View {
     pub node: NodeId,
     pub is_broker: bool,
+    /// Whether `rookery quorum rebuild` has replaced its metadata log.
+    pub was_rebuilt: bool,
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
@@ -56,12 +59,19 @@ impl View {
             (Some(state), _) => state.describe().to_owned(),
             (None, None) => "opening the metadata log".to_owned(),
             (None, Some(LocalMetadata::Voter { quorum, .. })) if self.metadata.cluster_id().is_none() => {
-                quorum.formation().borrow().why.clone()
+                self.missing_vote().unwrap_or_else(|| quorum.formation().borrow().why.clone())
             }
             (None, Some(_)) if self.metadata.cluster_id().is_none() => "looking for the cluster".to_owned(),
             (None, Some(_)) if self.is_broker => "opening the data directory".to_owned(),
             (None, Some(_)) => "running".to_owned(),
         }
+    }
+
+    /// Why this node has no vote although the quorum counts on it.
+    fn missing_vote(&self) -> Option<String> {
+        let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() else { return None };
+        let vote = quorum.no_vote().filter(|vote| vote.is_missed)?;
+        Some(if self.was_rebuilt { waiting_to_rejoin(self.node) } else { vote.why })
     }
 
     async fn quorum(&self) -> QuorumSummary {
@@ -107,7 +117,7 @@ impl NodeView for View {
             ));
         }
         if let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() {
-            reasons.extend(quorum.no_vote().filter(|vote| vote.is_missed).map(|vote| vote.why));
+            reasons.extend(self.missing_vote());
             let stalled = quorum.disk_stall();
             if stalled > STALL_SHOWN && quorum.failure().is_none() {
                 reasons.push(format!(

@@ -5,6 +5,7 @@ use crate::harness::{Cluster, Role, expected, metadata, refused, rookery, server
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// Runs the command on a node's directory: its JSON result, or its error message.
 fn rebuild(cluster: &Cluster, i: usize, more: &[&str]) -> Result<Value, String> {
@@ -18,10 +19,15 @@ fn rebuild(cluster: &Cluster, i: usize, more: &[&str]) -> Result<Value, String> 
     }
 }
 
-fn assert_start_names_the_command(cluster: &Cluster, i: usize) {
+/// The error with which a node refuses to start.
+fn refusal(cluster: &Cluster, i: usize) -> String {
     let (node, data) = (&cluster.nodes[i], cluster.data_dir(i));
     let ports = [node.kafka, node.peer, node.http];
-    let (error, _) = refused(&server_args(i + 1, node.role, &data, ports, &cluster.voters()));
+    refused(&server_args(i + 1, node.role, &data, ports, &cluster.voters())).0
+}
+
+fn assert_start_names_the_command(cluster: &Cluster, i: usize) {
+    let (error, data) = (refusal(cluster, i), cluster.data_dir(i));
     assert!(error.contains(&format!("`rookery quorum rebuild --data-dir {}`", data.display())), "{error}");
 }
 
@@ -58,7 +64,7 @@ fn a_rebuilt_voter_keeps_unreplicated_partitions_and_votes_again() {
     fs::write(cluster.data_dir(damaged).join("quorum/log/CURRENT"), "garbage").unwrap();
     assert_start_names_the_command(&cluster, damaged);
     let rebuilt = rebuild(&cluster, damaged, &[]).unwrap();
-    let old_log = PathBuf::from(rebuilt["old_log"].as_str().unwrap());
+    let old_log = PathBuf::from(rebuilt["old_logs"][0].as_str().unwrap());
     assert_eq!(fs::read(old_log.join("log/CURRENT")).unwrap(), b"garbage");
     cluster.launch(damaged);
     wait_until_voter(&mut cluster, damaged, &rebuilt);
@@ -96,6 +102,8 @@ fn a_rebuilt_voter_does_not_elect_a_voter_that_lacks_committed_metadata() {
     });
     let quorum = cluster.until("the stale voter responds", || Some(cluster.view(stale)?["quorum"].clone()));
     assert!(quorum["has_majority"] == false && quorum["controller"].is_null(), "{quorum}");
+    let why = cluster.not_ready(damaged).unwrap();
+    assert!(why.contains("was rebuilt") && why.contains("majority") && !why.contains("quorum add"), "{why}");
 
     cluster.launch(complete);
     wait_until_voter(&mut cluster, damaged, &rebuilt);
@@ -104,6 +112,49 @@ fn a_rebuilt_voter_does_not_elect_a_voter_that_lacks_committed_metadata() {
         let topics = metadata(cluster.nodes[i].kafka).topics;
         assert!(topics.iter().any(|topic| topic.name.as_deref() == Some("committed")), "node {}", i + 1);
     }
+}
+
+#[test]
+fn the_documented_undo_is_safe_at_every_step_and_keeps_committed_metadata() {
+    let mut cluster = Cluster::start(3);
+    let (undone, lost, stale) = (0, 1, 2);
+    wait_for_recorded_voters(&cluster, undone, "[1,2,3]");
+    cluster.kill(stale);
+    cluster.rookery(&["topic", "create", "committed", "--replication-factor", "2"], "");
+    cluster.kill(undone);
+    cluster.kill(lost);
+    let data = cluster.data_dir(undone);
+    let output = rookery(&["quorum", "rebuild", "--data-dir", data.to_str().unwrap()], "");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(printed.contains("only if a majority") && printed.contains("`rookery quorum status`"), "{printed}");
+    let old_log = PathBuf::from(printed.lines().last().unwrap().trim());
+
+    // The old identity with the empty log would elect the stale voter.
+    let properties = data.join("directory.json");
+    let renewed = fs::read(&properties).unwrap();
+    fs::copy(old_log.join("directory.json"), &properties).unwrap();
+    let error = refusal(&cluster, undone);
+    assert!(error.contains("undoing a rebuild"), "{error}");
+    fs::write(&properties, renewed).unwrap();
+
+    let steps: Vec<_> =
+        include_str!("../../docs/reliability.md").lines().filter(|line| line.starts_with("mv -T quorum")).collect();
+    assert_eq!(steps.len(), 3);
+    for (done, step) in steps.iter().enumerate() {
+        if done > 0 {
+            assert_start_names_the_command(&cluster, undone);
+        }
+        let step = step.replace("quorum.old-<id>", old_log.file_name().unwrap().to_str().unwrap());
+        let words = step.split_whitespace().skip(1);
+        assert!(Command::new("mv").args(words).current_dir(&data).status().unwrap().success(), "{step}");
+    }
+
+    // Of these two, only the restored log has the topic.
+    cluster.launch(undone);
+    cluster.launch(stale);
+    cluster.wait_ready(stale);
+    let topics = metadata(cluster.nodes[stale].kafka).topics;
+    assert!(topics.iter().any(|topic| topic.name.as_deref() == Some("committed")));
 }
 
 #[test]

@@ -7,6 +7,9 @@
 //!
 //! Keys, in the default column family: `c` commit numbers; `f` the format byte; `m`, key u8: a single value;
 //! `e`, index u64 BE: an entry.
+//!
+//! A log that `quorum_rebuild` created names its directory id in the file `voter.id`. A log without
+//! that file belongs to the directory's first id. A log opens only under the id it belongs to.
 
 use super::super::error::StorageError;
 use super::commit::store_error;
@@ -29,6 +32,7 @@ use std::time::{Duration, Instant};
 
 const FORMAT: u8 = 1;
 const FORMAT_KEY: &[u8] = b"f";
+pub(super) const VOTER_ID: &str = "voter.id";
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
 
 /// The number of the last commit of a metadata log that was synced by this process.
@@ -45,6 +49,28 @@ fn expect_database(quorum: &Path) -> Result<(), QuorumStorageError> {
     }
 }
 
+/// Fails unless the log in `quorum` belongs to the voter that `directory.json` names. With another
+/// log, that voter would forget its votes and the entries it has acknowledged.
+fn expect_own_log(quorum: &Path, directory: &DataDirectory) -> Result<(), QuorumStorageError> {
+    let file = quorum.join(VOTER_ID);
+    let owner = match std::fs::read(&file) {
+        Ok(text) => String::from_utf8_lossy(&text)
+            .parse()
+            .map_err(|_| QuorumStorageError::Corrupt(format!("{} holds no directory id", file.display())))?,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => directory.directory_id(),
+        Err(error) => return Err(QuorumStorageError::Io(format!("{}: {error}", file.display()))),
+    };
+    let expected = directory.voter_id().directory_id;
+    if owner == expected {
+        return Ok(());
+    }
+    Err(QuorumStorageError::Corrupt(format!(
+        "{} belongs to directory id {owner}, but directory.json names {expected}; if you were undoing a rebuild, \
+         restore both the old log and the old directory.json",
+        quorum.display()
+    )))
+}
+
 /// The metadata log of one node. Dropping it closes it.
 pub struct QuorumLog {
     db: Arc<Database>,
@@ -59,11 +85,13 @@ pub struct QuorumLog {
 
 impl QuorumLog {
     /// Opens the log of a node, or makes it. Fails with `Lost` where synced data is missing, or the whole log. Blocks.
+    /// Fails with `Corrupt`, and changes nothing, if the log belongs to another directory id.
     pub fn open(directory: &mut DataDirectory, mark_interval: Duration) -> Result<Self, QuorumStorageError> {
         let path = directory.path().join("quorum");
         if directory.has_had(Part::MetadataLog) {
             expect_database(&path)?;
         }
+        expect_own_log(&path, directory)?;
         let log = Self::open_at(&path, mark_interval, SyncedCommit::default())?;
         directory.keep_part(Part::MetadataLog).map_err(|error| quorum_error(witness::directory_error(error)))?;
         Ok(log)

@@ -16,11 +16,15 @@
 //! |---|---|---|
 //! | 1. move the log to `quorum.old-<id>`, copy `directory.json` there | missing | refuses |
 //! | 2. write a new directory id into `directory.json` | missing | refuses |
-//! | 3. create the empty log in `quorum.new` | missing | refuses |
+//! | 3. create the empty log in `quorum.new`, with the new id in `voter.id` | missing | refuses |
 //! | 4. rename it | empty log | follows as an observer |
 //!
 //! Each step is durable before the next. Invariant: no directory id is ever used with two logs.
-//! After a crash at any step the command can be run again.
+//! `QuorumLog::open` enforces it by comparing `voter.id` with `directory.json`, so a node also
+//! refuses to start while an operator has restored only one of the old log and the old id.
+//!
+//! After a crash at any step the command can be run again. It always takes another id, because a
+//! log that was never created cannot be told from one that was used and then lost.
 //!
 //! # Known voters
 //!
@@ -29,8 +33,8 @@
 //! safety does not depend on it.
 
 use super::data_directory::{DataDirectory, DirectoryError, PROPERTIES, Part, sync_parent, write_durably};
-use super::quorum_log::{QuorumLog, SyncedCommit};
-use rookery_raft::ids::{ClusterId, NodeId, QuorumNodeId};
+use super::quorum_log::{QuorumLog, SyncedCommit, VOTER_ID};
+use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::quorum::{Durability, QuorumStorage, QuorumStorageError, Standing};
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -71,6 +75,9 @@ pub enum RebuildError {
          repair the disk, or restore both voters from backups"
     )]
     NoMajority(NodeId),
+    /// `directory.json` was restored and the old log was not.
+    #[error("{0} is left from an unfinished undo of a rebuild: finish the undo, or move it away")]
+    UnfinishedUndo(PathBuf),
     /// The directory cannot be read or changed.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
@@ -84,8 +91,9 @@ pub enum RebuildError {
 pub struct Rebuilt {
     /// The node's new identity in the quorum.
     pub voter: QuorumNodeId,
-    /// Where the old log and a copy of the old `directory.json` are kept.
-    pub old_log: PathBuf,
+    /// The `quorum.old-<id>` directories of this and earlier rebuilds, oldest first. Each holds the
+    /// `directory.json` of that id, and its log if there was one.
+    pub old_logs: Vec<PathBuf>,
 }
 
 /// Gives a stopped node an empty metadata log and a new voter identity. `voters` overrides what
@@ -110,10 +118,12 @@ pub fn rebuild(path: &Path, voters: Option<BTreeSet<NodeId>>) -> Result<Rebuilt,
         2 if voters.contains(&node) => return Err(RebuildError::NoMajority(node)),
         _ => {}
     }
-    let old_log = move_aside(&directory)?;
+    move_aside(&directory)?;
     directory.renew_voter_id()?;
-    create_empty_log(path, cluster_id)?;
-    Ok(Rebuilt { voter: directory.voter_id(), old_log })
+    let voter = directory.voter_id();
+    create_empty_log(path, cluster_id, voter.directory_id)?;
+    let old_logs = directory.former_ids().iter().map(|id| old_log(path, *id)).filter(|old| old.exists()).collect();
+    Ok(Rebuilt { voter, old_logs })
 }
 
 /// Keeps the voters' node ids in a data directory, for [`rebuild`]. Writes only a change. Blocks.
@@ -128,9 +138,16 @@ fn recorded_voters(path: &Path) -> Option<BTreeSet<NodeId>> {
     serde_json::from_slice(&fs::read(path.join(VOTERS)).ok()?).ok()
 }
 
-fn move_aside(directory: &DataDirectory) -> Result<PathBuf, DirectoryError> {
+fn old_log(path: &Path, id: DirectoryId) -> PathBuf {
+    path.join(format!("quorum.old-{id}"))
+}
+
+fn move_aside(directory: &DataDirectory) -> Result<(), RebuildError> {
     let log = directory.path().join("quorum");
-    let aside = directory.path().join(format!("quorum.old-{}", directory.voter_id().directory_id));
+    let aside = old_log(directory.path(), directory.voter_id().directory_id);
+    if log.exists() && aside.exists() {
+        return Err(RebuildError::UnfinishedUndo(aside));
+    }
     match fs::rename(&log, &aside) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => fs::create_dir_all(&aside),
         renamed => renamed,
@@ -140,10 +157,10 @@ fn move_aside(directory: &DataDirectory) -> Result<PathBuf, DirectoryError> {
     let copy = aside.join(PROPERTIES);
     let properties = fs::read(directory.path().join(PROPERTIES));
     properties.and_then(|properties| write_durably(&copy, &properties)).map_err(at(&copy))?;
-    Ok(aside)
+    Ok(())
 }
 
-fn create_empty_log(path: &Path, cluster_id: ClusterId) -> Result<(), RebuildError> {
+fn create_empty_log(path: &Path, cluster_id: ClusterId, id: DirectoryId) -> Result<(), RebuildError> {
     let new = path.join("quorum.new");
     if new.exists() {
         fs::remove_dir_all(&new).map_err(at(&new))?;
@@ -151,7 +168,9 @@ fn create_empty_log(path: &Path, cluster_id: ClusterId) -> Result<(), RebuildErr
     let mut log = QuorumLog::open_at(&new, MARK_INTERVAL, SyncedCommit::default())?;
     log.write(&[Standing::Joined(cluster_id).to_write()], Durability::Synced)?;
     drop(log);
-    let renamed = sync_parent(&new.join("log")).and_then(|()| fs::rename(&new, path.join("quorum")));
+    // This also syncs `quorum.new` itself, and so the entries of the log in it.
+    let named = write_durably(&new.join(VOTER_ID), id.to_string().as_bytes());
+    let renamed = named.and_then(|()| fs::rename(&new, path.join("quorum")));
     Ok(renamed.and_then(|()| sync_parent(&new)).map_err(at(&new))?)
 }
 
@@ -163,6 +182,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
 mod tests {
     use super::*;
     use rookery_raft::quorum::{LogWrite, MetaKey};
+    use std::collections::BTreeMap;
 
     const NODE: NodeId = NodeId(1);
 
@@ -201,7 +221,7 @@ mod tests {
             let temp = tempfile::tempdir().unwrap();
             let mut directory = voter(temp.path());
             let first = directory.voter_id();
-            let aside = move_aside(&directory).unwrap();
+            move_aside(&directory).unwrap();
             if steps >= 2 {
                 directory.renew_voter_id().unwrap();
             }
@@ -212,9 +232,71 @@ mod tests {
             let opened = QuorumLog::open(&mut directory, MARK_INTERVAL);
             assert!(matches!(opened, Err(QuorumStorageError::Lost(_))), "after step {steps}");
             drop(directory);
-            assert_ne!(rebuild(temp.path(), Some(ids(&[1, 2, 3]))).unwrap().voter, first);
-            assert!(aside.join("log/CURRENT").exists(), "after step {steps}");
+            let Rebuilt { voter, old_logs } = rebuild(temp.path(), Some(ids(&[1, 2, 3]))).unwrap();
+            assert_ne!(voter, first);
+            assert!(old_logs[0].join("log/CURRENT").exists(), "after step {steps}");
+            let mut found: BTreeSet<_> = fs::read_dir(temp.path()).unwrap().map(|e| e.unwrap().path()).collect();
+            found.retain(|path| path.to_str().unwrap().contains("quorum.old-"));
+            assert_eq!(BTreeSet::from_iter(old_logs), found, "after step {steps}");
         }
+    }
+
+    /// The content of every file below `path`.
+    fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+        if path.is_file() {
+            return BTreeMap::from([(path.to_owned(), fs::read(path).unwrap())]);
+        }
+        fs::read_dir(path).unwrap().flat_map(|entry| files(&entry.unwrap().path())).collect()
+    }
+
+    fn assert_refused_unchanged(path: &Path, cause: &str) {
+        let before = files(path);
+        let opened = QuorumLog::open(&mut DataDirectory::open(path, NODE).unwrap(), MARK_INTERVAL);
+        let error = opened.err().expect("refused").to_string();
+        assert!(error.contains(cause), "{error}");
+        assert!(files(path) == before, "a refused open changed a file");
+    }
+
+    #[test]
+    fn a_log_opens_only_under_its_own_id_in_every_order_of_an_undo() {
+        for (rebuilds, id_first) in [(1, true), (1, false), (2, true), (2, false)] {
+            let temp = tempfile::tempdir().unwrap();
+            let (path, log) = (temp.path(), temp.path().join("quorum"));
+            drop(voter(path));
+            record_voters(path, &ids(&[1, 2, 3])).unwrap();
+            if rebuilds == 2 {
+                rebuild(path, None).unwrap();
+            }
+            let old = rebuild(path, None).unwrap().old_logs.pop().unwrap();
+            if id_first {
+                fs::rename(old.join(PROPERTIES), path.join(PROPERTIES)).unwrap();
+                assert_refused_unchanged(path, "but directory.json names");
+                assert!(matches!(rebuild(path, None), Err(RebuildError::UnfinishedUndo(_))));
+            }
+            fs::rename(&log, path.join("quorum.undone")).unwrap();
+            assert_refused_unchanged(path, "is missing");
+            fs::rename(&old, &log).unwrap();
+            if !id_first {
+                assert_refused_unchanged(path, "but directory.json names");
+                fs::rename(log.join(PROPERTIES), path.join(PROPERTIES)).unwrap();
+            }
+            let mut directory = DataDirectory::open(path, NODE).unwrap();
+            assert_eq!(old_log(path, directory.voter_id().directory_id), old);
+            let saved = QuorumLog::open(&mut directory, MARK_INTERVAL).unwrap().load().unwrap();
+            assert_eq!(saved.meta.into_iter().any(|(key, _)| key == MetaKey::Vote), rebuilds == 1);
+        }
+    }
+
+    #[test]
+    fn a_log_with_a_damaged_id_is_refused_and_can_be_rebuilt() {
+        let temp = tempfile::tempdir().unwrap();
+        drop(voter(temp.path()));
+        record_voters(temp.path(), &ids(&[1, 2, 3])).unwrap();
+        rebuild(temp.path(), None).unwrap();
+        fs::write(temp.path().join("quorum").join(VOTER_ID), b"\xff\n").unwrap();
+        assert_refused_unchanged(temp.path(), "holds no directory id");
+        rebuild(temp.path(), None).unwrap();
+        QuorumLog::open(&mut DataDirectory::open(temp.path(), NODE).unwrap(), MARK_INTERVAL).unwrap();
     }
 
     #[test]
