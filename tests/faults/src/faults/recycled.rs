@@ -108,7 +108,11 @@ fn fill_until_recycled(world: &World, fillers: &mut [Filler]) -> Result<()> {
         if fillers.iter().all(|filler| filler.checks >= CHECKS) {
             return Ok(());
         }
-        world.stop.sleep(next.saturating_duration_since(Instant::now()))?;
+        // A node that relocates records seals its segment every two seconds, so all nodes may be on
+        // recycled segments for less than a second. The checks have to fit into that time.
+        if fillers.iter().any(|filler| filler.checks == 0) {
+            world.stop.sleep(next.saturating_duration_since(Instant::now()))?;
+        }
     }
     let seconds = RECYCLES_WITHIN.as_secs();
     let records = fillers.iter().map(|filler| filler.sent).min().unwrap_or_default();
