@@ -5,10 +5,14 @@ use super::{Active, Kind, Need, Target, World};
 use crate::disks::Disk;
 use anyhow::{Result, bail};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
+/// How often, and at what interval, a disk is filled again if its node has freed space.
+const REFILLS: usize = 10;
+const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Free bytes between a node's watermarks: 512 and 1,024 MiB, but at most an eighth and a quarter
 /// of its disk.
@@ -19,6 +23,8 @@ fn low(disk: &Disk) -> u64 {
 struct Full {
     nodes: Vec<i32>,
     files: Vec<PathBuf>,
+    /// The free bytes to leave on a disk.
+    left: fn(&Disk) -> u64,
     detail: String,
 }
 
@@ -60,22 +66,29 @@ fn fill(world: &mut World, name: &str, nodes: Vec<i32>, left: fn(&Disk) -> u64) 
     for id in &nodes {
         world.nodes.mark(*id, name);
         let disk = world.disks.of(*id)?;
-        let left = left(disk);
         let file = disk.mount.join("ballast");
-        // The file system needs some blocks for the file itself: what does not fit is given in smaller pieces.
-        let (mut length, mut piece) = (0, disk.available()?.saturating_sub(left));
-        while piece >= 4096 {
-            let (from, more) = (length.to_string(), piece.to_string());
-            let done = Command::new("fallocate").args(["-o", &from, "-l", &more]).arg(&file).output()?;
-            match done.status.success() {
-                true => length += piece,
-                false => piece /= 2,
-            }
-            piece = piece.min(disk.available()?.saturating_sub(left));
-        }
+        grow_ballast(disk, &file, left(disk))?;
         files.push(file);
     }
-    Ok(Box::new(Full { nodes, files, detail: roles.join(", ") }))
+    Ok(Box::new(Full { nodes, files, left, detail: roles.join(", ") }))
+}
+
+/// Extends `file` until only `left` bytes of the disk are free.
+fn grow_ballast(disk: &Disk, file: &Path, left: u64) -> Result<()> {
+    let mut length = fs::metadata(file).map_or(0, |file| file.len());
+    // The file system needs some blocks for the file itself: what does not fit goes in smaller
+    // pieces.
+    let mut piece = disk.available()?.saturating_sub(left);
+    while piece >= 4096 {
+        let (from, more) = (length.to_string(), piece.to_string());
+        let done = Command::new("fallocate").args(["-o", &from, "-l", &more]).arg(file).output()?;
+        match done.status.success() {
+            true => length += piece,
+            false => piece /= 2,
+        }
+        piece = piece.min(disk.available()?.saturating_sub(left));
+    }
+    Ok(())
 }
 
 impl Active for Full {
@@ -88,8 +101,18 @@ impl Active for Full {
             let complaint = crate::nodes::complaint(&world.lab, *id)?.unwrap_or_default();
             Ok(["nearly full", "is full", "no space left"].into_iter().find(|what| complaint.contains(what)))
         };
-        let said: Option<Vec<&str>> = self.nodes.iter().map(says_so).collect::<Result<_>>()?;
-        Ok(said.map(|said| format!("not ready, said: {}", said.join(", "))))
+        for _ in 0..=REFILLS {
+            if let Some(said) = self.nodes.iter().map(says_so).collect::<Result<Option<Vec<&str>>>>()? {
+                return Ok(Some(format!("not ready, said: {}", said.join(", "))));
+            }
+            // A node that holds deleted records frees their space, which can end the shortage.
+            for (id, file) in self.nodes.iter().zip(&self.files) {
+                let disk = world.disks.of(*id)?;
+                grow_ballast(disk, file, (self.left)(disk))?;
+            }
+            world.stop.sleep(REFILL_INTERVAL)?;
+        }
+        Ok(None)
     }
 
     fn heal(self: Box<Self>, _: &mut World) -> Result<()> {
