@@ -72,10 +72,16 @@ impl SmallDisk {
     pub fn fill(&self) {
         use std::io::Write as _;
         let mut file = std::fs::File::create(self.filling()).unwrap();
-        for piece in [1 << 20, 4096] {
-            let bytes = vec![7; piece];
-            // Until it is refused.
-            while file.write_all(&bytes).and_then(|()| file.sync_data()).is_ok() {}
+        // ext4 releases some blocks only at writeback or at its next commit, so one round is not
+        // enough.
+        let mut length = None;
+        while length.replace(file.metadata().unwrap().len()) != length {
+            for piece in [1 << 20, 4096, 1024] {
+                let bytes = vec![7; piece];
+                // Until it is refused.
+                while file.write_all(&bytes).and_then(|()| file.sync_data()).is_ok() {}
+            }
+            run(Command::new("sync").arg("--file-system").arg(self.mount()));
         }
     }
 
