@@ -398,3 +398,19 @@ proptest! {
         run(&mut disk, &ops);
     }
 }
+
+#[test]
+fn an_emptied_log_keeps_its_leader_epoch_when_it_continues_after_a_gap() {
+    let ops = [
+        Op::Lead { new_epoch: false, batches: vec![(1, None, 10, 0)] },
+        Op::Wait { ms: 5400 },
+        Op::Commit(1),
+        Op::Expire { retention_ms: 0 },
+        Op::Commit(1),
+        Op::Checkpoint(0.0),
+        Op::Follow { gap: 1, new_epoch: false, records: 1, producer: None },
+        Op::Crash(2),
+    ];
+    let clock = Arc::new(|| Duration::ZERO);
+    run(&mut MemoryDisk(MemoryStore::new(DirectoryId::random(), ClusterId::random(), clock)), &ops);
+}

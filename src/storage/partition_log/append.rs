@@ -158,8 +158,9 @@ impl PartitionLog {
         let mut bytes = 0;
         for (header, batch) in &batches {
             let entry_changed = epochs.assign(LeaderEpoch(header.partition_leader_epoch), header.base_offset);
-            // The entry of a new leader is in memory since it became one, and reaches the disk with this batch.
-            new_epoch |= entry_changed || epochs.latest().is_some_and(|last| last.start_offset == header.base_offset);
+            // An entry without records is only in memory and reaches the disk with this batch. On a
+            // follower, the batch may begin after a gap.
+            new_epoch |= entry_changed || epochs.latest().is_some_and(|last| last.start_offset >= state.log_end);
             ops.push(StoreOp::PutBatch { class, last_offset: header.last_offset(), batch: batch.clone() });
             ops.extend(chunk.add(header, now_ms).map(StoreOp::PutTimeEntry));
             bytes += batch.len() as u64;
