@@ -52,6 +52,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::lookup_host;
@@ -244,6 +245,7 @@ impl Node {
             metadata: metadata.clone(),
             admin,
             broker: OnceLock::new(),
+            is_listening: AtomicBool::new(false),
             replicas: OnceLock::new(),
             groups: OnceLock::new(),
             state_budgets: OnceLock::new(),
@@ -497,6 +499,7 @@ impl Node {
             let serving = listener.serve(net.clone(), handlers.clone(), tracker.clone(), stop.clone())?;
             tracker.spawn(vital.task("a Kafka listener", serving));
         }
+        self.view.is_listening.store(true, Ordering::Release);
         // Not before the registration either: a second process with this node id must not be heard of by anybody.
         *gossip = self.start_gossip(doors.gossip, cluster_id)?;
         Ok(())

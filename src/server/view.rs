@@ -24,6 +24,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::cmp::Reverse;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,6 +41,8 @@ pub struct View {
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
+    /// Whether the Kafka listeners accept connections. The broker can be unfenced before they do.
+    pub is_listening: AtomicBool,
     pub replicas: OnceLock<Arc<ReplicaManager>>,
     pub groups: OnceLock<Arc<GroupCoordinator<ReplicaLog>>>,
     /// The budgets of groups and of producers.
@@ -134,6 +137,9 @@ impl NodeView for View {
         };
         if !running {
             reasons.push(self.state());
+        }
+        if self.broker.get().is_some() && !self.is_listening.load(Ordering::Acquire) {
+            reasons.push("the Kafka listeners are not open yet".to_owned());
         }
         reasons.extend(self.obstacle.borrow().clone());
         reasons.extend(self.space.borrow().trouble());
