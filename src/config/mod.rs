@@ -19,6 +19,7 @@ pub mod properties;
 pub mod server;
 pub mod size;
 pub mod sources;
+pub mod text;
 
 pub use listeners::Listener;
 pub use server::{ServerConfig, Voter};

@@ -122,7 +122,7 @@ fn created(handlers: &Handlers, topic: &CreatableTopic, new: &NewTopic, made: &T
         let found = own.or_else(|| effective.values(&image, &topic.name, def).next());
         CreatableTopicConfigs {
             name: def.name.into(),
-            value: found.map(|found| SmolStr::new(found.value)),
+            value: found.map(|found| SmolStr::new(def.normalize(found.value))),
             config_source: found.map_or(-1, |found| source_number(found.source)),
             ..Default::default()
         }

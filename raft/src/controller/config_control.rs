@@ -46,7 +46,9 @@ impl ConfigControl<'_> {
         let alter = |(resource, wanted): &(ConfigResource, BTreeMap<String, String>)| {
             check_resource(batch.image(), resource)?;
             let present = batch.image().configs.of(resource).cloned().unwrap_or_default();
-            self.change(batch, resource, &present, wanted, request.validate_only)
+            let normalized =
+                |(name, value): (&String, &String)| (name.clone(), config_def::normalize(resource.kind, name, value));
+            self.change(batch, resource, &present, &wanted.iter().map(normalized).collect(), request.validate_only)
         };
         ControllerResponse::AlterConfigs(request.resources.iter().map(alter).collect())
     }
@@ -100,7 +102,7 @@ fn apply_change(
     let name = &change.name;
     let (item, append) = match &change.op {
         ConfigOp::Set(value) => {
-            configs.insert(name.clone(), value.clone());
+            configs.insert(name.clone(), config_def::normalize(resource.kind, name, value));
             return Ok(());
         }
         ConfigOp::Delete => {

@@ -65,6 +65,7 @@ impl TopicControl<'_> {
         for (name, value) in &topic.configs {
             // Kafka: a config named without a value means its default.
             let Some(value) = value else { continue };
+            let value = &config_def::normalize(resource.kind, name, value);
             config_def::validate(&resource, name, value)?;
             configs.push(MetadataRecord::Config {
                 resource: resource.clone(),

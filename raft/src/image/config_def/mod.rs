@@ -15,6 +15,7 @@ mod broker;
 mod group;
 mod kind;
 mod topic;
+pub mod units;
 
 pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 pub use kind::{ConfigType, address_counts, is_listed_replica};
@@ -93,6 +94,33 @@ impl ConfigDef {
         Self { name, broker_name: "", kind, default, is_dynamic: false, effect: Effect::Does(does) }
     }
 
+    /// The form in which a value is checked and stored. As in Kafka, surrounding spaces and the case
+    /// of a boolean do not matter. A size or duration with a unit becomes a plain number, which
+    /// every client and every earlier version can parse. An invalid value is only trimmed.
+    pub fn normalize(&self, value: &str) -> String {
+        let value = value.trim_matches(|c: char| c <= ' ' || c.is_whitespace());
+        let with_unit = || units::in_unit_of(self.name, value).map(|number| number.to_string());
+        let normal = match self.kind {
+            ConfigType::Boolean | ConfigType::Disabled => {
+                ["true", "false"].into_iter().find(|word| word.eq_ignore_ascii_case(value)).map(str::to_owned)
+            }
+            ConfigType::Short(..) | ConfigType::Int(..) | ConfigType::Long(..) | ConfigType::GzipLevel => {
+                match value.parse::<i64>() {
+                    // Unlike the topic config, the broker config takes any negative number.
+                    Ok(..0) if self.name == "log.retention.ms" => Some("-1".to_owned()),
+                    Ok(number) => Some(number.to_string()),
+                    Err(_) => with_unit(),
+                }
+            }
+            ConfigType::Double(..) => {
+                let java_literal = value.strip_suffix(['d', 'D', 'f', 'F']);
+                java_literal.filter(|number| number.parse::<f64>().is_ok()).map(str::to_owned).or_else(with_unit)
+            }
+            _ => None,
+        };
+        normal.unwrap_or_else(|| value.to_owned())
+    }
+
     /// What a person is told about it.
     pub fn documentation(&self) -> String {
         match self.effect {
@@ -163,7 +191,12 @@ pub enum ConfigRefusal {
     Request(String),
 }
 
-/// Checks one value that is to be set while the cluster runs.
+/// [`ConfigDef::normalize`] by name. The value of an unknown config is returned unchanged.
+pub fn normalize(kind: ConfigResourceType, name: &str, value: &str) -> String {
+    definition(kind, name).map_or_else(|| value.to_owned(), |def| def.normalize(value))
+}
+
+/// Checks one normalized value that is to be set while the cluster runs.
 pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<(), ConfigRefusal> {
     use ConfigRefusal::{Config, Request};
     let Some(def) = definition(resource.kind, name) else {
@@ -219,6 +252,26 @@ mod tests {
                 definition(ConfigResourceType::Broker, name).is_none() && why_not_a_config(name).is_some(),
                 "{name}"
             );
+        }
+    }
+
+    #[test]
+    fn values_are_normalized_by_type_and_unit() {
+        for (name, given, stored) in [
+            ("unclean.leader.election.enable", " False", "false"),
+            ("compression.type", "gzip\t", "gzip"),
+            ("compression.type", "GZIP", "GZIP"),
+            ("num.partitions", "+07", "7"),
+            ("num.partitions", "1k", "1k"),
+            ("log.retention.ms", "-20", "-1"),
+            ("log.retention.ms", "2m", "120000"),
+            ("log.retention.bytes", "2m", "2097152"),
+            ("log.retention.hours", "2d", "48"),
+            ("log.retention.hours", "30m", "30m"),
+            ("follower.replication.throttled.rate", "1MB/s", "1000000"),
+            ("log.cleaner.min.cleanable.ratio", "0.25f", "0.25"),
+        ] {
+            assert_eq!(normalize(ConfigResourceType::Broker, name, given), stored, "{name}={given}");
         }
     }
 
