@@ -25,6 +25,7 @@
 //! | 1 | [`client`] | a small Kafka client, for the command line and the admin API |
 //! | 0 | [`telemetry`], [`config`], [`memory`] | the process's own log and metrics; settings; bytes counted against a budget |
 //! | 0 | [`state_budget`] | limits on the memory of groups, offsets and producer ids |
+//! | 0 | [`text`] | escapes text from clients for terminals and logs |
 //! | 0 | `rookery-raft` | metadata: records, image, delta, controller, quorum |
 //! | 0 | `rookery-protocol` | the Kafka wire: codec, messages, record batches, compression |
 //!
@@ -66,3 +67,4 @@ mod simulation;
 pub mod state_budget;
 pub mod storage;
 pub mod telemetry;
+pub mod text;

@@ -8,6 +8,7 @@ mod broker;
 mod client;
 mod cluster;
 mod config;
+mod confirm;
 mod consume;
 mod doctor;
 mod elect;
@@ -22,6 +23,7 @@ mod quorum_rebuild;
 mod reassign;
 mod server;
 mod topic;
+mod topic_delete;
 mod tries;
 mod why;
 

@@ -115,6 +115,12 @@ pub fn table<const N: usize>(columns: [&str; N]) -> Table {
     table
 }
 
+/// A count with its noun: `1 record`, `2 records`.
+pub fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
 /// A bar for long work, where somebody looks.
 pub fn progress(length: u64, what: String) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:40} {pos} of {len} {msg}, {elapsed}").expect("a constant template");

@@ -1,9 +1,9 @@
 //! `rookery topic create|list|describe|grow|delete|elect`.
 
 use super::client::{KafkaClient, check};
-use super::elect;
 use super::exit::WrongUsage;
 use super::output::{OutputArgument, table};
+use super::{elect, topic_delete};
 use crate::client::configs;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
@@ -11,15 +11,14 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
-use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::metadata::MetadataResponsePartition;
-use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
+use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use rookery_raft::image::config_def::DURABILITY;
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use serde_json::json;
 
 /// Controllers decide at once, or have no majority: whoever waits hears of that only when this time is over.
-const CHANGE_MAX_MS: i32 = 10_000;
+pub const CHANGE_MAX_MS: i32 = 10_000;
 /// The same, for a change that is tried again.
 const TRY_MAX_MS: i32 = 3_000;
 
@@ -33,7 +32,7 @@ Topic configs are Kafka's; `rookery config` changes them later.
   rookery topic list --output json
   rookery topic describe orders                  who leads, who has replicas, who is in sync
   rookery topic grow orders --partitions 24      records with a key then go elsewhere than before
-  rookery topic delete orders")]
+  rookery topic delete orders                    prompts on a terminal; --yes skips the prompt")]
 pub struct TopicArguments {
     #[command(subcommand)]
     command: TopicCommand,
@@ -91,15 +90,7 @@ enum TopicCommand {
         cluster: super::ClusterAddress,
     },
     Elect(elect::ElectArguments),
-    /// Delete a topic and all its records
-    Delete {
-        /// Its name
-        name: String,
-        #[command(flatten)]
-        output: OutputArgument,
-        #[command(flatten)]
-        cluster: super::ClusterAddress,
-    },
+    Delete(topic_delete::DeleteArguments),
 }
 
 /// Do what was asked.
@@ -132,17 +123,7 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
             output.tell(&json!({ "topic": name, "status": "grown", "partitions": partitions }))
         }
         TopicCommand::Elect(arguments) => elect::run(arguments).await,
-        TopicCommand::Delete { name, output, cluster } => {
-            let request = DeleteTopicsRequest {
-                topics: vec![DeleteTopicState { name: Some(SmolStr::new(&name)), ..Default::default() }],
-                topic_names: vec![SmolStr::new(&name)],
-                timeout_ms: CHANGE_MAX_MS,
-            };
-            let response = cluster.client().ask_any(&request).await?;
-            let Some(result) = response.responses.first() else { bail!("the broker said nothing of topic {name}") };
-            check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))?;
-            output.tell(&json!({ "topic": name, "status": "deleted" }))
-        }
+        TopicCommand::Delete(arguments) => topic_delete::run(arguments).await,
     }
 }
 

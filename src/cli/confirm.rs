@@ -1,0 +1,56 @@
+//! Confirmation of destructive commands.
+//!
+//! A command always prints what will be lost to standard error. It prompts only if standard input
+//! and standard error are both terminals and `--yes` is absent. Otherwise it proceeds and leaves
+//! standard input unread.
+
+use super::output::say;
+use crate::text::escape;
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
+
+// The `--yes` flag; add it to a command with `#[command(flatten)]`.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct Confirm {
+    /// Do not prompt for confirmation on a terminal
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+impl Confirm {
+    /// Prints `losses`, one per line, and on a terminal prompts with `question`, such as
+    /// `Delete topic orders?`. Fails (exit code 1) unless the reply is `y` or `yes`.
+    pub fn ask(self, losses: impl IntoIterator<Item = impl Display>, question: &str) -> Result<()> {
+        losses.into_iter().for_each(say);
+        let is_yes = |reply: &str| reply.eq_ignore_ascii_case("y") || reply.eq_ignore_ascii_case("yes");
+        self.prompt(&format!("{question} [y/N]"), is_yes)
+    }
+
+    /// Like [`Self::ask`], for a loss that affects the whole cluster: the reply must be `name`.
+    pub fn ask_for_name(self, losses: impl IntoIterator<Item = impl Display>, name: &str) -> Result<()> {
+        losses.into_iter().for_each(say);
+        self.prompt(&format!("Type {name} to confirm:"), |reply| reply == name)
+    }
+
+    /// Whether the user will be prompted.
+    pub fn prompts(self) -> bool {
+        !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
+    fn prompt(self, prompt: &str, accepts: impl Fn(&str) -> bool) -> Result<()> {
+        if !self.prompts() {
+            return Ok(());
+        }
+        write!(io::stderr(), "{} ", escape(prompt))?;
+        let mut reply = String::new();
+        io::stdin().read_line(&mut reply).context("cannot read the confirmation")?;
+        if !reply.ends_with('\n') {
+            // Ctrl-D leaves the cursor on the prompt's line.
+            writeln!(io::stderr())?;
+        }
+        ensure!(accepts(reply.trim()), "not confirmed; nothing was changed");
+        Ok(())
+    }
+}
