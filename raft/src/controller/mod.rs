@@ -45,6 +45,7 @@ mod election;
 mod error;
 pub mod failure_watcher;
 mod feature_control;
+pub mod internal_growth;
 pub mod leader_watch;
 mod observations;
 mod partition_change_builder;

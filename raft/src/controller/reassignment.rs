@@ -1,6 +1,7 @@
 //! Replicas that an operator moves to other brokers (KIP-455, KIP-860). How a move goes on by itself: [`super::assignment`].
 
 use super::cluster_control::home_directory;
+use super::internal_growth::suspension_change;
 use super::partition_control::{PartitionControl, TopicRules};
 use super::topic_control::checked_replicas;
 use super::{
@@ -13,7 +14,7 @@ use crate::record::{Cause, MetadataRecord, PartitionChange, PartitionRegistratio
 use std::collections::BTreeSet;
 
 /// One request changes so many partitions at most: what it makes is one entry of the log.
-const REASSIGNMENTS_MAX: usize = 10_000;
+pub(super) const REASSIGNMENTS_MAX: usize = 10_000;
 
 impl PartitionControl<'_> {
     pub(super) fn reassign(&self, batch: &mut Batch, request: &AlterPartitionReassignmentsRequest) -> Answer {
@@ -31,12 +32,14 @@ impl PartitionControl<'_> {
             changes.extend(change.map(MetadataRecord::PartitionChange));
             Ok(())
         };
-        let results = request.partitions.iter().map(&mut reassign).collect();
+        let results: Vec<_> = request.partitions.iter().map(&mut reassign).collect();
+        let accepted = request.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        changes.extend(suspension_change(&image, accepted.map(|(reassignment, _)| reassignment)));
         batch.push(Cause::ReassignmentRequested, changes)?;
         Ok(ControllerResponse::AlterPartitionReassignments(results))
     }
 
-    fn reassign_one(
+    pub(super) fn reassign_one(
         &self,
         image: &MetadataImage,
         asked: &PartitionReassignment,

@@ -10,6 +10,10 @@
 //! What need not move stays: a partition is touched to leave a broker, or, when balance is asked for, to part replicas that share a rack, or to go where that
 //! evens something out ([`Share::evens`]). A cordoned broker gets nothing.
 
+mod replication_factor;
+
+pub use replication_factor::{UnreachableFactor, plan_replication_factor};
+
 use super::PartitionReassignment;
 use crate::ids::{NodeId, TopicPartition};
 use crate::image::{BrokerRegistration, MetadataImage, PartitionRegistration};
@@ -25,7 +29,8 @@ const PASSES_MAX: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "partition {partition} has {replicas} replicas, and only {brokers} brokers are active, stay and take new ones: add a broker, or give it fewer \
-     replicas first"
+     replicas first (`rookery reassign replication-factor N --topic {}`)",
+    partition.topic
 )]
 pub struct TooFewBrokers {
     /// The first partition for which there are too few.
@@ -43,17 +48,7 @@ pub fn plan(
     balance: bool,
 ) -> Result<Vec<PartitionReassignment>, TooFewBrokers> {
     let mut brokers = Brokers::staying(image, leaving);
-    let mut topics: Vec<Vec<Partition>> = image
-        .topics
-        .iter_by_name()
-        .map(|topic| {
-            let partition = |(partition, p): (i32, &Arc<PartitionRegistration>)| {
-                let before = p.target();
-                Partition { id: TopicPartition { topic: topic.name.clone(), partition }, after: before.clone(), before }
-            };
-            topic.iter().map(partition).collect()
-        })
-        .collect();
+    let mut topics = Partition::by_topic(image);
     topics.iter().flatten().for_each(|partition| brokers.count(partition, 1));
     for topic in &mut topics {
         brokers.turn_to(topic);
@@ -72,8 +67,7 @@ pub fn plan(
             }
         }
     }
-    let changed = topics.into_iter().flatten().filter(|partition| partition.after != partition.before);
-    Ok(changed.map(|p| PartitionReassignment { partition: p.id, replicas: Some(p.after.to_vec()) }).collect())
+    Ok(Partition::reassignments(topics))
 }
 
 struct Partition {
@@ -202,6 +196,30 @@ fn neighbours(rack: Option<&str>, racks: &[&str]) -> usize {
 }
 
 impl Partition {
+    /// Every partition with its target replicas, in the order of topic names.
+    fn by_topic(image: &MetadataImage) -> Vec<Vec<Self>> {
+        image
+            .topics
+            .iter_by_name()
+            .map(|topic| {
+                let partition = |(partition, p): (i32, &Arc<PartitionRegistration>)| {
+                    let before = p.target();
+                    Partition {
+                        id: TopicPartition { topic: topic.name.clone(), partition },
+                        after: before.clone(),
+                        before,
+                    }
+                };
+                topic.iter().map(partition).collect()
+            })
+            .collect()
+    }
+
+    fn reassignments(topics: Vec<Vec<Self>>) -> Vec<PartitionReassignment> {
+        let changed = topics.into_iter().flatten().filter(|partition| partition.after != partition.before);
+        changed.map(|p| PartitionReassignment { partition: p.id, replicas: Some(p.after.to_vec()) }).collect()
+    }
+
     fn set(&mut self, at: usize, broker: NodeId, brokers: &mut Brokers<'_>) {
         brokers.count(self, -1);
         self.after[at] = broker;

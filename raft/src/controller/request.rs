@@ -50,6 +50,7 @@ pub enum ControllerRequest {
     /// Adds partitions.
     CreatePartitions(CreatePartitionsRequest),
     /// Creates a topic of the cluster's own, unless it exists.
+    /// If it exists, adds the replicas that are due ([`super::internal_growth`]).
     EnsureInternalTopic(EnsureInternalTopicRequest),
     /// A leader changes ISRs.
     AlterPartition(AlterPartitionRequest),

@@ -2,8 +2,10 @@
 
 mod events;
 mod histories;
+mod internal_growth;
 mod moves;
 mod plans;
+mod stopped_broker;
 
 use super::*;
 use crate::ids::{

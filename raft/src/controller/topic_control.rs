@@ -1,6 +1,7 @@
 //! Topics and partitions that come and go (Kafka's `ReplicationControl`, first half).
 
 use super::cluster_control::ClusterControl;
+use super::partition_control::PartitionControl;
 use super::{
     Answer, Batch, ControllerConfig, ControllerError, ControllerResponse, CreatePartitionsRequest, CreateTopicsRequest,
     EnsureInternalTopicRequest, Fitness, NewPartitions, NewTopic, Placement, PlacementBroker, TopicCreated,
@@ -83,6 +84,8 @@ impl TopicControl<'_> {
             partitions: replicas.len() as i32,
             replication_factor: replicas.first().map_or(0, |r| r.len() as i16),
         };
+        let registrations: Vec<_> =
+            replicas.into_iter().map(|replicas| self.new_partition(&image, replicas)).collect::<Result<_, _>>()?;
         *budget -= created.partitions;
         if validate_only {
             return Ok(created);
@@ -90,8 +93,7 @@ impl TopicControl<'_> {
         created.id = self.fresh_topic_id(&image);
         let mut records = vec![MetadataRecord::Topic { name: topic.name.as_str().into(), id: created.id }];
         records.extend(configs);
-        for (partition, replicas) in (0..).zip(replicas) {
-            let registration = self.new_partition(&image, replicas)?;
+        for (partition, registration) in (0..).zip(registrations) {
             records.push(MetadataRecord::Partition { topic_id: created.id, partition, registration });
         }
         batch.push(cause, records)?;
@@ -132,7 +134,9 @@ impl TopicControl<'_> {
         partitions: i32,
         replication_factor: usize,
     ) -> Result<Vec<ReplicaList>, ControllerError> {
-        let takes_partitions = |b: &&BrokerRegistration| !b.shutting_down && !image.is_cordoned(b.id());
+        // A stopping or stopped broker counts like a fenced one, as a last resort, so that topics
+        // can be created during a rolling restart.
+        let takes_partitions = |b: &&BrokerRegistration| !image.is_cordoned(b.id());
         let brokers = image.cluster.brokers().map(Arc::as_ref).filter(takes_partitions).map(|b| PlacementBroker {
             id: b.id(),
             rack: b.record.rack.clone(),
@@ -213,10 +217,11 @@ impl TopicControl<'_> {
     pub(super) fn ensure_internal_topic(&mut self, batch: &mut Batch, request: &EnsureInternalTopicRequest) -> Answer {
         let image = batch.image().clone();
         if let Some(topic) = image.topics.by_name(&request.name) {
+            PartitionControl { cluster: self.cluster }.grow_internal_topic(batch, topic, request.replication_factor)?;
             return Ok(ControllerResponse::InternalTopic { id: topic.id });
         }
-        // As many replicas as asked, or as the whole cluster is meant to have: a topic born while brokers are still
-        // arriving would keep its single replica for ever.
+        // While the first brokers are still arriving, wait for them rather than acknowledge offset
+        // commits on a single replica.
         let expected = image.cluster.expected_brokers();
         let replication_factor = (request.replication_factor.max(1) as usize).min(expected);
         let active = image.cluster.brokers().filter(|b| b.is_active()).count();

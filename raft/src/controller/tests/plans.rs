@@ -1,7 +1,7 @@
 //! Where replicas should move, carried out.
 
 use super::*;
-use crate::controller::reassignment_plan::plan;
+use crate::controller::reassignment_plan::{UnreachableFactor, plan, plan_replication_factor};
 use std::collections::BTreeSet;
 
 /// How many replicas, and preferred leaders, each broker has.
@@ -18,7 +18,10 @@ fn loads(image: &MetadataImage) -> BTreeMap<i32, (usize, usize)> {
 
 /// Everything moves, and every new replica catches up.
 fn carry_out(cluster: &mut Cluster, partitions: Vec<PartitionReassignment>) {
-    let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false };
+    complete(cluster, AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false });
+}
+
+fn complete(cluster: &mut Cluster, request: AlterPartitionReassignmentsRequest) {
     cluster.ask(ControllerRequest::AlterPartitionReassignments(request)).expect("possible");
     let moving: Vec<_> = cluster.image.topics.partitions().map(|(id, p)| (id, p.clone())).collect();
     for (id, partition) in moving.into_iter().filter(|(_, p)| p.is_reassigning()) {
@@ -189,4 +192,40 @@ fn a_replica_moved_into_the_rack_of_another_whose_broker_was_only_away() {
     let moves = plan(&cluster.image, &BTreeSet::from([NodeId(3)]), false).expect("possible");
     let targets: Vec<_> = moves.into_iter().map(|moved| moved.replicas).collect();
     assert_eq!(targets, [Some(vec![NodeId(1), NodeId(2), NodeId(6)])]);
+}
+
+fn factor_plan(cluster: &Cluster, factor: usize) -> Result<Vec<PartitionReassignment>, UnreachableFactor> {
+    plan_replication_factor(&cluster.image, factor.try_into().expect("not zero"), |_, _| true)
+}
+
+#[test]
+fn a_new_replication_factor_spreads_over_racks_and_brokers_and_keeps_preferred_leaders() {
+    let mut cluster = in_three_racks(6);
+    cluster.create(named("t", 36, 1)).expect("created");
+    let preferred = |image: &MetadataImage| image.topics.partitions().map(|(_, p)| p.replicas[0]).collect::<Vec<_>>();
+    let before = preferred(&cluster.image);
+    for factor in [3, 5, 3, 2] {
+        let partitions = factor_plan(&cluster, factor).expect("possible");
+        complete(
+            &mut cluster,
+            AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: true },
+        );
+        assert!(cluster.image.topics.partitions().all(|(_, p)| p.replicas.len() == factor));
+        assert_eq!(racks_of_partitions(&cluster.image), [factor.min(3)]);
+        let replicas = replicas_of_brokers(&cluster.image);
+        assert!(replicas.iter().all(|count| count.abs_diff(6 * factor) <= 1), "{factor}: {replicas:?}");
+        assert_eq!(preferred(&cluster.image), before);
+        assert_eq!(factor_plan(&cluster, factor), Ok(vec![]));
+    }
+    let refused = factor_plan(&cluster, 7).expect_err("there are six brokers").to_string();
+    assert!(refused.starts_with("t-0 cannot have 7 replicas: only 6 broker(s)"), "{refused}");
+}
+
+#[test]
+fn lowering_keeps_the_replicas_that_are_in_sync() {
+    let mut cluster = Cluster::with_brokers(4);
+    let id = cluster.create_on("t", &[1, 2, 3, 4]);
+    cluster.fence(1);
+    cluster.alter_isr(id, &[2, 4]).expect("3 lags");
+    assert_eq!(factor_plan(&cluster, 2).expect("possible")[0].replicas, Some(vec![NodeId(2), NodeId(4)]));
 }

@@ -1,0 +1,77 @@
+//! Plans that change how many replicas partitions have.
+//!
+//! Raising appends replicas, so the preferred leader stays. Lowering only removes replicas, so it
+//! copies nothing.
+
+use super::{Brokers, Partition, neighbours};
+use crate::controller::PartitionReassignment;
+use crate::ids::TopicPartition;
+use crate::image::{MetadataImage, PartitionRegistration, TopicImage};
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+
+/// Too few brokers can take a new replica.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{partition} cannot have {wanted} replicas: only {possible} broker(s) hold it already, or are running and not \
+     drained; start or add a broker"
+)]
+pub struct UnreachableFactor {
+    partition: TopicPartition,
+    wanted: usize,
+    possible: usize,
+}
+
+/// Plans `factor` replicas for each partition that `selects` accepts.
+///
+/// A partition that is being reassigned counts with its target replicas. Partitions that need no
+/// change are left out of the plan.
+pub fn plan_replication_factor(
+    image: &MetadataImage,
+    factor: NonZeroUsize,
+    selects: impl Fn(&TopicImage, &PartitionRegistration) -> bool,
+) -> Result<Vec<PartitionReassignment>, UnreachableFactor> {
+    let mut brokers = Brokers::staying(image, &BTreeSet::new());
+    let mut topics = Partition::by_topic(image);
+    topics.iter().flatten().for_each(|partition| brokers.count(partition, 1));
+    for (topic, partitions) in image.topics.iter_by_name().zip(&mut topics) {
+        brokers.turn_to(partitions);
+        for ((_, state), partition) in topic.iter().zip(partitions) {
+            if selects(topic, state) {
+                brokers.count(partition, -1);
+                partition.raise(factor.get(), &brokers)?;
+                partition.lower(factor.get(), state, &brokers);
+                brokers.count(partition, 1);
+            }
+        }
+    }
+    Ok(Partition::reassignments(topics))
+}
+
+impl Partition {
+    fn raise(&mut self, wanted: usize, brokers: &Brokers<'_>) -> Result<(), UnreachableFactor> {
+        for at in self.after.len()..wanted {
+            let Some((_, _, broker)) = brokers.best_for(&self.after, at) else {
+                return Err(UnreachableFactor { partition: self.id.clone(), wanted, possible: at });
+            };
+            self.after.push(broker);
+        }
+        Ok(())
+    }
+
+    /// Removes, in this order of precedence: replicas that may lack records, replicas on stopped or
+    /// drained brokers, replicas that share a rack, followers, replicas on the fullest broker.
+    fn lower(&mut self, wanted: usize, state: &PartitionRegistration, brokers: &Brokers<'_>) {
+        while self.after.len() > wanted {
+            let removal_rank = |&at: &usize| {
+                let id = self.after[at];
+                let may_lack_records = !state.isr.contains(&id) && !state.elr.contains(&id);
+                let share = brokers.taker(id).map(|taker| taker.replicas);
+                let in_same_rack = neighbours(brokers.racks.get(&id).copied(), &brokers.racks_beside(&self.after, at));
+                (may_lack_records, share.is_none(), in_same_rack, at > 0, share)
+            };
+            let Some(at) = (0..self.after.len()).max_by_key(removal_rank) else { return };
+            self.after.remove(at);
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Requests more replicas for `__consumer_offsets` as brokers join. The controller decides; see
+//! [`rookery_raft::controller::internal_growth`].
+
+use super::Broker;
+use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_raft::controller::internal_growth::Growth;
+use rookery_raft::image::MetadataImage;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A request may be lost in a controller change, so it is repeated until it has taken effect.
+const RETRY: Duration = Duration::from_secs(5);
+
+impl Broker {
+    /// Runs for as long as the node receives metadata.
+    pub(crate) async fn grow_offsets_topic(self: Arc<Self>) {
+        let mut images = self.metadata.images();
+        while images.wait_for(|image| self.leads_partition_to_grow(image)).await.is_ok() {
+            self.create_group_metadata_topic();
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Only leaders send the request, so that a broker that joins with the default setting does not
+    /// override an explicit one.
+    fn leads_partition_to_grow(&self, image: &MetadataImage) -> bool {
+        let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) else { return false };
+        Growth::of(image, GROUP_METADATA_TOPIC, self.config.groups.offsets_replication_factor)
+            .is_some_and(|growth| topic.iter().any(|(_, p)| p.leader == self.config.node_id && growth.applies_to(p)))
+    }
+}
