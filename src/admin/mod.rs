@@ -45,6 +45,7 @@ pub use cluster::{
     TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove,
 };
 pub use guard::HostNames;
+pub(crate) use moves::PartitionToMove;
 pub use problem::Problem;
 pub use segment::segment;
 pub use time::parse_rfc3339;

@@ -9,18 +9,22 @@
 //! ([`throttle`]) stays until somebody takes it away, as in Kafka. It goes on if whoever asked for it goes away in the middle.
 
 mod copies;
+mod requests;
 mod throttle;
 
+pub(crate) use requests::PartitionToMove;
+
 use super::kafka::Kafka;
-use super::named::{self, number, topic};
+use super::named::number;
 use super::pages::{PageQuery, PartitionKey};
 use super::{Api, Problem};
 use crate::client::{ClientError, check, configs};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query, RawQuery, State};
 use axum::http::StatusCode;
 use copies::Sizes;
+use requests::{MovesToBegin, ReplicationFactorChange};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
@@ -33,6 +37,7 @@ use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistrati
 use rookery_raft::record::ConfigResource;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use throttle::Throttle;
 use tokio::time::timeout;
@@ -42,14 +47,13 @@ use utoipa_axum::routes;
 
 /// Partitions in one request to a broker: what becomes of them is one entry of the metadata log.
 const PARTITIONS_PER_REQUEST: usize = 1_000;
-/// Partitions in a plan of one's own.
-const PLAN_MAX: usize = 10_000;
 const TIMEOUT_MS: i32 = 10_000;
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(list_moves, begin_moves, cancel_moves))
+        .routes(routes!(change_replication_factor))
         .routes(routes!(change_throttle, remove_throttle))
         .routes(routes!(drain_broker))
         .routes(routes!(restore_broker))
@@ -99,31 +103,6 @@ struct MovePage {
 struct Moves {
     /// The partitions, each with where its replicas go, or would have gone.
     moves: Vec<Move>,
-}
-
-/// What is to move.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct MovesToBegin {
-    /// A plan of one's own for at most 10000 partitions: all of them begin to move, or none. Without it, what evens out replicas and preferred leaders.
-    partitions: Option<Vec<PartitionToMove>>,
-    /// Only tell what would move.
-    #[serde(default)]
-    dry_run: bool,
-    /// The most that each broker copies a second of what it gets; it stays until `DELETE /admin/v1/reassignments/throttle`. Without it, as fast as can be.
-    bytes_per_second: Option<u64>,
-}
-
-/// Where the replicas of a partition shall be.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct PartitionToMove {
-    /// Its topic.
-    topic: String,
-    /// Its number.
-    partition: i32,
-    /// The brokers, the preferred leader first. They may be more or fewer than now.
-    replicas: Vec<i32>,
 }
 
 /// How a broker is to be emptied.
@@ -187,27 +166,6 @@ impl Move {
     }
 }
 
-impl MovesToBegin {
-    fn plan(&self, image: &MetadataImage) -> Result<Vec<PartitionReassignment>, Problem> {
-        let Some(asked) = &self.partitions else {
-            return plan(image, &BTreeSet::new(), true).map_err(|e| Problem::conflict(e.to_string()));
-        };
-        if asked.len() > PLAN_MAX {
-            let count = asked.len();
-            return Err(Problem::bad_request(format!("partitions: {PLAN_MAX} can move at a time, not {count}")));
-        }
-        let mut seen = BTreeSet::new();
-        let checked = asked.iter().map(|asked| {
-            let planned = asked.checked(image)?;
-            match seen.insert(planned.partition.clone()) {
-                true => Ok(planned),
-                false => Err(refused(ErrorCode::InvalidRequest, format!("{} is named twice", planned.partition))),
-            }
-        });
-        checked.collect()
-    }
-}
-
 /// What holds these moves to a rate, if there is to be one.
 fn throttled(image: &MetadataImage, moves: &[Move], bytes_per_second: Option<u64>) -> Result<Throttle, Problem> {
     match bytes_per_second {
@@ -215,41 +173,6 @@ fn throttled(image: &MetadataImage, moves: &[Move], bytes_per_second: Option<u64
         Some(0) => Err(Problem::bad_request("bytes_per_second: at 0 nothing would ever arrive")),
         Some(rate) => Ok(throttle::limit(image, moves, rate)),
     }
-}
-
-impl PartitionToMove {
-    /// By the rules of the controller, so that it refuses only what has changed meanwhile.
-    fn checked(&self, image: &MetadataImage) -> Result<PartitionReassignment, Problem> {
-        let Self { topic: name, partition: number, replicas } = self;
-        let found = topic(image, name)?;
-        let partition = named::partition(found, *number)?;
-        let invalid =
-            |why: String| Err(refused(ErrorCode::InvalidReplicaAssignment, format!("{name}-{number}: {why}")));
-        if replicas.is_empty() {
-            return invalid("a partition needs a replica".to_owned());
-        }
-        for (at, broker) in replicas.iter().enumerate() {
-            if image.cluster.broker(NodeId(*broker)).is_none() {
-                return invalid(format!("broker {broker} is not registered"));
-            }
-            if replicas[..at].contains(broker) {
-                return invalid(format!("broker {broker} is named twice"));
-            }
-        }
-        if partition.is_reassigning() {
-            let why = format!("{name}-{number} moves already: wait until it has arrived, or cancel that first");
-            return Err(Problem::conflict(why).kafka(ErrorCode::ReassignmentInProgress));
-        }
-        Ok(PartitionReassignment {
-            partition: TopicPartition { topic: found.name.clone(), partition: *number },
-            replicas: Some(replicas.iter().copied().map(NodeId).collect()),
-        })
-    }
-}
-
-/// What Kafka would have answered.
-fn refused(error: ErrorCode, why: String) -> Problem {
-    ClientError::Refused { code: error.code(), message: Some(why.into()) }.into()
 }
 
 /// Every partition whose replicas move, in the order of names and numbers.
@@ -296,26 +219,81 @@ async fn list_moves(
 )]
 async fn begin_moves(
     State(api): State<Api>,
+    query: RawQuery,
     body: Result<Json<MovesToBegin>, JsonRejection>,
 ) -> Result<Json<Moves>, Problem> {
-    let Json(asked) = body?;
+    refuse_query(query)?;
+    let Json(request) = body?;
     let image = api.view.image();
-    // With many partitions and brokers that takes a while, in which heartbeats must not wait.
-    let (asked, planned) = {
-        let image = image.clone();
-        let plan = tokio::task::spawn_blocking(move || asked.plan(&image).map(|planned| (asked, planned)));
-        plan.await.map_err(|error| interrupted(&error))??
-    };
-    let moves: Vec<Move> = planned.iter().map(|planned| Move::planned(&image, planned)).collect();
-    let throttle = throttled(&image, &moves, asked.bytes_per_second)?;
-    if !asked.dry_run {
-        let begun =
-            tokio::spawn(
-                async move { begin(&api.kafka, &image, &planned, &throttle, asked.partitions.is_some()).await },
-            );
-        begun.await.map_err(|error| interrupted(&error))??;
+    let (request, planned) = plan_blocking(&image, request, MovesToBegin::plan).await?;
+    request.check_log_dirs(&api.kafka).await?;
+    let MovesToBegin { dry_run, bytes_per_second, partitions, .. } = request;
+    Execution { dry_run, bytes_per_second, is_whole: partitions.is_some() }.run(api, image, planned).await
+}
+
+/// Raise the replication factor of all topics, or raise or lower that of the named topics
+#[utoipa::path(
+    post,
+    path = "/admin/v1/reassignments/replication-factor",
+    request_body = ReplicationFactorChange,
+    responses((status = 200, body = Moves))
+)]
+async fn change_replication_factor(
+    State(api): State<Api>,
+    query: RawQuery,
+    body: Result<Json<ReplicationFactorChange>, JsonRejection>,
+) -> Result<Json<Moves>, Problem> {
+    refuse_query(query)?;
+    let Json(request) = body?;
+    let image = api.view.image();
+    let (request, planned) = plan_blocking(&image, request, ReplicationFactorChange::plan).await?;
+    let ReplicationFactorChange { dry_run, bytes_per_second, .. } = request;
+    Execution { dry_run, bytes_per_second, is_whole: false }.run(api, image, planned).await
+}
+
+/// Ignoring `?dry_run=true` or `?topic=t` would change more than the caller intends.
+fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
+    match query.filter(|query| !query.is_empty()) {
+        Some(query) => Err(Problem::bad_request(format!("this request takes no query parameters: `{query}`"))),
+        None => Ok(()),
     }
-    Ok(Json(Moves { moves }))
+}
+
+/// Plans on a blocking thread: a large plan must not delay heartbeats.
+async fn plan_blocking<R: Send + 'static>(
+    image: &Arc<MetadataImage>,
+    request: R,
+    plan: fn(&R, &MetadataImage) -> Result<Vec<PartitionReassignment>, Problem>,
+) -> Result<(R, Vec<PartitionReassignment>), Problem> {
+    let image = image.clone();
+    let planning = tokio::task::spawn_blocking(move || plan(&request, &image).map(|planned| (request, planned)));
+    planning.await.map_err(|error| interrupted(&error))?
+}
+
+/// How a plan is carried out.
+struct Execution {
+    dry_run: bool,
+    bytes_per_second: Option<u64>,
+    /// Whether a refused partition cancels the others.
+    is_whole: bool,
+}
+
+impl Execution {
+    async fn run(
+        self,
+        api: Api,
+        image: Arc<MetadataImage>,
+        planned: Vec<PartitionReassignment>,
+    ) -> Result<Json<Moves>, Problem> {
+        let moves: Vec<Move> = planned.iter().map(|planned| Move::planned(&image, planned)).collect();
+        let throttle = throttled(&image, &moves, self.bytes_per_second)?;
+        if !self.dry_run {
+            let begun =
+                tokio::spawn(async move { begin(&api.kafka, &image, &planned, &throttle, self.is_whole).await });
+            begun.await.map_err(|error| interrupted(&error))??;
+        }
+        Ok(Json(Moves { moves }))
+    }
 }
 
 fn interrupted(error: &tokio::task::JoinError) -> Problem {
@@ -398,7 +376,8 @@ async fn remove_throttle(State(api): State<Api>) -> Result<StatusCode, Problem> 
 
 /// Leave all replicas where they were before they began to move; tells which did
 #[utoipa::path(delete, path = "/admin/v1/reassignments", responses((status = 200, body = Moves)))]
-async fn cancel_moves(State(api): State<Api>) -> Result<Json<Moves>, Problem> {
+async fn cancel_moves(State(api): State<Api>, query: RawQuery) -> Result<Json<Moves>, Problem> {
+    refuse_query(query)?;
     let image = api.view.image();
     let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
     let partition = |m: &Move| TopicPartition { topic: m.topic.as_str().into(), partition: m.partition };
@@ -419,8 +398,10 @@ async fn cancel_moves(State(api): State<Api>) -> Result<Json<Moves>, Problem> {
 async fn drain_broker(
     State(api): State<Api>,
     id: Result<Path<String>, PathRejection>,
+    query: RawQuery,
     body: Result<Json<DrainToBegin>, JsonRejection>,
 ) -> Result<Json<Drain>, Problem> {
+    refuse_query(query)?;
     let Json(asked) = body?;
     // A rate that is wrong shows before anything is changed.
     throttled(&api.view.image(), &[], asked.bytes_per_second)?;
@@ -634,6 +615,62 @@ mod tests {
             );
             assert!(problem["detail"].as_str().unwrap().contains(part), "{problem}");
         }
+    }
+
+    async fn post(scenario: &Scenario, suffix: &str, request: &Value) -> Value {
+        let path = format!("/admin/v1/reassignments{suffix}");
+        let request = post_of(&path, "content-type: application/json\r\n", &request.to_string());
+        body(&ask_of(fake(scenario), &request).await)
+    }
+
+    #[tokio::test]
+    async fn a_malformed_request_never_selects_the_whole_cluster() {
+        let mut scenario = Scenario::with_brokers(3);
+        ["t", "u"].iter().for_each(|topic| scenario.create(topic, &[1]));
+        let factor = "/replication-factor";
+        let short = json!({ "topic": "t", "partition": 0, "replicas": [1, 2], "log_dirs": ["any"] });
+        for (suffix, request, status, part) in [
+            ("", json!({ "partitions": null }), 422, "partitions: invalid type: null"),
+            ("", json!({ "partition": [] }), 422, "unknown field `partition`"),
+            ("", json!([]), 422, "invalid"),
+            ("", json!(null), 422, "null"),
+            ("", json!({ "version": 1 }), 400, "partitions: missing"),
+            ("", json!({ "version": 2, "partitions": [] }), 400, "version 1, not 2"),
+            ("", json!({ "partitions": [short] }), 400, "t-0: 2 replicas, but 1 log_dirs"),
+            ("?dry_run=true", json!({}), 400, "no query parameters"),
+            (factor, json!({ "replication_factor": 3, "topics": null }), 422, "topics: invalid type: null"),
+            (factor, json!({ "replication_factor": 3, "topic": "t" }), 422, "unknown field `topic`"),
+            (factor, json!({ "replication_factor": 3, "topics": ["x"] }), 404, "no topic `x`"),
+            (factor, json!({ "replication_factor": 0 }), 400, "at least 1"),
+            (factor, json!({ "replication_factor": 4 }), 409, "t-0 cannot have 4 replicas"),
+        ] {
+            let problem = post(&scenario, suffix, &request).await;
+            assert_eq!(problem["status"], status, "{request}: {problem}");
+            assert!(problem["detail"].as_str().unwrap().contains(part), "{request}: {problem}");
+        }
+        let nothing = json!({ "moves": [] });
+        assert_eq!(post(&scenario, "", &json!({ "partitions": [] })).await, nothing);
+        assert_eq!(post(&scenario, factor, &json!({ "replication_factor": 3, "topics": [] })).await, nothing);
+    }
+
+    #[tokio::test]
+    async fn a_replication_factor_lowers_only_named_topics_and_replaces_no_reassignment() {
+        let mut scenario = Scenario::with_brokers(3);
+        scenario.create("one", &[1]);
+        scenario.create("three", &[1, 2, 3]);
+        scenario.create("growing", &[1]);
+        move_to(&mut scenario, "growing", &[1, 2]);
+        let change = async |mut request: Value| {
+            request["dry_run"] = json!(true);
+            post(&scenario, "/replication-factor", &request).await
+        };
+        let targets = |response: Value| -> Value {
+            response["moves"].as_array().unwrap().iter().map(|m| json!([m["topic"], m["to"]])).collect()
+        };
+        assert_eq!(targets(change(json!({ "replication_factor": 2 })).await), json!([["one", [1, 3]]]));
+        let named = change(json!({ "replication_factor": 2, "topics": ["three"] })).await;
+        assert_eq!(targets(named), json!([["three", [1, 3]]]));
+        assert_eq!(change(json!({ "replication_factor": 3 })).await["kafka_error"], "REASSIGNMENT_IN_PROGRESS");
     }
 
     #[test]

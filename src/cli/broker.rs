@@ -1,5 +1,6 @@
 //! `rookery broker`: brokers that come and go.
 
+use super::confirm::Confirm;
 use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, progress, say, table};
 use anyhow::{Result, bail};
@@ -81,6 +82,8 @@ enum BrokerCommand {
         id: i32,
         #[command(flatten)]
         output: OutputArgument,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 
@@ -110,13 +113,28 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
             say(format_args!("broker {id} takes new partitions again"));
             output.tell(&json!({ "node_id": id, "status": "restored" }))
         }
-        BrokerCommand::Remove { id, output } => {
+        BrokerCommand::Remove { id, output, confirm } => {
+            confirm_removal(http, id, confirm)?;
             http.delete(&format!("/admin/v1/brokers/{id}"))?;
             say(format_args!("broker {id} is forgotten"));
             tell_of_vote(http, id);
             output.tell(&json!({ "node_id": id, "status": "removed" }))
         }
     }
+}
+
+/// Does not prompt for a removal that the node refuses anyway.
+fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> {
+    let (brokers, _) = http.pages("/admin/v1/brokers", "brokers")?;
+    if !brokers.iter().any(|broker| broker["node_id"] == id && broker["fenced"] == true && broker["replicas"] == 0) {
+        return Ok(());
+    }
+    let loss = format!(
+        "removing broker {id} deletes its registration and leaves {} broker(s); it has no replicas, so no records \
+         are lost",
+        brokers.len() - 1
+    );
+    confirm.ask([loss], &format!("Remove broker {id}?"))
 }
 
 fn list(brokers: &Value) -> String {

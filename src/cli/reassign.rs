@@ -3,6 +3,10 @@
 //! They move whether anybody waits or not. A throttle does not go by itself, as in Kafka: whoever waits until nothing moves takes it away, and so does who
 //! cancels. What nobody has waited for is left to `rookery reassign wait`, and told by `rookery reassign status`.
 
+mod losses;
+mod plan_file;
+
+use super::confirm::Confirm;
 use super::exit::Failure;
 use super::http::{CHANGE_MAX, HttpAddress, rows, segment, text};
 use super::output::{OutputArgument, progress, say, table};
@@ -11,6 +15,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use indicatif::{BinaryBytes, DecimalBytes};
 use serde_json::{Value, json};
+use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -18,13 +23,15 @@ const POLL: Duration = Duration::from_millis(500);
 /// For so long no answer is no reason to stop waiting.
 const SILENT_MAX: Duration = Duration::from_secs(60);
 
-/// Even out replicas over the brokers, move some by hand, show how far they are, or leave them where they were
+/// Balance or move replicas, change replication factors, and follow or cancel reassignments
 #[derive(Args)]
 #[command(after_help = "\
   rookery reassign balance --dry-run             what would move
   rookery reassign balance --throttle 50MB       move it, no faster than that into each broker, and wait until all is in sync
   rookery reassign move orders:3 --to 4,1,2      one partition; broker 4 is to lead it
   rookery reassign move orders --to 1,2,3        all partitions; each of the brokers leads its share
+  rookery reassign replication-factor 3          raise every topic that has fewer replicas
+  rookery reassign apply plan.json               run a plan file of kafka-reassign-partitions
   rookery reassign status                        which replicas move, and how much of them is copied
   rookery reassign throttle 20MB                 go on at another rate; `none`: as fast as can be
   rookery reassign wait                          until nothing moves, then take the throttle away
@@ -53,6 +60,30 @@ enum ReassignCommand {
         to: Vec<i32>,
         #[command(flatten)]
         course: Course,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Raise the replication factor of all topics, or raise or lower that of the named topics
+    ReplicationFactor {
+        /// Replicas per partition
+        #[arg(value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+        factor: u16,
+        /// Change only these topics; a topic is lowered only if it is named here
+        #[arg(long = "topic", value_name = "TOPIC", num_args = 1.., value_delimiter = ',')]
+        topics: Vec<String>,
+        #[command(flatten)]
+        course: Course,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Run a plan file in the JSON format of kafka-reassign-partitions
+    Apply {
+        /// The plan, or - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        course: Course,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Show which replicas move now, and how many of their bytes are copied
     Status {
@@ -107,14 +138,23 @@ struct Subject {
 }
 
 const PATH: &str = "/admin/v1/reassignments";
+const FACTOR_PATH: &str = "/admin/v1/reassignments/replication-factor";
 const THROTTLE_STAYS: &str = "the throttle stays until `rookery reassign wait` takes it away";
 
 /// Ask, and wait for what takes long.
 pub fn run(arguments: &ReassignArguments) -> Result<()> {
     let http = &arguments.address;
     match &arguments.command {
-        ReassignCommand::Balance { course } => begin(http, None, *course),
-        ReassignCommand::Move { subject, to, course } => begin(http, Some(plan(http, subject, to)?), *course),
+        ReassignCommand::Balance { course } => begin(http, Request::balance(), *course),
+        ReassignCommand::Move { subject, to, course, confirm } => {
+            begin(http, Request::plan(json!({ "partitions": plan(http, subject, to)? }), *confirm), *course)
+        }
+        ReassignCommand::ReplicationFactor { factor, topics, course, confirm } => {
+            begin(http, Request::replication_factor(*factor, topics, *confirm), *course)
+        }
+        ReassignCommand::Apply { file, course, confirm } => {
+            begin(http, Request::plan(plan_file::read(file)?, *confirm), *course)
+        }
         ReassignCommand::Status { output } => {
             let moving = moving(http)?;
             output.show(&moving, || status(&moving))
@@ -143,20 +183,73 @@ pub fn run(arguments: &ReassignArguments) -> Result<()> {
     }
 }
 
-/// By a plan, or such that it is even.
-fn begin(http: &HttpAddress, partitions: Option<Vec<Value>>, course: Course) -> Result<()> {
+/// A request that starts reassignments.
+struct Request {
+    path: &'static str,
+    /// A JSON object, without the options of [`Course`].
+    body: Value,
+    /// Printed if the request starts nothing.
+    unchanged: &'static str,
+    /// Present if the request can lower a replication factor.
+    confirm: Option<Confirm>,
+    /// Whether to wait for running reassignments even if the request starts nothing.
+    always_waits: bool,
+}
+
+impl Request {
+    fn balance() -> Self {
+        let unchanged = "replicas and leaders are even, or will be: nothing more has to move";
+        Self { path: PATH, body: json!({}), unchanged, confirm: None, always_waits: false }
+    }
+
+    fn plan(body: Value, confirm: Confirm) -> Self {
+        Self { path: PATH, body, unchanged: "the plan is empty", confirm: Some(confirm), always_waits: false }
+    }
+
+    fn replication_factor(factor: u16, topics: &[String], confirm: Confirm) -> Self {
+        let mut request = Self {
+            path: FACTOR_PATH,
+            body: json!({ "replication_factor": factor }),
+            unchanged: "no partition needs more replicas; only topics named with --topic are lowered",
+            confirm: None,
+            // Success must mean that the replicas exist, including those already being added.
+            always_waits: true,
+        };
+        if !topics.is_empty() {
+            request.body["topics"] = json!(topics);
+            request.unchanged = "no partition needs a change";
+            request.confirm = Some(confirm);
+        }
+        request
+    }
+}
+
+fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
     let Course { dry_run, throttle, no_wait, output } = course;
-    let asked = json!({ "partitions": partitions, "dry_run": dry_run, "bytes_per_second": throttle });
+    let Request { path, mut body, unchanged, confirm, always_waits } = request;
+    body["bytes_per_second"] = json!(throttle);
+    let mut post = |dry_run: bool| {
+        body["dry_run"] = json!(dry_run);
+        http.post(path, &body, CHANGE_MAX)
+    };
+    if let Some(confirm) = confirm {
+        let losses = losses::describe(&post(true)?["moves"]);
+        if dry_run {
+            losses.iter().for_each(say);
+        } else if !losses.is_empty() {
+            confirm.ask(losses, "Lower the replication factor?")?;
+        }
+    }
     let tell_throttle = || {
         if throttle.is_some() && !dry_run {
             say(format_args!("{THROTTLE_STAYS}"));
         }
     };
-    let begun = http.post(PATH, &asked, CHANGE_MAX).inspect_err(|_| tell_throttle())?;
+    let begun = post(dry_run).inspect_err(|_| tell_throttle())?;
     let moves = &begun["moves"];
-    output.show(&begun, || shown(moves, "replicas and leaders are even, or will be: nothing more has to move"))?;
+    output.show(&begun, || shown(moves, unchanged))?;
     let all = rows(moves).count();
-    if dry_run || all == 0 {
+    if dry_run || (all == 0 && (no_wait || !always_waits)) {
         return Ok(());
     }
     if !no_wait {

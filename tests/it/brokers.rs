@@ -6,14 +6,14 @@ use serde_json::json;
 
 impl Cluster {
     /// A command that asks the HTTP API of the first node.
-    fn admin(&self, args: &[&str]) -> (bool, String) {
+    pub fn admin(&self, args: &[&str]) -> (bool, String) {
         let http = format!("http://127.0.0.1:{}", self.nodes[0].http);
         let output = rookery(&[args, &["--http", &http]].concat(), "");
         let said = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8(said).unwrap())
     }
 
-    fn admin_well(&self, args: &[&str]) -> String {
+    pub fn admin_well(&self, args: &[&str]) -> String {
         let (is_well, said) = self.admin(args);
         assert!(is_well, "{args:?}: {said}\n{}", self.tails());
         said
@@ -74,7 +74,8 @@ fn brokers_come_and_go_under_load() {
     cluster.kill(3);
     cluster.until("it is fenced", || cluster.admin_well(&["broker", "list"]).contains("fenced").then_some(()));
     cluster.admin_well(&["broker", "drain", "4"]);
-    cluster.admin_well(&["broker", "remove", "4"]);
+    let said = cluster.admin_well(&["broker", "remove", "4"]);
+    assert!(said.contains("deletes its registration and leaves 3 broker(s)"), "{said}");
     assert_eq!(cluster.replicas(), [(1, 16), (2, 16), (3, 16)]);
     cluster.wait_in_sync(0);
     let (is_known, said) = cluster.admin(&["broker", "drain", "4"]);

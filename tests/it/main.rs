@@ -71,6 +71,8 @@ mod retention;
 #[cfg(feature = "rocksdb")]
 mod roles;
 #[cfg(feature = "rocksdb")]
+mod scaling;
+#[cfg(feature = "rocksdb")]
 mod scrub;
 #[cfg(feature = "rocksdb")]
 mod settings;

@@ -1,0 +1,196 @@
+//! Requests that start reassignments, and the plans that they stand for.
+//!
+//! An absent list selects the whole cluster, so parsing is strict: `null` and unknown fields are
+//! errors, and never read as an absent list.
+
+use crate::admin::Problem;
+use crate::admin::kafka::Kafka;
+use crate::admin::named::{self, topic};
+use crate::client::ClientError;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::DescribeLogDirsRequest;
+use rookery_raft::controller::PartitionReassignment;
+use rookery_raft::controller::reassignment_plan::{plan, plan_replication_factor};
+use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_raft::image::{MetadataImage, PartitionRegistration};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::path::Path;
+use utoipa::ToSchema;
+
+/// Partitions in a plan of one's own.
+const PLAN_MAX: usize = 10_000;
+/// In `log_dirs`: the broker chooses the directory.
+const ANY_LOG_DIR: &str = "any";
+
+/// What is to move. A plan file of `kafka-reassign-partitions` is a valid body.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MovesToBegin {
+    /// A plan of one's own for at most 10000 partitions: all of them begin to move, or none. Without it, what evens out replicas and preferred leaders.
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
+    pub partitions: Option<Vec<PartitionToMove>>,
+    /// The version of Kafka's plan format: 1. Requires `partitions`.
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
+    version: Option<i32>,
+    /// Only tell what would move.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The most that each broker copies a second of what it gets; it stays until `DELETE /admin/v1/reassignments/throttle`. Without it, as fast as can be.
+    pub bytes_per_second: Option<u64>,
+}
+
+/// Where the replicas of a partition shall be.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object with topic, partition and replicas")]
+pub(crate) struct PartitionToMove {
+    /// Its topic.
+    topic: String,
+    /// Its number.
+    partition: i32,
+    /// The brokers, the preferred leader first. They may be more or fewer than now.
+    replicas: Vec<i32>,
+    /// For each replica, `any` or the data directory of its broker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log_dirs: Option<Vec<String>>,
+}
+
+/// A new replication factor.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReplicationFactorChange {
+    /// Replicas per partition.
+    #[schema(minimum = 1)]
+    replication_factor: u16,
+    /// The topics to raise or lower. Without it, every partition with fewer replicas is raised,
+    /// and none is lowered.
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
+    topics: Option<Vec<String>>,
+    /// Only return the plan.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The throttle for each receiving broker; it stays until
+    /// `DELETE /admin/v1/reassignments/throttle`.
+    pub bytes_per_second: Option<u64>,
+}
+
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
+impl ReplicationFactorChange {
+    pub(super) fn plan(&self, image: &MetadataImage) -> Result<Vec<PartitionReassignment>, Problem> {
+        let invalid = ErrorCode::InvalidReplicationFactor;
+        let factor = NonZeroUsize::new(self.replication_factor.into())
+            .ok_or_else(|| Problem::bad_request("replication_factor: must be at least 1").kafka(invalid))?;
+        let planned = match &self.topics {
+            None => plan_replication_factor(image, factor, |_, partition| partition.target().len() < factor.get()),
+            Some(names) => {
+                let ids = names.iter().map(|name| topic(image, name).map(|found| found.id));
+                let ids = ids.collect::<Result<BTreeSet<_>, _>>()?;
+                plan_replication_factor(image, factor, |topic, _| ids.contains(&topic.id))
+            }
+        };
+        let planned = planned.map_err(|error| Problem::conflict(error.to_string()).kafka(invalid))?;
+        for PartitionReassignment { partition: id, .. } in &planned {
+            check_not_reassigning(id, named::partition(topic(image, &id.topic)?, id.partition)?)?;
+        }
+        Ok(planned)
+    }
+}
+
+impl MovesToBegin {
+    pub(super) fn plan(&self, image: &MetadataImage) -> Result<Vec<PartitionReassignment>, Problem> {
+        if let Some(version) = self.version.filter(|version| *version != 1) {
+            return Err(Problem::bad_request(format!("version: the plan format has version 1, not {version}")));
+        }
+        let Some(asked) = &self.partitions else {
+            if self.version.is_some() {
+                return Err(Problem::bad_request("partitions: missing from the plan"));
+            }
+            return plan(image, &BTreeSet::new(), true).map_err(|e| Problem::conflict(e.to_string()));
+        };
+        if asked.len() > PLAN_MAX {
+            let count = asked.len();
+            return Err(Problem::bad_request(format!("partitions: {PLAN_MAX} can move at a time, not {count}")));
+        }
+        let mut seen = BTreeSet::new();
+        let checked = asked.iter().map(|asked| {
+            let planned = asked.checked(image)?;
+            match seen.insert(planned.partition.clone()) {
+                true => Ok(planned),
+                false => Err(refused(ErrorCode::InvalidRequest, format!("{} is named twice", planned.partition))),
+            }
+        });
+        checked.collect()
+    }
+
+    /// Refuses `log_dirs` that the brokers do not have. A broker has one data directory, so a valid
+    /// entry needs no further action.
+    pub(super) async fn check_log_dirs(&self, kafka: &Kafka) -> Result<(), Problem> {
+        let mut named: BTreeMap<i32, BTreeSet<&str>> = BTreeMap::new();
+        for partition in self.partitions.iter().flatten() {
+            let entries = partition.replicas.iter().zip(partition.log_dirs.iter().flatten());
+            for (broker, path) in entries.filter(|(_, path)| *path != ANY_LOG_DIR) {
+                named.entry(*broker).or_default().insert(path);
+            }
+        }
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
+        for (broker, paths) in named {
+            let present = kafka.log_dirs(NodeId(broker), &request).await.map_err(|error| {
+                Problem::unavailable(format!("log_dirs: cannot check broker {broker} ({error}); use `{ANY_LOG_DIR}`"))
+            })?;
+            let exists = |path: &str| present.iter().any(|dir| Path::new(dir.log_dir.as_str()) == Path::new(path));
+            if let Some(path) = paths.into_iter().find(|path| !exists(path)) {
+                let why = format!("log_dirs: broker {broker} has no directory `{path}`; use `{ANY_LOG_DIR}`");
+                return Err(Problem::bad_request(why).kafka(ErrorCode::LogDirNotFound));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl PartitionToMove {
+    /// By the rules of the controller, so that it refuses only what has changed meanwhile.
+    fn checked(&self, image: &MetadataImage) -> Result<PartitionReassignment, Problem> {
+        let Self { topic: name, partition: number, replicas, log_dirs } = self;
+        let found = topic(image, name)?;
+        let partition = named::partition(found, *number)?;
+        let invalid =
+            |why: String| Err(refused(ErrorCode::InvalidReplicaAssignment, format!("{name}-{number}: {why}")));
+        if replicas.is_empty() {
+            return invalid("a partition needs a replica".to_owned());
+        }
+        for (at, broker) in replicas.iter().enumerate() {
+            if image.cluster.broker(NodeId(*broker)).is_none() {
+                return invalid(format!("broker {broker} is not registered"));
+            }
+            if replicas[..at].contains(broker) {
+                return invalid(format!("broker {broker} is named twice"));
+            }
+        }
+        if let Some(count) = log_dirs.as_ref().map(Vec::len).filter(|count| *count != replicas.len()) {
+            return invalid(format!("{} replicas, but {count} log_dirs", replicas.len()));
+        }
+        let id = TopicPartition { topic: found.name.clone(), partition: *number };
+        check_not_reassigning(&id, partition)?;
+        Ok(PartitionReassignment { partition: id, replicas: Some(replicas.iter().copied().map(NodeId).collect()) })
+    }
+}
+
+fn check_not_reassigning(id: &TopicPartition, partition: &PartitionRegistration) -> Result<(), Problem> {
+    if partition.is_reassigning() {
+        let why = format!("{id} moves already: wait until it has arrived, or cancel that first");
+        return Err(Problem::conflict(why).kafka(ErrorCode::ReassignmentInProgress));
+    }
+    Ok(())
+}
+
+/// What Kafka would have answered.
+fn refused(error: ErrorCode, why: String) -> Problem {
+    ClientError::Refused { code: error.code(), message: Some(why.into()) }.into()
+}
