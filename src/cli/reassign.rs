@@ -385,7 +385,8 @@ mod tests {
     #[test]
     fn rates_and_partitions_as_people_write_them() {
         assert_eq!(["50MB", "800KiB", "1"].map(rate), [Ok(50_000_000), Ok(819_200), Ok(1)]);
-        assert!(["0", "MB", "50mb", "1.5MB", "99999999999GB"].map(rate).iter().all(Result::is_err));
+        assert_eq!(["50mb", "1.5MB"].map(rate), [Ok(50_000_000), Ok(1_500_000)]);
+        assert!(["0", "MB", "-1MB", "1,5MB", "99999999999GB"].map(rate).iter().all(Result::is_err));
         assert_eq!(["none", "1KB"].map(rate_or_none), [Ok(NewRate(None)), Ok(NewRate(Some(1000)))]);
         let one =
             |topic: &str, partition| -> Result<Subject, String> { Ok(Subject { topic: topic.to_owned(), partition }) };
