@@ -25,6 +25,17 @@ pub struct ClusterView {
     pub partitions: PartitionSummary,
 }
 
+/// The cluster as one node sees it, with the nodes that it cannot reach.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// The state according to the node's metadata, which cannot change without a controller.
+    #[serde(flatten)]
+    pub view: ClusterView,
+    /// The voters and brokers that do not respond, whether or not they are fenced.
+    pub unreachable: Vec<i32>,
+}
+
 /// The metadata quorum as one node sees it.
 #[derive(Debug, Clone, Default, Serialize, ToSchema)]
 pub struct QuorumSummary {

@@ -8,6 +8,7 @@
 //! | `/v3` ([`v3`]) | the cluster in the resource model of Confluent's REST API: topics, configs, groups, records |
 //! | `/health`, `/metrics`, `/admin/v1` ([`v1`]) | this node, why something is as it is ([`why`], [`events`]), and what an operator does |
 //! | `/admin/v1/quorum` ([`quorum`]), `/admin/v1/storage` ([`storage`]) | how far each node has the metadata log, and how full the brokers' disks are |
+//! | `/admin/v1/health` ([`health`]) | what has failed, and what would not survive a failure |
 //! | `/admin/v1/leaders` ([`elections`]) | leaders elected by hand |
 //! | `/admin/v1/reassignments` and below `/admin/v1/brokers` ([`moves`]) | replicas that move, brokers that leave |
 //! | `/openapi.json` ([`openapi`]) | each of them, with what it takes and gives |
@@ -17,12 +18,14 @@
 //!
 //! There are neither users nor encryption. What keeps web pages out is in [`guard`], what one client can take from others in [`bounds`] and [`memory`].
 
+mod backlog;
 mod bounds;
 mod cluster;
 mod connections;
 mod elections;
 pub mod events;
 mod guard;
+mod health;
 mod kafka;
 mod memory;
 mod moves;
@@ -41,10 +44,12 @@ mod v3;
 pub mod why;
 
 pub use cluster::{
-    BrokerSummary, ClusterView, ControllerSummary, GossipSummary, PartitionSummary, PartitionTrouble, QuorumSummary,
-    TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove,
+    BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, PartitionSummary, PartitionTrouble,
+    QuorumSummary, TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove,
 };
 pub use guard::HostNames;
+#[cfg(feature = "rocksdb")]
+pub(crate) use health::{ClusterHealth, HealthCheck, HealthStatus};
 pub(crate) use moves::PartitionToMove;
 pub use problem::Problem;
 pub use segment::segment;
@@ -86,6 +91,14 @@ pub trait NodeView: Send + Sync + 'static {
     fn controller(&self) -> Option<NodeId>;
     /// What it knows when it is asked why; voters are asked how they are.
     fn scene(&self) -> BoxFuture<'_, Scene>;
+    /// [`NodeView::cluster`] together with the nodes that do not respond.
+    fn cluster_status(&self) -> BoxFuture<'_, ClusterStatus> {
+        Box::pin(async { ClusterStatus { view: self.cluster().await, unreachable: Vec::new() } })
+    }
+    /// The voters that are known not to keep up with the active controller's log.
+    fn lagging_voters(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
 }
 
 /// What an operator can ask a node for.

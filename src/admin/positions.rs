@@ -37,7 +37,7 @@ pub type Positions = BTreeMap<TopicPartition, Position>;
 /// Where a group is; fails with the first partition whose leader does not tell its end.
 pub async fn positions(kafka: &Kafka, coordinator: NodeId, group: &str) -> Result<Positions, ClientError> {
     let committed = committed(kafka, coordinator, group).await?;
-    let ends = ends(kafka, committed.keys()).await?;
+    let ends = offsets_at(kafka, committed.keys(), LATEST).await?;
     let position = |(id, committed)| {
         let end = *ends.get(&id)?;
         Some((id, Position { committed, end }))
@@ -65,10 +65,11 @@ async fn committed(
     Ok(committed)
 }
 
-/// Where these partitions end; those that are gone are left out.
-async fn ends(
+/// The offsets of these partitions at a ListOffsets timestamp; deleted partitions are left out.
+pub async fn offsets_at(
     kafka: &Kafka,
     partitions: impl Iterator<Item = &TopicPartition>,
+    timestamp: i64,
 ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
     let image = kafka.image();
     let mut of: BTreeMap<NodeId, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
@@ -77,7 +78,7 @@ async fn ends(
         if !found.has_leader() {
             return Err(refused(ErrorCode::LeaderNotAvailable, topic, *partition));
         }
-        let end = ListOffsetsPartition { partition_index: *partition, timestamp: LATEST, ..Default::default() };
+        let end = ListOffsetsPartition { partition_index: *partition, timestamp, ..Default::default() };
         of.entry(found.leader).or_default().entry(topic).or_default().push(end);
     }
     let asked = of.into_iter().map(|(leader, topics)| async move {

@@ -3,21 +3,25 @@
 //! It is what Kafka's DescribeQuorum says, which any broker has from the active controller: so any node answers. Offsets are Kafka's: the end of a
 //! log is the offset of the entry that comes next.
 
+use super::events::set;
 use super::time::rfc3339;
 use super::{Api, Problem};
+use crate::broker::VoterState;
 use axum::Json;
 use axum::extract::State;
 use rookery_protocol::messages::describe_quorum::{ReplicaState, ResponsePartitionData};
 use rookery_raft::ids::DirectoryId;
 use serde::Serialize;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// Brokers wait for a controller for longer than who asks for its state.
 const CONTROLLER_MAX: Duration = Duration::from_secs(5);
+/// The voters are probed only if the controller has not responded within this time.
+const PROBE_AFTER: Duration = Duration::from_millis(500);
 
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(describe_quorum))
@@ -90,8 +94,23 @@ async fn describe_quorum(State(api): State<Api>) -> Result<Json<QuorumInfo>, Pro
             "no controller has answered within {waited} s: /admin/v1/cluster tells which voters can be reached"
         ))
     };
-    let log = timeout(CONTROLLER_MAX, api.kafka.metadata_log()).await.map_err(silent)??;
+    let log = tokio::select! {
+        log = timeout(CONTROLLER_MAX, api.kafka.metadata_log()) => log.map_err(silent)??,
+        Some(problem) = lost_majority(&api) => return Err(problem),
+    };
     Ok(Json(QuorumInfo::of(&log)))
+}
+
+/// Ends the wait for a controller if too few voters respond to elect one.
+async fn lost_majority(api: &Api) -> Option<Problem> {
+    sleep(PROBE_AFTER).await;
+    let scene = api.view.scene().await;
+    let missing = scene.voters.iter().filter(|(_, state)| **state != VoterState::Votes);
+    let missing: Vec<_> = missing.map(|(id, _)| *id).collect();
+    scene.has_lost_majority().then(|| {
+        let missing = set(&missing);
+        Problem::unavailable(format!("the metadata quorum has no majority: voters {missing} are missing"))
+    })
 }
 
 #[cfg(test)]

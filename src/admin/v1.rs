@@ -1,12 +1,14 @@
 //! `/health`, `/metrics` and `/admin/v1`: this node, and what the resource model of [`v3`](super::v3) has no place for.
 
+use super::backlog::Backlog;
 use super::events::{self, EventPage, EventQuery};
 use super::named::number;
 use super::pages::PageQuery;
 use super::positions::positions;
 use super::why::{self, GroupState, Why};
 use super::{
-    Api, BrokerSummary, ClusterView, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections, quorum, storage,
+    Api, BrokerSummary, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections, health,
+    quorum, storage,
 };
 use crate::broker::VoterChange;
 use crate::client::ClientError;
@@ -43,6 +45,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(transfer_controller))
         .routes(routes!(scrub, scrub_now))
         .routes(routes!(log_level, set_log_level))
+        .merge(health::routes())
         .merge(quorum::routes())
         .merge(storage::routes())
         .merge(elections::routes())
@@ -113,9 +116,9 @@ struct MetricsQuery {
 }
 
 /// Get the cluster as this node sees it: nodes, controller, gossip, partitions in trouble
-#[utoipa::path(get, path = "/admin/v1/cluster", responses((status = 200, body = ClusterView)))]
-async fn cluster(State(api): State<Api>) -> Json<ClusterView> {
-    Json(api.view.cluster().await)
+#[utoipa::path(get, path = "/admin/v1/cluster", responses((status = 200, body = ClusterStatus)))]
+async fn cluster(State(api): State<Api>) -> Json<ClusterStatus> {
+    Json(api.view.cluster_status().await)
 }
 
 /// A broker, and what is wrong with it.
@@ -123,6 +126,8 @@ async fn cluster(State(api): State<Api>) -> Json<ClusterView> {
 struct BrokerState {
     #[serde(flatten)]
     broker: BrokerSummary,
+    /// Whether it does not respond; without a controller such a broker is not fenced.
+    unreachable: bool,
     /// Each in a clause; none while it serves. `/admin/v1/why/brokers/{id}` says how it came to that.
     troubles: Vec<String>,
 }
@@ -150,8 +155,10 @@ async fn brokers(
     let Query(query) = query?;
     let scene = api.view.scene().await;
     let (page, next) = query.cut(BrokerSummary::all(&scene.image), |broker| broker.node_id)?;
-    let state =
-        |broker: BrokerSummary| BrokerState { troubles: why::broker_troubles(&scene, NodeId(broker.node_id)), broker };
+    let state = |broker: BrokerSummary| {
+        let id = NodeId(broker.node_id);
+        BrokerState { unreachable: scene.is_unreachable(id), troubles: why::broker_troubles(&scene, id), broker }
+    };
     Ok(Json(BrokerPage { brokers: page.into_iter().map(state).collect(), next }))
 }
 
@@ -188,12 +195,19 @@ async fn why_broker(State(api): State<Api>, id: Result<Path<String>, PathRejecti
 async fn why_group(State(api): State<Api>, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let Path(id) = id?;
     let (scene, state) = tokio::join!(api.view.scene(), group_state(&api, &id));
-    why::group(&scene, &id, state).map(Json)
+    why::group_with_backlog(&scene, &id, state).map(Json)
 }
 
-async fn group_state(api: &Api, id: &str) -> Result<GroupState, ClientError> {
+async fn group_state(api: &Api, id: &str) -> Result<(GroupState, Backlog), ClientError> {
     let (coordinator, described) = soon(api.kafka.describe_group(id)).await?;
-    Ok(GroupState { described, positions: soon(positions(&api.kafka, coordinator, id)).await })
+    let mut backlog = Backlog::default();
+    let positions = soon(async {
+        let positions = positions(&api.kafka, coordinator, id).await?;
+        backlog = Backlog::fetch(&api.kafka, &described, &positions).await?;
+        Ok(positions)
+    })
+    .await;
+    Ok((GroupState { described, positions }, backlog))
 }
 
 async fn soon<T>(asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {

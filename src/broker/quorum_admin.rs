@@ -29,7 +29,7 @@ const KEPT: &[u8] = &[1];
 pub enum VoterState {
     /// As the voter that the quorum knows.
     Votes,
-    /// As somebody without a vote: its disk was replaced.
+    /// Without a vote: its disk was replaced or its metadata log rebuilt.
     NoVote,
     /// Not at all.
     Unreachable,
@@ -156,6 +156,16 @@ impl QuorumAdmin {
             (node, state(expected, report.as_ref()))
         });
         join_all(asked).await.into_iter().collect()
+    }
+
+    /// Probes `nodes` concurrently and returns those that do not respond.
+    #[cfg(feature = "rocksdb")]
+    pub(crate) async fn unreachable(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
+        let probes = nodes.into_iter().map(|node| async move {
+            let responded = matches!(self.pool.probe(node, ANSWER_MAX).await, ProbeOutcome::Answered { .. });
+            (!responded).then_some(node)
+        });
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
     /// Have the voters changed. A new controller goes on where the one before it was.

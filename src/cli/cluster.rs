@@ -1,8 +1,10 @@
 //! `rookery cluster` and `rookery quorum`: what the admin API of a node says, and asks of it.
 
-use super::http::{HttpAddress, rows, text};
+use super::confirm::Confirm;
+use super::http::{HttpAddress, Refusal, rows, text};
 use super::output::{OutputArgument, table};
 use super::quorum_rebuild::{self, RebuildArguments};
+use crate::admin::why::regain_vote;
 use crate::admin::{VoterToAdd, VoterToRemove};
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -36,7 +38,7 @@ pub struct ClusterArguments {
   rookery quorum status               who leads, who votes, and how far each node has the metadata log
   rookery quorum add 3                also after the disk of node 3 was replaced
   rookery quorum add 4 --peer n4:9192
-  rookery quorum remove 1
+  rookery quorum remove 1             shows the fault tolerance that remains, and prompts on a terminal
   rookery quorum transfer             before the active controller is stopped
   rookery quorum rebuild --data-dir DIR    on a stopped voter whose metadata log is damaged")]
 pub struct QuorumArguments {
@@ -70,6 +72,8 @@ enum QuorumCommand {
         /// Its node id
         node_id: i32,
         #[command(flatten)]
+        confirm: Confirm,
+        #[command(flatten)]
         output: OutputArgument,
         #[command(flatten)]
         address: HttpAddress,
@@ -92,19 +96,37 @@ pub fn show(arguments: &ClusterArguments) -> Result<()> {
 }
 
 fn summary(view: &Value) -> String {
-    let (quorum, p) = (&view["quorum"], &view["partitions"]);
-    let controller = text(&quorum["controller"]["node_id"]);
-    let lost = quorum["has_majority"] == false && controller != "-";
-    let controller = if lost { format!("{controller}, as last known") } else { controller };
+    let p = &view["partitions"];
+    let stale = if has_controller(view) { "" } else { " (last known; see `rookery health --cluster`)" };
     [
         format!("cluster      {}", text(&view["cluster_id"])),
-        format!("asked        node {}, {}", view["node_id"], text(&view["state"])),
-        format!("controller   {controller} (term {})", quorum["term"]),
-        format!("voters       {}", voters(view)),
+        quorum_summary(view),
         format!(
-            "partitions   {}, under-replicated {}, below min.insync.replicas {}, without leader {}",
+            "partitions   {}, under-replicated {}, below min.insync.replicas {}, without leader {}{stale}",
             p["total"], p["under_replicated"], p["under_min_isr"], p["offline"]
         ),
+    ]
+    .join("\n")
+}
+
+fn has_controller(view: &Value) -> bool {
+    view["quorum"]["has_majority"] != false && !view["quorum"]["controller"].is_null()
+}
+
+/// The quorum as the responding node sees it.
+fn quorum_summary(view: &Value) -> String {
+    let quorum = &view["quorum"];
+    let controller = match &quorum["controller"]["node_id"] {
+        Value::Null => "none".to_owned(),
+        id if has_controller(view) => text(id),
+        id => format!("{id}, as last known"),
+    };
+    // A broker-only node does not know the term.
+    let term = if quorum["term"] == 0 { String::new() } else { format!(" (term {})", quorum["term"]) };
+    [
+        format!("asked        node {}, {}", view["node_id"], text(&view["state"])),
+        format!("controller   {controller}{term}"),
+        format!("voters       {}", voters(view)),
     ]
     .join("\n")
 }
@@ -133,7 +155,7 @@ fn voters(view: &Value) -> String {
         said += &format!("\n             unreachable: {}", away.join(" "));
     }
     for node in wiped {
-        said += &format!("\n             without a vote: {node} (`rookery quorum add {node}` takes it in)");
+        said += &format!("\n             without a vote: {node} ({})", regain_vote(&node));
     }
     said
 }
@@ -145,10 +167,12 @@ fn brokers(view: &Value) -> Table {
     };
     let mut table = table(["node", "epoch", "state", "gossip", "leads", "replicas", "listeners", "rack"]);
     for broker in rows(&view["brokers"]) {
+        let is_unreachable = broker["fenced"] != true && rows(&view["unreachable"]).any(|id| *id == broker["node_id"]);
+        let state = if is_unreachable { "unreachable" } else { super::broker::state(broker) };
         table.add_row([
             text(&broker["node_id"]),
             text(&broker["epoch"]),
-            super::broker::state(broker).to_owned(),
+            state.to_owned(),
             gossip(&broker["node_id"]),
             text(&broker["leads"]),
             text(&broker["replicas"]),
@@ -212,13 +236,73 @@ fn status(quorum: &Value) -> String {
     format!("leader           node {leader} (term {term})\nhigh watermark   {committed}\n\n{table}")
 }
 
+/// Shows the leader's view of the quorum. Without a leader it shows the node's own, then fails.
+fn show_quorum(address: &HttpAddress, output: OutputArgument) -> Result<()> {
+    let error = match address.get("/admin/v1/quorum") {
+        Ok(quorum) => return output.show(&quorum, || status(&quorum) + &missing_voters(address)),
+        Err(error) => error,
+    };
+    if error.is::<Refusal>()
+        && let Ok(view) = address.get("/admin/v1/cluster")
+    {
+        let quorum = &view["quorum"];
+        let local = json!({
+            "leader": has_controller(&view).then_some(&quorum["controller"]["node_id"]),
+            "has_majority": quorum["has_majority"],
+            "voters": quorum["voter_states"],
+        });
+        // A closed pipe must not turn the failure into success.
+        let _ = output.show(&local, || quorum_summary(&view));
+    }
+    Err(error)
+}
+
+/// A note on the voters that are down: while the metadata does not change, their lag stays 0.
+fn missing_voters(address: &HttpAddress) -> String {
+    let view = address.get("/admin/v1/cluster").unwrap_or_default();
+    match rows(&view["quorum"]["voter_states"]).all(|voter| voter["state"] == "votes") {
+        true => String::new(),
+        false => format!("\n\nvoters       {}", voters(&view)),
+    }
+}
+
+/// What removing `node_id` does to the quorum's fault tolerance, counting only the voters that
+/// respond.
+fn removal_effects(view: &Value, node_id: i32) -> Vec<String> {
+    let before: Vec<&Value> = rows(&view["quorum"]["voter_states"]).collect();
+    let after: Vec<&Value> = before.iter().copied().filter(|voter| voter["node_id"] != node_id).collect();
+    if after.is_empty() || after.len() == before.len() {
+        // The controller rejects the request and names the cause.
+        return Vec::new();
+    }
+    let tolerated = |voters: &[&Value]| {
+        voters.iter().filter(|voter| voter["state"] == "votes").count().checked_sub(voters.len() / 2 + 1)
+    };
+    let name = |voter: &&Value| match text(&voter["state"]).as_str() {
+        "votes" => text(&voter["node_id"]),
+        state => format!("{} ({state})", voter["node_id"]),
+    };
+    let names = after.iter().map(name).collect::<Vec<_>>().join(", ");
+    let mut effects =
+        vec![format!("removing node {node_id} leaves {} of {} voters: {names}", after.len(), before.len())];
+    let (Some(now), Some(then)) = (tolerated(&before), tolerated(&after)) else {
+        effects.push("too few voters respond to form a majority before and after the removal".to_owned());
+        return effects;
+    };
+    effects.push(format!("voter failures that the quorum tolerates: {now} now, {then} after the removal"));
+    if then == 0 {
+        effects.push("the next voter to fail will stop leader elections and metadata changes".to_owned());
+    }
+    if let [last] = after[..] {
+        effects.push(format!("losing the disk of node {} will lose the cluster's metadata", last["node_id"]));
+    }
+    effects
+}
+
 /// Ask how it is, or for a change.
 pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
     match &arguments.command {
-        QuorumCommand::Status { output, address } => {
-            let quorum = address.get("/admin/v1/quorum")?;
-            output.show(&quorum, || status(&quorum))
-        }
+        QuorumCommand::Status { output, address } => show_quorum(address, *output),
         QuorumCommand::Add { node_id, peer, output, address } => {
             let request = VoterToAdd { node_id: *node_id, peer_address: peer.clone() };
             let status = address.post("/admin/v1/quorum/add", &request, CATCH_UP_MAX)?["status"].clone();
@@ -226,7 +310,9 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
             let said = if is_new { "is a voter" } else { "was a voter already: nothing had to be done" };
             output.show(&json!({ "node_id": node_id, "status": status }), || format!("node {node_id} {said}"))
         }
-        QuorumCommand::Remove { node_id, output, address } => {
+        QuorumCommand::Remove { node_id, confirm, output, address } => {
+            let effects = removal_effects(&address.get("/admin/v1/cluster")?, *node_id);
+            confirm.ask(effects, &format!("Remove node {node_id} from the voters?"))?;
             let request = VoterToRemove { node_id: *node_id };
             let status = address.post("/admin/v1/quorum/remove", &request, CATCH_UP_MAX)?["status"].clone();
             let told = || format!("node {node_id} has no vote any more");
@@ -272,6 +358,22 @@ mod tests {
         let mut view = quorum(&["no vote", "unreachable"], Some(false));
         view["cluster_id"] = Value::Null;
         assert!(summary(&view).contains("not formed; 1 of 2 can be reached"));
+    }
+
+    #[test]
+    fn removing_a_voter_reports_the_tolerance_of_the_voters_that_respond() {
+        let effects = |states: &[&str], node| removal_effects(&quorum(states, Some(true)), node).join("\n");
+        let one_down = ["votes", "votes", "votes", "unreachable"];
+        for (states, node, expected) in [
+            (&["votes"; 5][..], 1, "2 now, 1 after"),
+            (&["votes"; 3], 1, "1 now, 0 after the removal\nthe next voter to fail"),
+            (&["votes"; 2], 1, "losing the disk of node 2"),
+            (&one_down, 4, "0 now, 1 after"),
+            (&one_down[1..], 1, "2, 3 (unreachable)\ntoo few voters respond"),
+        ] {
+            assert!(effects(states, node).contains(expected), "{}", effects(states, node));
+        }
+        assert_eq!([effects(&["votes"], 1), effects(&["votes"; 3], 9)], ["", ""]);
     }
 
     #[test]

@@ -2,13 +2,16 @@
 //!
 //! It looks, and changes nothing but one small file in the data directory, which it deletes again.
 
-use super::exit::WrongUsage;
+use super::exit::{Failure, WrongUsage};
+use super::health::cluster_health;
 use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, table};
 use super::server::ServerArguments;
+use crate::admin::{HealthCheck, HealthStatus};
 use crate::config::ServerConfig;
 use crate::config::listeners::HostPort;
 use crate::storage::{self, disk_space::FileSystemSpace};
+use crate::text::escape;
 use anyhow::{Result, bail};
 use clap::Args;
 use serde::Serialize;
@@ -36,7 +39,7 @@ const CLOCK_AHEAD_MS_MAX: u64 = 1_000;
 /// Nodes that are asked for the time. If this machine's clock is wrong, any of them shows it.
 const CLOCKS_MAX: usize = 10;
 
-/// Check this machine and the cluster: open files, disk, ports, clocks, voters, partitions in trouble; ends with 1 if something fails
+/// Check this machine, the cluster's health and its fault tolerance; exits with 1 if a check fails
 #[derive(Args)]
 #[command(after_help = "\
 Takes the arguments of `rookery server`, and looks at what a node with them would need.
@@ -61,10 +64,22 @@ enum Verdict {
 /// One thing that was looked at.
 #[derive(Debug, Serialize)]
 struct Finding {
-    what: &'static str,
+    what: String,
     verdict: Verdict,
     /// What was found and, unless all is well, what to do.
     found: String,
+}
+
+impl From<HealthCheck> for Finding {
+    fn from(check: HealthCheck) -> Self {
+        let verdict = match check.status {
+            HealthStatus::Healthy => Verdict::Ok,
+            HealthStatus::AtRisk | HealthStatus::Degraded => Verdict::Warning,
+            HealthStatus::Unavailable => Verdict::Failed,
+        };
+        let repair = check.repair.map(|repair| format!("; to repair: {repair}")).unwrap_or_default();
+        Self { what: check.name, verdict, found: check.found + &repair }
+    }
 }
 
 /// Look, and tell.
@@ -73,26 +88,27 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let named = std::env::var(super::HTTP_VARIABLE).ok().filter(|_| !arguments.server.names_http());
     let named = named.map(|url| url.parse::<HttpAddress>());
     let named = named.transpose().map_err(|why| WrongUsage(format!("{}: {why}", super::HTTP_VARIABLE)))?;
+    let expects_node = named.is_some();
     let http = named.or_else(|| config.http.as_ref().map(HttpAddress::of));
     let cluster = http.as_ref().map(|http| http.get("/admin/v1/cluster"));
     let is_running = matches!(cluster, Some(Ok(_)));
     let mut findings = vec![open_files(storage::open_files::most()), free_space(&config), syncs(&config.data_dir)];
     if is_running {
         let found = "a node answers on this machine's HTTP address".to_owned();
-        findings.push(Finding { what: "ports", verdict: Verdict::Ok, found });
+        findings.push(Finding { what: "ports".to_owned(), verdict: Verdict::Ok, found });
     } else {
         findings.push(ports(&config));
     }
-    match &cluster {
-        Some(Ok(view)) => {
-            findings.extend(http.as_ref().map(|http| clocks(&ask_clocks(http, view))));
-            findings.extend(self::cluster(view));
+    match (&http, &cluster) {
+        (Some(http), Some(Ok(view))) => {
+            findings.push(clocks(&ask_clocks(http, view)));
+            findings.extend(health(http, view));
         }
         _ => {
             let place = http.map_or_else(|| "this machine".to_owned(), |http| http.to_string());
             let mut finding = Finding {
-                what: "cluster",
-                verdict: Verdict::Ok,
+                what: "cluster".to_owned(),
+                verdict: if expects_node { Verdict::Warning } else { Verdict::Ok },
                 found: format!("not looked at: no node answers at {place}"),
             };
             if config.data_dir.join("directory.json").exists() {
@@ -111,7 +127,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
                 Verdict::Warning => "WARNING",
                 Verdict::Failed => "FAILED",
             };
-            table.add_row([mark, finding.what, &finding.found]);
+            table.add_row([mark, &finding.what, &finding.found].map(|cell| escape(cell).to_string()));
         }
         table.to_string()
     })?;
@@ -130,11 +146,11 @@ fn open_files(most: Option<u64>) -> Finding {
         Some(most) => (Verdict::Ok, format!("{most} at most")),
         None => (Verdict::Ok, "without bound".to_owned()),
     };
-    Finding { what: "open files", verdict, found }
+    Finding { what: "open files".to_owned(), verdict, found }
 }
 
 fn free_space(config: &ServerConfig) -> Finding {
-    let what = "disk space";
+    let what = "disk space".to_owned();
     let (data, there) = (&config.data_dir, existing(&config.data_dir));
     let space = match FileSystemSpace::of(there) {
         Ok(space) => space,
@@ -154,7 +170,7 @@ fn existing(path: &Path) -> &Path {
 }
 
 fn syncs(data_dir: &Path) -> Finding {
-    let what = "synced writes";
+    let what = "synced writes".to_owned();
     let directory = existing(data_dir);
     let mut times = match time_syncs(&directory.join(format!("rookery-doctor-{}", std::process::id()))) {
         Ok(times) => times,
@@ -207,8 +223,10 @@ fn ports(config: &ServerConfig) -> Finding {
         failures.push(format!("peer.listener {} (UDP, gossip): {error}", config.peer_bind));
     }
     match failures.is_empty() {
-        true => Finding { what: "ports", verdict: Verdict::Ok, found: format!("{} are free", addresses.len()) },
-        false => Finding { what: "ports", verdict: Verdict::Failed, found: failures.join("; ") },
+        true => {
+            Finding { what: "ports".to_owned(), verdict: Verdict::Ok, found: format!("{} are free", addresses.len()) }
+        }
+        false => Finding { what: "ports".to_owned(), verdict: Verdict::Failed, found: failures.join("; ") },
     }
 }
 
@@ -249,9 +267,23 @@ fn clocks(ahead_ms: &[(HttpAddress, i64)]) -> Finding {
             (Verdict::Ok, format!("the same time as on {nodes}"))
         }
     };
-    Finding { what: "clock", verdict, found }
+    Finding { what: "clock".to_owned(), verdict, found }
 }
 
+fn health(http: &HttpAddress, view: &serde_json::Value) -> Vec<Finding> {
+    let error = match cluster_health(http) {
+        Ok(health) => return health.checks.into_iter().map(Finding::from).collect(),
+        Err(error) => error,
+    };
+    let found = match Failure::of(&error) {
+        Failure::Unknown => format!("not checked: the node at {http} runs an older version"),
+        _ => format!("not checked: {error:#}"),
+    };
+    let unchecked = Finding { what: "fault tolerance".to_owned(), verdict: Verdict::Warning, found };
+    cluster(view).into_iter().chain([unchecked]).collect()
+}
+
+/// The checks that are possible against a node without `/admin/v1/health`.
 fn cluster(view: &serde_json::Value) -> Vec<Finding> {
     let (quorum, partitions) = (&view["quorum"], &view["partitions"]);
     let away = rows(&quorum["voter_states"]).filter(|voter| voter["state"] != "votes").map(|v| text(&v["node_id"]));
@@ -264,7 +296,7 @@ fn cluster(view: &serde_json::Value) -> Vec<Finding> {
         _ if !away.is_empty() => (Verdict::Warning, format!("a majority, without {away}")),
         _ => (Verdict::Ok, "all of them vote".to_owned()),
     };
-    let voters = Finding { what: "voters", verdict, found };
+    let voters = Finding { what: "voters".to_owned(), verdict, found };
     let of = |field: &str| partitions[field].as_u64().unwrap_or_default();
     let (total, offline, few) = (of("total"), of("offline"), of("under_replicated"));
     let (verdict, found) = match (offline, few) {
@@ -272,7 +304,7 @@ fn cluster(view: &serde_json::Value) -> Vec<Finding> {
         (0, few) => (Verdict::Warning, format!("{few} of {total} are under-replicated: `rookery cluster` names them")),
         _ => (Verdict::Failed, format!("{offline} of {total} have no leader: `rookery why partition` says why")),
     };
-    vec![voters, Finding { what: "partitions", verdict, found }]
+    vec![voters, Finding { what: "partitions".to_owned(), verdict, found }]
 }
 
 #[cfg(test)]

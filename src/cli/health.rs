@@ -1,27 +1,50 @@
-//! `rookery health`: whether a node serves, for people and for scripts.
+//! `rookery health`: the readiness of a node, or the health of the whole cluster.
 
 use super::http::{HttpAddress, rows, text};
-use super::output::{OutputArgument, say};
-use anyhow::{Result, bail};
-use clap::Args;
+use super::output::{OutputArgument, say, table};
+use crate::admin::{ClusterHealth, HealthStatus};
+use crate::text::escape;
+use anyhow::{Context, Result, bail};
+use clap::{Args, ValueEnum};
 
-/// Tell whether a node serves clients, and if not, why; ends with 1 then
+/// Check whether a node is ready or, with --cluster, whether the cluster is healthy
 #[derive(Args)]
 #[command(after_help = "\
-A node that does not answer at all ends it with 4. Warnings are printed, and are no failure.
+Exits with 0 if the check passes, 1 if it fails, and 4 if the node does not respond. A node's warnings are no failure.
 
   rookery health
   rookery health --http n2:8090 --output json
-  until rookery health 2>/dev/null; do sleep 1; done    wait until a node serves")]
+  until rookery health 2>/dev/null; do sleep 1; done    wait until a node serves
+  rookery health --cluster                              fails if a node is down or a replica is out of sync
+  rookery health --cluster --fail-on at-risk            also if something would not survive the loss of a node")]
 pub struct HealthArguments {
+    /// Check the quorum, all brokers and all partitions
+    #[arg(long)]
+    cluster: bool,
+    /// Exit with 1 if the cluster has this status or a worse one
+    #[arg(long, requires = "cluster", default_value = "degraded", value_name = "STATUS")]
+    fail_on: FailOn,
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
     address: HttpAddress,
 }
 
+#[derive(Clone, Copy, ValueEnum)]
+enum FailOn {
+    /// Something would not survive the loss of one node
+    AtRisk,
+    /// A node is down or a replica is out of sync
+    Degraded,
+    /// Some reads, writes or metadata changes fail
+    Unavailable,
+}
+
 /// Ask and print.
 pub fn show(arguments: &HealthArguments) -> Result<()> {
+    if arguments.cluster {
+        return show_cluster(arguments);
+    }
     let (is_ready, health) = arguments.address.status("/health/ready")?;
     arguments.output.show(&health, || text(&health["status"]))?;
     rows(&health["warnings"]).for_each(|warning| say(format_args!("{}", text(warning))));
@@ -29,4 +52,45 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
         bail!("{}", rows(&health["reasons"]).map(text).collect::<Vec<_>>().join("; "));
     }
     Ok(())
+}
+
+/// Requests the cluster's health from one node.
+pub fn cluster_health(http: &HttpAddress) -> Result<ClusterHealth> {
+    let health = http.get("/admin/v1/health").context("cannot get the cluster's health")?;
+    serde_json::from_value(health).with_context(|| format!("{http} sent an invalid health report"))
+}
+
+fn show_cluster(arguments: &HealthArguments) -> Result<()> {
+    let health = cluster_health(&arguments.address)?;
+    // A closed pipe (`| head -1`) must not turn a failed check into success.
+    let shown = arguments.output.show(&health, || report(&health));
+    let threshold = match arguments.fail_on {
+        FailOn::AtRisk => HealthStatus::AtRisk,
+        FailOn::Degraded => HealthStatus::Degraded,
+        FailOn::Unavailable => HealthStatus::Unavailable,
+    };
+    if health.status >= threshold {
+        bail!("the cluster is {}", label(health.status));
+    }
+    shown
+}
+
+fn report(health: &ClusterHealth) -> String {
+    let mut table = table(["check", "status", "found"]);
+    for check in &health.checks {
+        table.add_row([&check.name, label(check.status), &check.found].map(|cell| escape(cell).to_string()));
+        if let Some(repair) = &check.repair {
+            table.add_row(["", "", &format!("to repair: {}", escape(repair))]);
+        }
+    }
+    format!("{}\n\n{table}", label(health.status))
+}
+
+fn label(status: HealthStatus) -> &'static str {
+    match status {
+        HealthStatus::Healthy => "healthy",
+        HealthStatus::AtRisk => "at risk",
+        HealthStatus::Degraded => "degraded",
+        HealthStatus::Unavailable => "unavailable",
+    }
 }

@@ -37,6 +37,8 @@
 mod clock;
 #[cfg(feature = "rocksdb")]
 mod connection_bounds;
+#[cfg(feature = "rocksdb")]
+mod controller_watch;
 mod hooks;
 #[cfg(feature = "rocksdb")]
 mod identity_check;

@@ -244,6 +244,7 @@ impl Node {
             was_rebuilt: !directory.former_ids().is_empty(),
             metadata: metadata.clone(),
             admin,
+            controller_watch: Default::default(),
             broker: OnceLock::new(),
             is_listening: AtomicBool::new(false),
             replicas: OnceLock::new(),
@@ -324,6 +325,9 @@ impl Node {
                 metadata.open(LocalMetadata::Observer { observer, candidates });
             }
         }
+        let channel = ControllerChannel::new(me.node_id, Arc::new(metadata.clone()), pool.clone());
+        let polling = view.controller_watch.clone().run(metadata.clone(), channel, view.admin.clone());
+        tracker.spawn(stop.clone().run_until_cancelled_owned(polling));
         let check = IdentityCheck {
             me: me.node_id,
             incarnation,

@@ -1,11 +1,12 @@
 //! What the admin API shows of a node, at every stage of its start.
 
+use super::controller_watch::ControllerWatch;
 use super::node_metrics;
 use super::quorum_membership::waiting_to_rejoin;
 use crate::admin::why::Scene;
 use crate::admin::{
-    BrokerSummary, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView, PartitionSummary,
-    PartitionTrouble, Problem, QuorumSummary, TopicTrouble, VoterSummary,
+    BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView,
+    PartitionSummary, PartitionTrouble, Problem, QuorumSummary, TopicTrouble, VoterSummary,
 };
 use crate::broker::{
     BrokerState, Changed, LocalMetadata, Metadata, MetadataCell, QuorumAdmin, QuorumChangeError, VoterChange,
@@ -13,7 +14,7 @@ use crate::broker::{
 };
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
-use crate::gossip::MembershipView;
+use crate::gossip::{Liveness, MembershipView};
 use crate::replica::ReplicaManager;
 use crate::state_budget::StateBudget;
 use crate::storage::disk_space::SpaceReading;
@@ -24,6 +25,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -40,6 +42,7 @@ pub struct View {
     pub was_rebuilt: bool,
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
+    pub controller_watch: ControllerWatch,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
     /// Whether the Kafka listeners accept connections. The broker can be unfenced before they do.
     pub is_listening: AtomicBool,
@@ -77,20 +80,48 @@ impl View {
         Some(if self.was_rebuilt { waiting_to_rejoin(self.node) } else { vote.why })
     }
 
-    async fn quorum(&self) -> QuorumSummary {
-        let voters = self.admin.voters().await;
-        let has_majority = VoterState::has_majority(&voters);
+    /// The active controller, unless it responds neither to heartbeats nor to polls.
+    fn responding_controller(&self) -> Option<NodeId> {
+        let heartbeats_succeed = self.broker.get().is_some_and(|state| *state.borrow() == BrokerState::Running);
+        self.metadata.controller().filter(|_| heartbeats_succeed || self.controller_watch.controller_responds())
+    }
+
+    /// Marks the broker-only nodes that fail a probe as suspect. Without a controller they are not
+    /// fenced, and gossip on an isolated node suspects no other node.
+    async fn probe_brokers(&self, scene: &mut Scene) {
+        let brokers = scene.image.cluster.brokers().map(|broker| broker.id());
+        let unchecked =
+            brokers.filter(|id| *id != self.node && !scene.voters.contains_key(id) && !scene.is_unreachable(*id));
+        let unchecked = unchecked.collect();
+        let unreachable = self.admin.unreachable(unchecked).await;
+        scene.liveness.extend(unreachable.into_iter().map(|id| (id, Liveness::Suspect)));
+    }
+
+    /// The members known to gossip. One that failed a probe is never shown as alive.
+    fn gossip_members(&self, scene: &Scene) -> Vec<GossipSummary> {
+        let Some(gossip) = self.gossip.get().map(|view| view.borrow().clone()) else { return Vec::new() };
+        let members = gossip.members.iter().map(|(id, member)| {
+            let is_suspect = !member.liveness.is_accusation() && scene.is_unreachable(*id);
+            let liveness = if is_suspect { Liveness::Suspect } else { member.liveness };
+            GossipSummary { node_id: id.0, state: liveness.as_str().to_owned() }
+        });
+        members.collect()
+    }
+
+    fn quorum(&self, scene: &Scene) -> QuorumSummary {
+        let has_majority = VoterState::has_majority(&scene.voters);
         let name = |state| match state {
             VoterState::Votes => "votes",
             VoterState::NoVote => "no vote",
             VoterState::Unreachable => "unreachable",
         };
         let voter_states =
-            voters.into_iter().map(|(id, state)| VoterSummary { node_id: id.0, state: name(state) }).collect();
+            scene.voters.iter().map(|(id, state)| VoterSummary { node_id: id.0, state: name(*state) }).collect();
         // Whom a voter asks it may know from before it lost the majority.
         let in_sight = match self.metadata.get() {
             Some(LocalMetadata::Voter { quorum, .. }) if quorum.no_vote().is_none() => quorum.controller_in_sight(),
-            _ => self.metadata.controller(),
+            // Other nodes try the voters in turn, so they always have a candidate.
+            _ => scene.controller.filter(|id| !scene.has_lost_majority() && !scene.is_unreachable(*id)),
         };
         let controller = in_sight.map(|id| ControllerSummary { node_id: id.0 });
         let image = self.metadata.image();
@@ -128,7 +159,7 @@ impl NodeView for View {
                 ));
             }
         }
-        if self.metadata.controller().is_none() {
+        if self.responding_controller().is_none() {
             reasons.push("no active controller is known".to_owned());
         }
         let running = match self.broker.get() {
@@ -194,25 +225,31 @@ impl NodeView for View {
     }
 
     fn cluster(&self) -> BoxFuture<'_, ClusterView> {
+        self.cluster_status().map(|status| status.view).boxed()
+    }
+
+    fn cluster_status(&self) -> BoxFuture<'_, ClusterStatus> {
         async move {
-            let quorum = self.quorum().await;
-            let image = self.metadata.image();
-            let gossip = self.gossip.get().map(|view| view.borrow().clone());
-            ClusterView {
+            let scene = self.scene().await;
+            let view = ClusterView {
                 cluster_id: self.metadata.cluster_id().map(|id| id.to_string()),
                 node_id: self.node.0,
                 state: self.state(),
-                quorum,
-                brokers: BrokerSummary::all(&image),
-                gossip: gossip
-                    .iter()
-                    .flat_map(|view| &view.members)
-                    .map(|(id, m)| GossipSummary { node_id: id.0, state: m.liveness.as_str().to_owned() })
-                    .collect(),
-                partitions: partitions(&image),
-            }
+                quorum: self.quorum(&scene),
+                brokers: BrokerSummary::all(&scene.image),
+                gossip: self.gossip_members(&scene),
+                partitions: partitions(&scene.image),
+            };
+            let brokers = scene.image.cluster.brokers().map(|broker| broker.id());
+            let nodes: BTreeSet<NodeId> = brokers.chain(scene.voters.keys().copied()).collect();
+            let unreachable = nodes.into_iter().filter(|id| scene.is_unreachable(*id)).map(|id| id.0).collect();
+            ClusterStatus { view, unreachable }
         }
         .boxed()
+    }
+
+    fn lagging_voters(&self) -> Vec<NodeId> {
+        self.controller_watch.lagging_voters()
     }
 
     fn metrics(&self, of_partitions: bool) -> BoxFuture<'_, String> {
@@ -239,13 +276,17 @@ impl NodeView for View {
         async move {
             let voters = self.admin.voters().await;
             let gossip = self.gossip.get().map(|view| view.borrow().clone());
-            Scene {
+            let mut scene = Scene {
                 node: self.node,
                 image: self.metadata.image(),
-                controller: self.metadata.controller(),
+                controller: self.responding_controller(),
                 voters,
                 liveness: gossip.iter().flat_map(|view| &view.members).map(|(id, m)| (*id, m.liveness)).collect(),
+            };
+            if scene.controller.is_none() || scene.has_lost_majority() {
+                self.probe_brokers(&mut scene).await;
             }
+            scene
         }
         .boxed()
     }

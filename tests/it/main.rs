@@ -18,6 +18,7 @@
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
+//! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
 //! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
 //! | `reclaim` | a deletion frees space on a full disk (root), and leaves a hard-linked backup intact |
@@ -48,6 +49,8 @@ mod conflicts;
 mod disks;
 #[cfg(feature = "rocksdb")]
 mod harness;
+#[cfg(feature = "rocksdb")]
+mod health;
 #[cfg(feature = "rocksdb")]
 mod http;
 #[cfg(feature = "rocksdb")]

@@ -64,7 +64,8 @@ pub(super) fn votes(image: &MetadataImage, id: QuorumNodeId) -> bool {
 pub(super) fn without_vote(me: QuorumNodeId) -> String {
     let node = me.node_id;
     format!(
-        "node {node} has no vote in the metadata quorum: its directory, {me}, is new to it, was wiped or was removed. It follows as an observer; \
+        "node {node} has no vote in the metadata quorum: its directory, {me}, is new, wiped, rebuilt or removed. \
+         It follows as an observer. A voter rejoins by itself after `rookery quorum rebuild`; otherwise \
          `rookery quorum add {node}` makes it a voter"
     )
 }

@@ -1,7 +1,7 @@
 //! Why a broker does not serve, and what hangs on it.
 
 use super::chain::{Chain, Found, clause};
-use super::{Scene, Why};
+use super::{Scene, Why, regain_vote};
 use crate::admin::Problem;
 use crate::admin::events::{because, concerns_broker, what};
 use crate::admin::time::rfc3339;
@@ -75,8 +75,8 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     };
     let mut answer = chain.answer(scene, format!("broker {id}"), summary, last);
     if healthy && scene.voters.get(&id) == Some(&VoterState::NoVote) {
-        answer.summary += "; but its vote in the metadata quorum went with its old disk";
-        return Ok(Why { what_to_do: Some(format!("`rookery quorum add {id}` makes it a voter again")), ..answer });
+        answer.summary += "; but it has no vote in the metadata quorum: its metadata log was replaced";
+        return Ok(Why { what_to_do: Some(regain_vote(id)), ..answer });
     }
     Ok(Why { healthy, waiting_for, what_to_do, ..answer })
 }

@@ -40,7 +40,7 @@ impl Scene {
     }
 
     /// What the broker's disk was last seen to do, if that is bad. A new controller sees anew what is bad then.
-    pub(super) fn bad_disk(&self, id: NodeId) -> Option<(Found<'_>, Finding)> {
+    pub(in crate::admin) fn bad_disk(&self, id: NodeId) -> Option<(Found<'_>, Finding)> {
         let disk = |event: &Event| match &event.what {
             Happening::Observed(seen) if seen.finding == Finding::ControllerActivated => Some(Finding::DiskInOrder),
             Happening::Observed(seen) if seen.broker == id => Some(seen.finding).filter(|finding| is_of_disk(*finding)),

@@ -4,9 +4,11 @@ use super::chain::Chain;
 use super::partition::{partition, serves};
 use super::{Scene, Why};
 use crate::admin::Problem;
+use crate::admin::backlog::{Backlog, OVERDUE_MINUTES};
 use crate::admin::positions::{Position, Positions};
 use crate::client::ClientError;
 use crate::coordinator::group::partition_of;
+use crate::text::escape;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_groups::DescribedGroup;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
@@ -36,8 +38,40 @@ fn behind(positions: &Positions) -> Option<String> {
     })
 }
 
+/// Signs that a group does not keep up, beyond the lag that any active consumer has.
+fn concerns(positions: &Positions, backlog: &Backlog) -> Vec<String> {
+    let mut concerns = Vec::new();
+    if backlog.overdue > 0 {
+        concerns.push(format!("{} unread records are older than {OVERDUE_MINUTES} minutes", backlog.overdue));
+    }
+    if let Some((largest, _)) = backlog.uncommitted.iter().max_by_key(|(_, records)| **records) {
+        let records = backlog.uncommitted.values().copied().fold(0, i64::saturating_add);
+        let partitions = match backlog.uncommitted.len() {
+            1 => largest.to_string(),
+            count => format!("{count} partitions, such as {largest}"),
+        };
+        concerns.push(format!("{records} records may be unread: no offset is committed for {partitions}"));
+    }
+    if let Some((id, at)) = positions.iter().find(|(_, at)| at.committed > at.end && at.end > 0) {
+        concerns.push(format!(
+            "committed offset {} is beyond the end of {id} ({}), so records may be skipped",
+            at.committed, at.end
+        ));
+    }
+    concerns
+}
+
 /// Why a group is as it is. Only its coordinator knows its members: `state` is what that said.
 pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) -> Result<Why, Problem> {
+    group_with_backlog(scene, id, state.map(|state| (state, Backlog::default())))
+}
+
+/// [`group`], also considering the records that committed offsets do not account for.
+pub fn group_with_backlog(
+    scene: &Scene,
+    id: &str,
+    state: Result<(GroupState, Backlog), ClientError>,
+) -> Result<Why, Problem> {
     let Some(topic) = scene.image.topics.by_name(GROUP_METADATA_TOPIC) else {
         let why = format!(
             "there is no group `{id}`: {GROUP_METADATA_TOPIC} does not exist, because no client has asked for a group"
@@ -47,7 +81,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     let number = partition_of(id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
     let place = format!("its state is in {GROUP_METADATA_TOPIC}-{number}");
     let below = partition(scene, GROUP_METADATA_TOPIC, number)?;
-    let subject = format!("group {id}");
+    let subject = format!("group {}", escape(id));
     let Some(coordinator) = coordinator(scene, number) else {
         let summary = format!("no coordinator: {place}, which has no leader; {}", below.summary);
         return Ok(Why { subject, summary, ..below });
@@ -55,6 +89,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     let unknown = || {
         Err(Problem::not_found(format!("there is no group `{id}`: its coordinator, broker {coordinator}, has none")))
     };
+    let mut label = "well";
     let (healthy, how, waiting_for) = match &state {
         Err(error) => match error.kafka() {
             Some(ErrorCode::GroupIdNotFound) => return unknown(),
@@ -67,7 +102,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             Some(_) => (false, format!("its coordinator says: {error}"), None),
             None => (false, format!("its coordinator does not answer: {error}"), None),
         },
-        Ok(GroupState { described, positions }) => match described.group_state.as_str() {
+        Ok((GroupState { described, positions }, backlog)) => match described.group_state.as_str() {
             "Dead" => return unknown(),
             "PreparingRebalance" => (false, "it rebalances".to_owned(), Some("every member to join again")),
             "CompletingRebalance" => {
@@ -76,21 +111,31 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             state => {
                 let is_empty = state == "Empty";
                 let how = if is_empty { "it has no members".to_owned() } else { format!("it is {state}") };
+                let concerns = positions.as_ref().map(|positions| concerns(positions, backlog)).unwrap_or_default();
                 match positions.as_ref().map(behind) {
+                    Ok(behind) if !concerns.is_empty() => {
+                        let lag = behind.map(|behind| format!(", and is {behind}")).unwrap_or_default();
+                        let summary = format!("lagging: {how}{lag}; {}", concerns.join("; "));
+                        let awaited = if is_empty { "a consumer to join" } else { "its members to read and commit" };
+                        (false, summary, Some(awaited))
+                    }
                     Ok(None) if positions.as_ref().is_ok_and(Positions::is_empty) => {
                         (true, format!("{how}, and has committed nothing: how far it reads is not known"), None)
                     }
-                    Ok(None) => (true, format!("{how}, and has read everything up to its last commit"), None),
+                    Ok(None) => (true, format!("{how}, and has no unread records"), None),
                     Ok(Some(behind)) if is_empty => {
                         (false, format!("nobody reads: {how}, and is {behind}"), Some("a consumer to join"))
                     }
-                    Ok(Some(behind)) => (true, format!("{how}, and {behind}"), None),
+                    Ok(Some(behind)) => {
+                        label = "behind";
+                        (true, format!("{how}, and {behind}"), None)
+                    }
                     Err(error) => (false, format!("{how}, and how far it can read is not known: {error}"), None),
                 }
             }
         },
     };
-    let members = state.map(|state| state.described.members).unwrap_or_default();
+    let members = state.map(|(state, _)| state.described.members).unwrap_or_default();
     let said = match members.len() {
         0 => format!("{how}; coordinated by broker {coordinator}: {place}"),
         count => format!("{how}; {count} members; coordinated by broker {coordinator}: {place}"),
@@ -100,13 +145,18 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     let below = (!serves(scene, GROUP_METADATA_TOPIC, p)).then_some(below);
     let (healthy, summary) = match &below {
         Some(below) => (false, format!("{said}; {}", below.summary)),
-        None if healthy => (true, format!("well: {said}")),
+        None if healthy => (true, format!("{label}: {said}")),
         None => (false, said),
     };
     let members = members.iter().take(MEMBERS_SAID).map(|member| super::Reason {
         time: None,
         event: None,
-        text: format!("member {} of client {} at {}", member.member_id, member.client_id, member.client_host),
+        text: format!(
+            "member {} of client {} at {}",
+            escape(&member.member_id),
+            escape(&member.client_id),
+            member.client_host
+        ),
     });
     let waiting_for = waiting_for.map(str::to_owned);
     let answer = match below {

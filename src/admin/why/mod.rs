@@ -11,6 +11,7 @@ mod group;
 mod partition;
 
 pub use broker::{broker, broker_troubles};
+pub(super) use group::group_with_backlog;
 pub use group::{GroupState, group};
 pub use partition::partition;
 
@@ -21,6 +22,7 @@ use rookery_raft::ids::NodeId;
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -35,7 +37,7 @@ pub struct Scene {
     pub controller: Option<NodeId>,
     /// How each voter answers; empty where they are not known.
     pub voters: BTreeMap<NodeId, VoterState>,
-    /// What gossip says of the others; empty where it is off.
+    /// The liveness of other nodes according to gossip; a broker that fails a probe is suspect.
     pub liveness: BTreeMap<NodeId, Liveness>,
 }
 
@@ -78,13 +80,24 @@ pub struct Reason {
     pub text: String,
 }
 
+/// Advice for a voter that responds under a new directory id. Other nodes cannot distinguish a
+/// replaced disk from a rebuilt metadata log, so it covers both.
+pub(crate) fn regain_vote(node: impl Display) -> String {
+    format!("`rookery quorum add {node}` if its disk was replaced; after `rookery quorum rebuild` it rejoins by itself")
+}
+
 impl Scene {
-    fn has_lost_majority(&self) -> bool {
+    /// Whether gossip or a probe indicates that a node is down.
+    pub(crate) fn is_unreachable(&self, id: NodeId) -> bool {
+        self.accused(id).is_some()
+    }
+
+    pub(crate) fn has_lost_majority(&self) -> bool {
         VoterState::has_majority(&self.voters) == Some(false)
     }
 
     /// What stands in the way of any decision at all.
-    fn undecidable(&self) -> Option<&'static str> {
+    pub(super) fn undecidable(&self) -> Option<&'static str> {
         match (self.controller, self.has_lost_majority()) {
             (_, true) => {
                 Some("the metadata quorum has no majority: nobody can be fenced or elected until more voters are back")
@@ -95,7 +108,7 @@ impl Scene {
     }
 
     /// Why the leader of a partition may not speak for it: a controller confirms leaders, and without one all other in-sync replicas have to.
-    fn unconfirmed(&self, partition: &PartitionRegistration) -> Option<String> {
+    pub(super) fn unconfirmed(&self, partition: &PartitionRegistration) -> Option<String> {
         let leader = partition.leader;
         if !self.has_lost_majority() || !partition.has_leader() || partition.replicas.len() == 1 {
             return None;
@@ -123,10 +136,9 @@ impl Scene {
     /// What speaks against a node, in words. Gossip on a node that is alone accuses nobody: the voters are asked, too.
     fn accused(&self, id: NodeId) -> Option<String> {
         match (self.liveness.get(&id), self.voters.get(&id)) {
-            (Some(liveness @ (Liveness::Suspect | Liveness::Down)), _) => {
-                Some(format!("gossip on node {} holds broker {id} {}", self.node, liveness.as_str()))
-            }
+            (Some(Liveness::Down), _) => Some(format!("gossip on node {} holds broker {id} down", self.node)),
             (_, Some(VoterState::Unreachable)) => Some(format!("broker {id} does not answer node {}", self.node)),
+            (Some(Liveness::Suspect), _) => Some(format!("node {} suspects that broker {id} is down", self.node)),
             _ => None,
         }
     }

@@ -7,7 +7,7 @@ use crate::admin::Problem;
 use crate::admin::events::{because, set, transition};
 use rookery_raft::ids::{DirectoryId, NodeId};
 use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
-use rookery_raft::record::{LeaderRecoveryState, PartitionRegistration};
+use rookery_raft::record::{Finding, LeaderRecoveryState, PartitionRegistration};
 
 /// Why a partition is as it is.
 pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem> {
@@ -25,7 +25,9 @@ pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem
 /// Whether it takes records with `acks=all`, as far as is known here.
 pub(super) fn serves(scene: &Scene, topic: &str, p: &PartitionRegistration) -> bool {
     let in_sync = p.isr.len() >= scene.image.min_isr(topic, p.replication_factor());
-    p.has_leader() && in_sync && scene.accused(p.leader).is_none() && scene.unconfirmed(p).is_none()
+    // A full disk still accepts offset commits, from its reserve.
+    let can_write = scene.bad_disk(p.leader).is_none_or(|(_, finding)| finding != Finding::DiskStalled);
+    p.has_leader() && in_sync && can_write && scene.accused(p.leader).is_none() && scene.unconfirmed(p).is_none()
 }
 
 struct Asked<'s> {
@@ -206,6 +208,13 @@ impl Asked<'_> {
         if let Some(accused) = scene.accused(p.leader) {
             said.push(format!("{accused}, and it still leads"));
             waiting.push("the active controller to verify it".to_owned());
+        }
+        if let Some((found, finding)) = scene.bad_disk(p.leader) {
+            chain.event(found);
+            said.push(format!("its leader {finding}"));
+        }
+        for follower in p.isr.iter().filter(|id| **id != p.leader) {
+            said.extend(scene.accused(*follower).map(|evidence| format!("{evidence}, and it is still in the ISR")));
         }
         said.extend(scene.unconfirmed(p));
         let moving = if p.is_reassigning() { self.moving(&mut chain, &mut said, &mut waiting) } else { String::new() };

@@ -1,10 +1,11 @@
 use super::*;
+use crate::admin::backlog::Backlog;
 use crate::admin::positions::Position;
 use crate::admin::scenario::Scenario;
 use crate::client::ClientError;
 use crate::coordinator::group::partition_of;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::describe_groups::DescribedGroup;
+use rookery_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use rookery_raft::controller::{
     AlterPartitionReassignmentsRequest, ControllerRequest, EnsureInternalTopicRequest, PartitionReassignment,
 };
@@ -236,7 +237,7 @@ fn a_group_is_as_well_as_it_reads() {
     let follower = [1, 2, 3].into_iter().find(|id| NodeId(*id) != led_by(&scenario)).unwrap();
     scenario.kill(follower);
     let why = ask(&scenario, lagging("Stable", &[3]));
-    assert!(why.healthy && why.summary.starts_with("well: it is Stable, and 3 records behind in t-0"), "{why:?}");
+    assert!(why.healthy && why.summary.starts_with("behind: it is Stable, and 3 records behind in t-0"), "{why:?}");
     assert!(why.because.is_empty() && why.what_to_do.is_none(), "{why:?}");
     let unread = Err(ClientError::Interrupted("nothing came".into()));
     let Ok(state) = lagging("Stable", &[]) else { unreachable!() };
@@ -337,4 +338,42 @@ fn an_unclean_election_was_forgotten_as_soon_as_its_leader_served() {
     scenario.alter_isr("t", &[1]);
     let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
     assert!(!why.summary.contains("UNCLEANLY") && texts(&why).contains("committed records may be LOST"), "{why:?}");
+}
+
+#[test]
+fn uncommitted_partitions_old_records_and_offsets_beyond_the_end_make_a_group_unhealthy() {
+    let mut scenario = Scenario::with_brokers(3);
+    create_group_topic(&mut scenario);
+    let uncommitted =
+        || Backlog { uncommitted: [(TopicPartition { topic: "t".into(), partition: 1 }, 40)].into(), overdue: 0 };
+    let unread = "40 records may be unread: no offset is committed for t-1";
+    for (state, backlog, expected) in [
+        (lagging("Empty", &[0]), uncommitted(), unread),
+        (lagging("Stable", &[]), uncommitted(), unread),
+        (lagging("Stable", &[9]), Backlog { overdue: 4, ..Default::default() }, "4 unread records are older than"),
+        (lagging("Stable", &[-2]), Backlog::default(), "committed offset 7 is beyond the end of t-0 (5)"),
+    ] {
+        let why = group_with_backlog(&scenario.scene(&[]), "g", Ok((state.unwrap(), backlog))).unwrap();
+        assert!(!why.healthy && why.summary.starts_with("lagging: ") && why.summary.contains(expected), "{why:?}");
+    }
+}
+
+#[test]
+fn a_partition_with_a_dead_follower_in_its_isr_is_not_healthy() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1, 2, 3]);
+    let why = partition(&scenario.scene(&[(3, Liveness::Down)]), "t", 0).unwrap();
+    assert!(!why.healthy && why.summary.ends_with("broker 3 down, and it is still in the ISR"), "{why:?}");
+}
+
+#[test]
+fn group_member_and_client_ids_are_escaped() {
+    let mut scenario = Scenario::with_brokers(3);
+    create_group_topic(&mut scenario);
+    let mut state = lagging("Stable", &[0]).unwrap();
+    let member = DescribedGroupMember { member_id: "m\n".into(), client_id: "c\x1b".into(), ..Default::default() };
+    state.described.members.push(member);
+    let why = group(&scenario.scene(&[]), "g\r", Ok(state)).unwrap();
+    assert_eq!(why.subject, r"group g\r");
+    assert_eq!(texts(&why), r"member m\n of client c\u001b at ");
 }

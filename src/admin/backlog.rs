@@ -1,0 +1,84 @@
+//! What a group's lag does not show: records in partitions without a committed offset, and records
+//! that have been waiting for a long time.
+
+use super::kafka::Kafka;
+use super::positions::{Positions, offsets_at};
+use crate::client::{ClientError, EARLIEST, LATEST, now_ms};
+use rookery_protocol::messages::data::ConsumerProtocolAssignment;
+use rookery_protocol::messages::describe_groups::DescribedGroup;
+use rookery_raft::ids::TopicPartition;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The age from which an uncommitted record is overdue: Kafka's default `max.poll.interval.ms`.
+pub const OVERDUE_MINUTES: i64 = 5;
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// The unread records of the topics that a group is assigned or has committed offsets for.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// The record count of each non-empty partition without a committed offset.
+    pub uncommitted: BTreeMap<TopicPartition, i64>,
+    /// The number of records after a committed offset that are older than [`OVERDUE_MINUTES`].
+    pub overdue: i64,
+}
+
+impl Backlog {
+    /// Requests offsets from the leaders; fails if one of them is unavailable.
+    pub async fn fetch(kafka: &Kafka, group: &DescribedGroup, positions: &Positions) -> Result<Self, ClientError> {
+        let mut names = assigned_topics(group);
+        names.extend(positions.keys().map(|id| id.topic.to_string()));
+        let image = kafka.image();
+        let mut partitions = Vec::new();
+        for topic in names.iter().filter_map(|name| image.topics.by_name(name)) {
+            partitions
+                .extend(topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }));
+        }
+        let uncommitted: Vec<_> = partitions.iter().filter(|id| !positions.contains_key(id)).collect();
+        let lagging: Vec<_> = positions.iter().filter(|(_, position)| position.lag() > 0).map(|(id, _)| id).collect();
+        let (starts, ends, first_recent) = tokio::try_join!(
+            offsets_at(kafka, partitions.iter(), EARLIEST),
+            offsets_at(kafka, uncommitted.into_iter(), LATEST),
+            offsets_at(kafka, lagging.into_iter(), now_ms() - OVERDUE_MINUTES * 60_000),
+        )?;
+        Ok(Self::of(positions, &starts, ends, &first_recent))
+    }
+
+    /// `first_recent` holds the first offset that is not overdue, or -1 if all are.
+    fn of(positions: &Positions, starts: &Offsets, uncommitted_ends: Offsets, first_recent: &Offsets) -> Self {
+        let start = |id: &TopicPartition| starts.get(id).copied().unwrap_or_default();
+        let mut uncommitted = uncommitted_ends;
+        uncommitted.iter_mut().for_each(|(id, end)| *end = end.saturating_sub(start(id)));
+        uncommitted.retain(|_, records| *records > 0);
+        let overdue = positions.iter().filter_map(|(id, position)| {
+            let recent = *first_recent.get(id)?;
+            let until = if recent < 0 { position.end } else { recent.min(position.end) };
+            Some(until.saturating_sub(position.committed.max(start(id))).max(0))
+        });
+        Self { uncommitted, overdue: overdue.fold(0, i64::saturating_add) }
+    }
+}
+
+fn assigned_topics(group: &DescribedGroup) -> BTreeSet<String> {
+    let consumers = group.members.iter().filter(|_| group.protocol_type == "consumer");
+    let assignments =
+        consumers.filter_map(|m| ConsumerProtocolAssignment::from_bytes(m.member_assignment.clone()).ok());
+    assignments.flat_map(|assignment| assignment.assigned_partitions).map(|topic| topic.topic.to_string()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::positions::Position;
+
+    #[test]
+    fn deleted_and_recent_records_are_not_counted() {
+        let id = |partition| TopicPartition { topic: "t".into(), partition };
+        let offsets = |pairs: &[(i32, i64)]| -> Offsets { pairs.iter().map(|(p, at)| (id(*p), *at)).collect() };
+        let positions = (0..4).map(|p| (id(p), Position { committed: 10, end: 110 })).collect();
+        let starts = offsets(&[(3, 110), (4, 20), (5, 50)]);
+        let first_recent = offsets(&[(0, 4), (1, 13), (2, -1), (3, -1)]);
+        let backlog = Backlog::of(&positions, &starts, offsets(&[(4, 50), (5, 50)]), &first_recent);
+        assert_eq!(backlog, Backlog { uncommitted: offsets(&[(4, 30)]), overdue: 3 + 100 });
+    }
+}

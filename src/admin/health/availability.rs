@@ -1,0 +1,127 @@
+//! Checks for what has failed already.
+
+use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
+use super::{HealthCheck, list};
+use crate::admin::why::{Scene, broker_troubles, regain_vote};
+use crate::broker::VoterState;
+use rookery_raft::ids::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The readiness and the warnings of the responding node.
+pub fn node(id: NodeId, not_ready: &[String], warnings: &[String]) -> HealthCheck {
+    let details = [not_ready, warnings].concat().join("; ");
+    match (not_ready, warnings) {
+        ([], []) => HealthCheck::new("node", Healthy, format!("node {id} is ready")),
+        ([], _) => HealthCheck::new("node", AtRisk, format!("node {id} warns: {details}")),
+        _ => HealthCheck::new("node", Degraded, format!("node {id} is not ready: {details}")),
+    }
+}
+
+pub fn voters(scene: &Scene, lagging: &[NodeId]) -> HealthCheck {
+    let in_state = |wanted: VoterState| -> Vec<NodeId> {
+        scene.voters.iter().filter(|(_, state)| **state == wanted).map(|(id, _)| *id).collect()
+    };
+    let voting = in_state(VoterState::Votes);
+    let unreachable = in_state(VoterState::Unreachable);
+    let without_vote = in_state(VoterState::NoVote);
+    let lagging: Vec<NodeId> = voting.iter().copied().filter(|id| lagging.contains(id)).collect();
+    let is_formed = scene.image.cluster.formation().is_some();
+    let (status, summary) = match () {
+        () if !is_formed => (Unavailable, "this node has no cluster metadata yet"),
+        () if scene.has_lost_majority() => (Unavailable, "no majority"),
+        () if scene.controller.is_none() => (Unavailable, "no active controller"),
+        () if voting.len() < scene.voters.len() || !lagging.is_empty() => (Degraded, "a majority"),
+        () => return HealthCheck::new("voters", Healthy, "all of them vote"),
+    };
+    let mut found = vec![format!("{summary}: {} of {} vote", voting.len(), scene.voters.len())];
+    let mut repairs = Vec::new();
+    if !unreachable.is_empty() {
+        found.push(format!("unreachable: {}", list(&unreachable)));
+        repairs.push("start the unreachable voters, or restore the network to them".to_owned());
+    }
+    if is_formed && !without_vote.is_empty() {
+        found.push(format!("without a vote: {}", list(&without_vote)));
+        repairs.extend(without_vote.into_iter().map(regain_vote));
+    }
+    if !lagging.is_empty() {
+        found.push(format!("behind the controller's log: {}", list(&lagging)));
+    }
+    if repairs.is_empty() {
+        repairs.push("run `rookery health` against each voter".to_owned());
+    }
+    HealthCheck::new("voters", status, found.join("; ")).with_repair(repairs.join("; "))
+}
+
+pub fn brokers(scene: &Scene) -> HealthCheck {
+    let all: Vec<NodeId> = scene.image.cluster.brokers().map(|broker| broker.id()).collect();
+    if all.is_empty() {
+        return HealthCheck::new("brokers", Unavailable, "no broker is registered");
+    }
+    let failed: Vec<NodeId> = all.iter().copied().filter(|id| !broker_troubles(scene, *id).is_empty()).collect();
+    let Some(first) = failed.first() else {
+        return HealthCheck::new("brokers", Healthy, format!("{0} of {0} in service", all.len()));
+    };
+    let serving = all.len() - failed.len();
+    let found = format!("{serving} of {} in service; down or impaired: {}", all.len(), list(&failed));
+    HealthCheck::new("brokers", if serving == 0 { Unavailable } else { Degraded }, found)
+        .with_repair(format!("`rookery why broker {first}` shows the cause"))
+}
+
+/// What is wrong with a partition, worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    NoLeader,
+    LeaderFails,
+    BelowMinIsr,
+    UnderReplicated,
+}
+
+impl Fault {
+    fn describe(self) -> &'static str {
+        match self {
+            Fault::NoLeader => "have no leader",
+            Fault::LeaderFails => "have a leader that is unreachable or refuses writes",
+            Fault::BelowMinIsr => "are below min.insync.replicas and refuse acks=all",
+            Fault::UnderReplicated => "are under-replicated",
+        }
+    }
+}
+
+pub fn partitions(scene: &Scene) -> HealthCheck {
+    let image = &scene.image;
+    let brokers = || image.cluster.brokers().map(|broker| broker.id());
+    // Until a controller fences them, dead brokers stay leaders and ISR members in the metadata.
+    let unreachable: BTreeSet<NodeId> = brokers().filter(|id| scene.is_unreachable(*id)).collect();
+    let bad_disks: BTreeSet<NodeId> = brokers().filter(|id| scene.bad_disk(*id).is_some()).collect();
+    let mut total = 0;
+    let mut faults: BTreeMap<Fault, Vec<(&str, i32)>> = BTreeMap::new();
+    for topic in image.topics.iter_by_name() {
+        for (number, p) in topic.iter() {
+            total += 1;
+            let in_sync = p.isr.iter().filter(|id| !unreachable.contains(id)).count();
+            let fault = match () {
+                () if !p.has_leader() => Fault::NoLeader,
+                () if unreachable.contains(&p.leader) || bad_disks.contains(&p.leader) => Fault::LeaderFails,
+                () if scene.unconfirmed(p).is_some() => Fault::LeaderFails,
+                () if in_sync < image.min_isr(&topic.name, p.replication_factor()) => Fault::BelowMinIsr,
+                () if in_sync < p.replication_factor() => Fault::UnderReplicated,
+                () => continue,
+            };
+            faults.entry(fault).or_default().push((&topic.name, number));
+        }
+    }
+    let Some((topic, number)) = faults.values().flatten().next() else {
+        return match scene.undecidable() {
+            None => HealthCheck::new("partitions", Healthy, format!("all {total} are in sync")),
+            Some(_) => HealthCheck::new("partitions", Degraded, "state unknown without an active controller"),
+        };
+    };
+    let status = if faults.keys().all(|fault| *fault == Fault::UnderReplicated) { Degraded } else { Unavailable };
+    let counts: Vec<String> =
+        faults.iter().map(|(fault, affected)| format!("{} of {total} {}", affected.len(), fault.describe())).collect();
+    let topics: BTreeSet<&str> = faults.values().flatten().map(|(topic, _)| *topic).collect();
+    let topics = Vec::from_iter(topics);
+    HealthCheck::new("partitions", status, format!("{}: {}", counts.join(", "), list(&topics)))
+        .with_repair(format!("`rookery why partition {topic} {number}` shows the cause"))
+        .with_topics(&topics)
+}

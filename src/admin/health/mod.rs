@@ -1,0 +1,119 @@
+//! Cluster-wide health: `GET /admin/v1/health`, behind `rookery health --cluster` and `doctor`.
+//!
+//! The checks are pure functions of a [`Scene`]. [`availability`] reports what has failed, and
+//! [`tolerance`] what would not survive the loss of one node. No check needs a controller.
+
+mod availability;
+mod tolerance;
+
+use super::Api;
+use super::why::Scene;
+use axum::Json;
+use axum::extract::State;
+use rookery_raft::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use std::fmt::Display;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// Maximum number of names in one sentence or command.
+const NAMED_MAX: usize = 10;
+/// Maximum length of [`HealthCheck::topics`].
+const TOPICS_MAX: usize = 1000;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default().routes(routes!(cluster_health))
+}
+
+/// The result of a check, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HealthStatus {
+    /// Everything works and survives the loss of any one node.
+    Healthy,
+    /// Everything works, but something would not survive a failure.
+    AtRisk,
+    /// A node or replica has failed; all partitions still accept reads and writes.
+    Degraded,
+    /// Some reads, writes or metadata changes fail.
+    Unavailable,
+}
+
+/// One aspect of the cluster's health.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct HealthCheck {
+    /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`
+    /// or `min ISR`.
+    pub name: String,
+    /// The result.
+    pub status: HealthStatus,
+    /// What the check found.
+    pub found: String,
+    /// How to repair it.
+    pub repair: Option<String>,
+    /// The affected topics, at most 1000.
+    pub topics: Vec<String>,
+}
+
+impl HealthCheck {
+    fn new(name: &str, status: HealthStatus, found: impl Into<String>) -> Self {
+        Self { name: name.to_owned(), status, found: found.into(), repair: None, topics: Vec::new() }
+    }
+
+    fn with_repair(self, repair: impl Into<String>) -> Self {
+        Self { repair: Some(repair.into()), ..self }
+    }
+
+    fn with_topics(self, topics: &[&str]) -> Self {
+        Self { topics: topics.iter().take(TOPICS_MAX).map(|topic| (*topic).to_owned()).collect(), ..self }
+    }
+}
+
+/// The health of the cluster as one node sees it.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ClusterHealth {
+    /// The worst status among the checks.
+    pub status: HealthStatus,
+    /// The node that ran the checks.
+    pub node_id: i32,
+    /// All checks, including those that passed.
+    pub checks: Vec<HealthCheck>,
+}
+
+impl ClusterHealth {
+    fn of(scene: &Scene, node: HealthCheck, lagging_voters: &[NodeId]) -> Self {
+        let mut checks = vec![
+            node,
+            availability::voters(scene, lagging_voters),
+            availability::brokers(scene),
+            availability::partitions(scene),
+        ];
+        // A node without metadata would pass these checks for lack of topics.
+        if scene.image.cluster.formation().is_some() {
+            checks.extend(tolerance::checks(scene));
+        }
+        let status = checks.iter().map(|check| check.status).fold(HealthStatus::Healthy, Ord::max);
+        Self { status, node_id: scene.node.0, checks }
+    }
+}
+
+/// Get the health of the cluster: what has failed, and what would not survive a failure
+#[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
+async fn cluster_health(State(api): State<Api>) -> Json<ClusterHealth> {
+    let scene = api.view.scene().await;
+    let node = availability::node(scene.node, &api.view.not_ready(), &api.view.warnings());
+    Json(ClusterHealth::of(&scene, node, &api.view.lagging_voters()))
+}
+
+/// The first [`NAMED_MAX`] items and the number of the others.
+fn list(items: &[impl Display]) -> String {
+    let named = items.iter().take(NAMED_MAX).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    match items.len().saturating_sub(NAMED_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
+use super::*;
+use crate::admin::scenario::Scenario;
+use crate::admin::why;
+use crate::broker::VoterState;
+use crate::gossip::Liveness;
+use rookery_raft::controller::{ControllerRequest, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::{Cause, Finding, MetadataRecord, Observation, Provenance};
+use std::collections::BTreeMap;
+
+fn health(scene: &Scene) -> ClusterHealth {
+    ClusterHealth::of(scene, availability::node(scene.node, &[], &[]), &[])
+}
+
+fn check(scene: &Scene, name: &str) -> HealthCheck {
+    health(scene).checks.into_iter().find(|check| check.name == name).unwrap()
+}
+
+fn repair(scene: &Scene, name: &str) -> String {
+    check(scene, name).repair.unwrap()
+}
+
+#[test]
+fn health_worsens_with_each_lost_broker() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1, 2, 3]);
+    assert_eq!(health(&scenario.scene(&[])).status, Healthy);
+    for (id, status, found) in [
+        (3, Degraded, "1 of 1 are under-replicated: t"),
+        (2, Unavailable, "1 of 1 are below min.insync.replicas and refuse acks=all: t"),
+        (1, Unavailable, "1 of 1 have no leader: t"),
+    ] {
+        scenario.kill(id);
+        let scene = scenario.scene(&[]);
+        assert_eq!(health(&scene).status, status);
+        assert_eq!(check(&scene, "partitions").found, found);
+        assert!(repair(&scene, "brokers").starts_with(&format!("`rookery why broker {id}`")));
+    }
+}
+
+#[test]
+fn dead_brokers_count_as_down_before_they_are_fenced() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1, 2, 3]);
+    assert_eq!(check(&scenario.scene(&[(3, Liveness::Down)]), "partitions").status, Degraded);
+    let mut scene = scenario.scene(&[]);
+    scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::Unreachable)));
+    assert_eq!(check(&scene, "voters").found, "no majority: 1 of 3 vote; unreachable: 2, 3");
+    assert_eq!(check(&scene, "brokers").found, "1 of 3 in service; down or impaired: 2, 3");
+    assert_eq!(check(&scene, "partitions").status, Unavailable);
+}
+
+#[test]
+fn voters_that_respond_also_need_a_controller_a_vote_and_a_current_log() {
+    let mut scene = Scenario::with_brokers(3).scene(&[]);
+    assert_eq!(availability::voters(&scene, &[NodeId(2)]).status, Degraded);
+    assert_eq!(health(&Scene { controller: None, ..scene.clone() }).status, Unavailable);
+    assert_eq!(health(&Scene { image: MetadataImage::empty(), ..scene.clone() }).status, Unavailable);
+    scene.voters.insert(NodeId(3), VoterState::NoVote);
+    assert_eq!(health(&scene).status, Degraded);
+    assert_eq!(check(&scene, "quorum size").found, "2 of 3 voters are up; none can be lost");
+    let repair = repair(&scene, "voters");
+    assert!(repair.contains("`rookery quorum add 3`") && repair.contains("rejoins by itself"), "{repair}");
+}
+
+#[test]
+fn a_partition_whose_leader_has_a_full_disk_is_not_healthy() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[2]);
+    let epoch = scenario.image.cluster.broker(NodeId(2)).unwrap().epoch();
+    scenario.replay(&[
+        MetadataRecord::Provenance(Provenance { controller: NodeId(1), term: 1, unix_ms: 0, cause: Cause::Observed }),
+        MetadataRecord::Observation(Observation { broker: NodeId(2), epoch, finding: Finding::DiskFull, count: 1 }),
+    ]);
+    let scene = scenario.scene(&[]);
+    assert_eq!(check(&scene, "partitions").status, Unavailable);
+    let why = why::partition(&scene, "t", 0).unwrap();
+    assert!(!why.healthy && why.summary.contains("has a full disk"), "{why:?}");
+}
+
+#[test]
+fn a_cluster_grown_from_one_node_names_each_single_point_of_failure() {
+    let mut scenario = Scenario::with_brokers(1);
+    scenario.create("t", &[1]);
+    scenario.ask(ControllerRequest::EnsureInternalTopic(EnsureInternalTopicRequest {
+        name: "__consumer_offsets".into(),
+        partitions: 2,
+        replication_factor: 1,
+        configs: BTreeMap::new(),
+    }));
+    let alone = scenario.scene(&[]);
+    let raise = "`rookery reassign replication-factor 3 --topic t`";
+    assert_eq!(repair(&alone, "replication"), format!("start 2 more brokers, then {raise}"));
+    assert_eq!(repair(&alone, "quorum size"), "`rookery quorum add ID` for 2 more nodes with the controller role");
+    assert_eq!(check(&alone, "internal topics").topics, ["__consumer_offsets"]);
+    scenario.start(2);
+    scenario.start(3);
+    let grown = Scene { voters: alone.voters, ..scenario.scene(&[]) };
+    assert_eq!(health(&grown).status, AtRisk);
+    assert_eq!(repair(&grown, "replication"), raise);
+    assert_eq!(repair(&grown, "quorum size"), "`rookery quorum add 2`, then `rookery quorum add 3`");
+    assert_eq!(check(&Scenario::with_brokers(2).scene(&[]), "quorum size").status, AtRisk);
+}
+
+#[test]
+fn a_topic_that_needs_every_replica_gets_more_replicas_or_a_lower_min_isr() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("pair", &[1, 2]);
+    scenario.create("safe", &[1, 2, 3]);
+    let strict = NewTopic {
+        name: "strict".into(),
+        partitions: 1,
+        replication_factor: 3,
+        assignments: BTreeMap::new(),
+        configs: BTreeMap::from([("min.insync.replicas".into(), String::from("3").into())]),
+    };
+    scenario.ask(ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![strict], validate_only: false }));
+    let found = check(&scenario.scene(&[]), "min ISR");
+    assert_eq!(found.status, AtRisk);
+    assert_eq!(found.topics, ["pair", "strict"]);
+    assert_eq!(
+        found.repair.unwrap(),
+        "`rookery reassign replication-factor 3 --topic pair`, `rookery config set topic strict min.insync.replicas=2`"
+    );
+}
+
+#[test]
+fn many_topics_are_counted_and_repaired_with_one_command() {
+    let mut scenario = Scenario::with_brokers(3);
+    (0..12).for_each(|n| scenario.create(&format!("t{n:02}"), &[1]));
+    let found = check(&scenario.scene(&[]), "replication");
+    assert!(found.found.ends_with("t09 and 2 more") && found.topics.len() == 12, "{found:?}");
+    assert_eq!(found.repair.unwrap(), "`rookery reassign replication-factor 3`");
+}
+
+#[test]
+fn the_responding_nodes_own_problems_count() {
+    let problem = ["a disk hangs".to_owned()];
+    assert_eq!(availability::node(NodeId(1), &[], &problem).status, AtRisk);
+    assert_eq!(availability::node(NodeId(1), &problem, &[]).status, Degraded);
+}

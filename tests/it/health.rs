@@ -1,0 +1,103 @@
+//! Status commands report what has failed and what would not survive a failure.
+
+use crate::harness::{Cluster, Role, rookery};
+use serde_json::{Value, json};
+use std::fs;
+
+/// Runs a command against a node's admin API; returns its exit code and its output.
+fn run(cluster: &Cluster, node: usize, args: &[&str]) -> (i32, String) {
+    let http = format!("127.0.0.1:{}", cluster.nodes[node].http);
+    let output = rookery(&[args, &["--http", &http]].concat(), "");
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// Repeats a command until it exits with `code` and prints `part`: probes can time out under load.
+fn expect(cluster: &Cluster, node: usize, args: &[&str], code: i32, part: &str) -> String {
+    cluster.until(&format!("{args:?} on node {} exits with {code} and prints {part:?}", node + 1), || {
+        let (exit, printed) = run(cluster, node, args);
+        (exit == code && printed.contains(part)).then_some(printed)
+    })
+}
+
+fn wait_for_log(cluster: &Cluster, node: usize, level: &str, part: &str) {
+    cluster.until(&format!("node {} logs {part:?}", node + 1), || {
+        let log = fs::read_to_string(cluster.log(node)).unwrap();
+        log.lines().any(|line| line.contains(level) && line.contains(part)).then_some(())
+    });
+}
+
+#[test]
+fn every_survivor_reports_the_loss_of_the_quorum_and_its_return() {
+    const HEALTH: [&str; 2] = ["health", "--cluster"];
+    const CONTROLLER: usize = 0;
+    const BROKER: usize = 3;
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Both, Role::Both, Role::Broker, Role::Broker]);
+    cluster.launch_all();
+    cluster.rookery(&["topic", "create", "t", "--partitions", "4", "--replication-factor", "3"], "");
+    expect(&cluster, BROKER, &["health", "--cluster", "--fail-on", "at-risk"], 0, "healthy\n");
+
+    cluster.kill(1);
+    expect(&cluster, BROKER, &HEALTH, 1, "the cluster is degraded");
+    expect(&cluster, BROKER, &["health", "--cluster", "--fail-on", "unavailable"], 0, "degraded\n");
+    expect(&cluster, BROKER, &["health"], 0, "ready");
+    expect(&cluster, BROKER, &["quorum", "status"], 0, "unreachable: 2");
+    assert_eq!(run(&cluster, 1, &HEALTH).0, 4);
+
+    cluster.kill(2);
+    cluster.kill(4);
+    for survivor in [CONTROLLER, BROKER] {
+        let (_, printed) = run(&cluster, survivor, &["cluster"]);
+        for dead in ["2", "3", "5"] {
+            let row = printed.lines().find(|line| line.split_whitespace().next() == Some(dead)).unwrap();
+            assert!(!row.contains("in service") && !row.contains("alive"), "{printed}");
+        }
+        assert!(printed.contains("(last known"), "{printed}");
+        let printed = expect(&cluster, survivor, &["quorum", "status"], 4, "1 of 3: 1; NO MAJORITY");
+        assert!(printed.contains("unreachable: 2 3"), "{printed}");
+        expect(&cluster, survivor, &["quorum", "status", "--output", "json"], 4, "\"leader\": null");
+        expect(&cluster, survivor, &HEALTH, 1, "the cluster is unavailable");
+    }
+    for survivor in [CONTROLLER, BROKER] {
+        wait_for_log(&cluster, survivor, "WARN", "the metadata quorum is unavailable");
+        cluster.wait_for_reason(survivor, "no active controller");
+    }
+    assert_eq!(cluster.controller(BROKER), None);
+
+    [1, 2, 4].into_iter().for_each(|node| cluster.launch(node));
+    for survivor in [CONTROLLER, BROKER] {
+        wait_for_log(&cluster, survivor, "INFO", "the metadata quorum is available again");
+        expect(&cluster, survivor, &HEALTH, 0, "healthy\n");
+    }
+    // Without a terminal there is no prompt.
+    expect(&cluster, BROKER, &["quorum", "remove", "3"], 0, "removing node 3 leaves 2 of 3 voters");
+    expect(&cluster, BROKER, &HEALTH, 0, "to repair: `rookery quorum add 3`");
+}
+
+#[test]
+fn a_single_node_reports_its_risks_and_a_partition_that_a_group_never_read() {
+    let cluster = Cluster::start(1);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "2"], "");
+    for partition in [0, 1] {
+        cluster.until("a record is written", || (cluster.produce_once(0, "t", partition) == "NONE").then_some(()));
+    }
+    cluster.until("an offset is committed", || (cluster.commit_offset(0, "t", 1) == "NONE").then_some(()));
+    let printed = expect(&cluster, 0, &["why", "group", "g"], 0, "no offset is committed for t-1");
+    assert!(printed.starts_with("group g: lagging: "), "{printed}");
+    cluster.rookery(&["group", "reset", "g", "t", "--to", "latest"], "");
+    expect(&cluster, 0, &["why", "group", "g"], 0, "well: it has no members, and has no unread records");
+
+    expect(&cluster, 0, &["health", "--cluster"], 0, "at risk\n");
+    expect(&cluster, 0, &["health", "--cluster", "--fail-on", "at-risk"], 1, "the cluster is at risk");
+    let data = tempfile::tempdir().unwrap();
+    let doctor = ["doctor", "--data-dir", data.path().to_str().unwrap(), "--output", "json"];
+    let findings: Vec<Value> = serde_json::from_str(&expect(&cluster, 0, &doctor, 0, "replication")).unwrap();
+    for (what, command) in [
+        ("quorum size", "`rookery quorum add ID`"),
+        ("internal topics", "--topic __consumer_offsets`"),
+        ("replication", "`rookery reassign replication-factor 3 --topic t`"),
+    ] {
+        let finding = findings.iter().find(|finding| finding["what"] == what).unwrap();
+        assert_eq!(finding["verdict"], json!("warning"));
+        assert!(finding["found"].as_str().unwrap().contains(command), "{finding}");
+    }
+}
