@@ -25,7 +25,7 @@
 //! | 1 | [`client`] | a small Kafka client, for the command line and the admin API |
 //! | 0 | [`telemetry`], [`config`], [`memory`] | the process's own log and metrics; settings; bytes counted against a budget |
 //! | 0 | [`state_budget`] | limits on the memory of groups, offsets and producer ids |
-//! | 0 | [`text`] | escapes text from clients for terminals and logs |
+//! | 0 | [`text`], `encoding` | escapes text from clients for terminals and logs; byte-order marks |
 //! | 0 | `rookery-raft` | metadata: records, image, delta, controller, quorum |
 //! | 0 | `rookery-protocol` | the Kafka wire: codec, messages, record batches, compression |
 //!
@@ -53,6 +53,7 @@ pub mod client;
 mod compatibility;
 pub mod config;
 pub mod coordinator;
+mod encoding;
 pub mod gossip;
 pub mod handlers;
 pub mod memory;

@@ -9,10 +9,11 @@
 
 use super::Problem;
 use super::memory::{BODY_COST, Held, Memory};
+use crate::encoding::bom_length;
 use crate::storage::open_files::ListenerShares;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
@@ -62,14 +63,17 @@ pub async fn whole_body(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    if request.uri().path().ends_with("/records") {
+    // The method matters: a topic may be named `records`.
+    if request.method() == Method::POST && request.uri().path().ends_with("/records") {
         return Ok(next.run(request).await);
     }
     let ((head, body), mut held) = (request.into_parts(), memory.hold());
-    let whole = timeout(bounds.body_time, gather(body, &mut held)).await.map_err(|_| {
+    let mut whole = timeout(bounds.body_time, gather(body, &mut held)).await.map_err(|_| {
         let detail = format!("the body of the request has not come within {:?}", bounds.body_time);
         Problem::new(StatusCode::REQUEST_TIMEOUT, detail)
     })??;
+    // RFC 8259, section 8.1: a JSON parser may ignore a byte-order mark.
+    whole.drain(..bom_length(&whole)?);
     Ok(next.run(Request::from_parts(head, Body::from(whole))).await)
 }
 

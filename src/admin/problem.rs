@@ -4,6 +4,7 @@
 //! API read them: the first is the HTTP status, or a longer number that begins with it.
 
 use crate::client::ClientError;
+use crate::encoding::WideEncoding;
 use axum::extract::Request;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -146,6 +147,12 @@ pub(super) async fn as_accepted(request: Request, next: Next) -> Response {
 impl From<JsonRejection> for Problem {
     fn from(rejection: JsonRejection) -> Self {
         Self::new(rejection.status(), rejection.body_text())
+    }
+}
+
+impl From<WideEncoding> for Problem {
+    fn from(error: WideEncoding) -> Self {
+        Self::bad_request(error.to_string())
     }
 }
 

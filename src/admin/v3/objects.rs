@@ -4,6 +4,7 @@
 //! hurt the next one.
 
 use super::super::Problem;
+use crate::encoding::{bom_length, is_partial_bom};
 use axum::http::StatusCode;
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -37,8 +38,18 @@ impl Objects {
     /// The length of the next object, once all of it is there.
     pub fn ready(&mut self) -> Result<Option<usize>, Problem> {
         if self.seen == 0 {
-            let space = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
-            self.buffer.advance(space);
+            // Concatenated files have a byte-order mark before any of their objects.
+            loop {
+                let space = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
+                self.buffer.advance(space);
+                if is_partial_bom(&self.buffer) {
+                    return Ok(None);
+                }
+                match bom_length(&self.buffer)? {
+                    0 => break,
+                    length => self.buffer.advance(length),
+                }
+            }
             if self.buffer.first().is_some_and(|byte| *byte != b'{') {
                 return Err(Problem::bad_request(
                     "a record is a JSON object; several follow each other without commas",
@@ -91,7 +102,7 @@ mod tests {
     #[test]
     fn objects_are_the_same_however_the_stream_is_cut() {
         let whole = ["{}", r#"{"a":"}{\"\\"}"#, r#"{"b":{"c":[{}]}}"#, "{nonsense}"];
-        let stream = format!(" {}\r\n{}{}\n{} ", whole[0], whole[1], whole[2], whole[3]);
+        let stream = format!("\u{feff} {}\r\n{}{}\n\u{feff}{} ", whole[0], whole[1], whole[2], whole[3]);
         for step in 1..=stream.len() {
             let mut objects = Objects::new(20);
             let mut found = Vec::new();

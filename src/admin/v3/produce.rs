@@ -20,7 +20,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
-use utoipa::ToSchema;
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -36,7 +37,7 @@ const ROUND_BYTES: usize = 512 << 10;
 const ROUND_RECORDS: usize = 1000;
 
 /// What became of a record.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
 struct ProduceResponse {
     /// 200 if it is written, else what went wrong, as in a problem document.
     error_code: u32,
@@ -44,6 +45,28 @@ struct ProduceResponse {
     message: Option<String>,
     #[serde(flatten)]
     written: Option<WrittenRecord>,
+}
+
+/// The derived schema would require the flattened fields, which a rejected record lacks.
+impl PartialSchema for ProduceResponse {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = WrittenRecord::schema();
+        if let RefOr::T(Schema::Object(object)) = &mut schema {
+            let description = "The result for one record. If `error_code` is 200, the other fields describe the \
+                               written record. Otherwise there is only `message`, as in a problem document.";
+            object.description = Some(description.to_owned());
+            object.properties.insert("error_code".to_owned(), u32::schema());
+            object.properties.insert("message".to_owned(), String::schema());
+            object.required = vec!["error_code".to_owned()];
+        }
+        schema
+    }
+}
+
+impl ToSchema for ProduceResponse {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        WrittenRecord::schemas(schemas);
+    }
 }
 
 impl From<Result<WrittenRecord, Problem>> for ProduceResponse {

@@ -183,3 +183,38 @@ async fn a_record_that_cannot_be_read_is_answered_in_its_turn() {
         assert!(answer["message"].as_str().unwrap().contains(part), "{part}: {answer}");
     }
 }
+
+#[tokio::test]
+async fn the_schema_describes_a_rejected_record() {
+    let (scenario, base) = cluster(&["orders"]);
+    let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
+    let response = ask_of(fake, &post_of(&format!("{base}/topics/orders/records"), JSON, r#"{"key":7}"#)).await;
+    let rejected: Value = serde_json::from_str(response.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
+    let document = get(&scenario, "/openapi.json").await;
+    let schema = &document["components"]["schemas"]["ProduceResponse"];
+    assert_eq!(schema["required"], json!(["error_code"]));
+    assert_eq!(rejected.as_object().unwrap().keys().collect::<Vec<_>>(), ["error_code", "message"]);
+    for (field, kind) in [("error_code", "integer"), ("message", "string"), ("offset", "integer")] {
+        assert_eq!(schema["properties"][field]["type"], kind, "{schema}");
+    }
+}
+
+#[tokio::test]
+async fn every_route_with_a_body_ignores_a_byte_order_mark() {
+    let (scenario, base) = cluster(&["records"]);
+    let document = get(&scenario, "/openapi.json").await;
+    let mut routes = 0;
+    for (path, item) in document["paths"].as_object().unwrap() {
+        let path = path.replace("/v3/clusters/{cluster_id}", &base).replace("{topic_name}", "records");
+        let path = path.split('/').map(|s| if s.starts_with('{') { "2" } else { s }).collect::<Vec<_>>().join("/");
+        for method in ["post", "put", "patch"].into_iter().filter(|method| item[method]["requestBody"].is_object()) {
+            // Truncated JSON: the error shows that the parser got past the mark, and nothing runs.
+            let request = post_of(&path, JSON, "\u{feff}{").replacen("POST", &method.to_uppercase(), 1);
+            let response = ask_of(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
+            let is_parsed = response.contains("EOF while parsing an object") || response.contains("inside a record");
+            assert!(is_parsed, "{method} {path}: {response}");
+            routes += 1;
+        }
+    }
+    assert!(routes >= 15, "{routes}");
+}
