@@ -1,11 +1,13 @@
 //! What is measured when somebody asks for metrics, because it is in the metadata or in the replicas anyway.
 
 use super::view::View;
+use crate::admin::segment;
 use crate::broker::{LocalMetadata, Metadata};
 use crate::coordinator::group::{ListGroupsFilter, OffsetFetchRequest};
 use crate::replica::Role;
 use crate::state_budget::StateBudget;
 use crate::telemetry::catalogue::{Metric, ON_REQUEST};
+use crate::text::escape;
 use metrics::Gauge;
 use parking_lot::Mutex;
 use rookery_raft::ids::{NodeId, QuorumNodeId};
@@ -133,7 +135,7 @@ async fn add_committed_offsets(view: &View, lines: &mut Lines) {
             }
             for committed in topic.partitions.iter().filter(|committed| committed.offset >= 0) {
                 let partition = of_partition(&topic.name, committed.partition);
-                let labels = format!("{partition},group=\"{}\"", escaped(&group.group_id));
+                let labels = format!("{partition},{}", of_group(&group.group_id));
                 lines.add("rookery_group_committed_offset", &labels, committed.offset);
             }
         }
@@ -144,6 +146,14 @@ fn of_partition(topic: &str, partition: i32) -> String {
     format!("topic=\"{topic}\",partition=\"{partition}\"")
 }
 
+/// Prometheus's text format can quote a newline but no other control character. An id with one is
+/// escaped, and gets a second label so that it cannot collide with an id that spells the escape.
+fn of_group(id: &str) -> String {
+    let printable = id.split('\n').map(escape).collect::<Vec<_>>().join("\n");
+    let label = format!("group=\"{}\"", escaped(&printable));
+    if printable == id { label } else { format!("{label},group_encoded=\"{}\"", segment(id)) }
+}
+
 /// A label's value may hold anything but these.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
@@ -152,6 +162,13 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn group_labels_are_printable_and_distinct() {
+        assert_eq!(of_group("a\nb"), r#"group="a\nb""#);
+        assert_eq!(of_group(r"a\rb"), r#"group="a\\rb""#);
+        assert_eq!(of_group("a\rb"), r#"group="a\\rb",group_encoded="a%0Db""#);
+    }
 
     #[test]
     fn a_group_may_have_any_name() {

@@ -4,7 +4,9 @@
 //! and the text that `GET /metrics` answers. This room decides nothing and is imported by all.
 
 pub mod catalogue;
+mod escaping;
 
+use escaping::{EscapedFields, EscapedLine};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
@@ -53,12 +55,12 @@ pub fn init_log(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
     let builder = fmt().with_env_filter(parsed(filter)?).with_writer(std::io::stderr);
     let (replace, result) = match format {
         LogFormat::Json => {
-            let builder = builder.json().flatten_event(true).with_filter_reloading();
+            let builder = builder.json().flatten_event(true).map_event_format(EscapedLine).with_filter_reloading();
             (replacing(builder.reload_handle()), builder.try_init())
         }
         LogFormat::Text => {
             let color = std::io::IsTerminal::is_terminal(&std::io::stderr());
-            let builder = builder.with_ansi(color).with_filter_reloading();
+            let builder = builder.with_ansi(color).fmt_fields(EscapedFields).with_filter_reloading();
             (replacing(builder.reload_handle()), builder.try_init())
         }
     };

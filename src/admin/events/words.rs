@@ -1,5 +1,6 @@
 //! Events in plain words.
 
+use crate::text::escape;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::events::{
     Bounded, ConfigValue, DirectoryTransition, Event, Happening, PartitionChangeKind, PartitionTransition, TopicSize,
@@ -42,7 +43,7 @@ pub fn what(happening: &Happening) -> String {
         Happening::TopicsDeleted(topics) => format!("deleted {}", list(topics, ToString::to_string)),
         Happening::ConfigsChanged(configs) => list(configs, |config| {
             let (before, after) = (value(&config.before), value(&config.after));
-            format!("{} of {}: {before} → {after}", config.name, resource(&config.resource))
+            escape(&format!("{} of {}: {before} → {after}", config.name, resource(&config.resource))).into_owned()
         }),
         Happening::FeatureChanged { name, level } => format!("feature {name} is at level {level}"),
         Happening::SecurityChanged { rules, quotas, credentials } => {
