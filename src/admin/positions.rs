@@ -1,17 +1,14 @@
 //! How far a consumer group is: the offsets it has committed, as its coordinator has them, and where those partitions end, as their leaders say.
 
 use super::kafka::Kafka;
-use crate::client::{ClientError, LATEST, check};
+use crate::client::{ClientError, LATEST, check, groups};
 use futures_util::future::try_join_all;
 use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::ListOffsetsRequest;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use rookery_protocol::messages::offset_fetch::OffsetFetchRequestGroup;
-use rookery_protocol::messages::{ListOffsetsRequest, OffsetFetchRequest};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use std::collections::BTreeMap;
 
-/// Later versions of OffsetFetch go by topic id.
-const NAMED_TOPICS_VERSION_MAX: i16 = 9;
 /// What a transaction has not committed is not to be read yet.
 const READ_COMMITTED: i8 = 1;
 
@@ -36,33 +33,14 @@ pub type Positions = BTreeMap<TopicPartition, Position>;
 
 /// Where a group is; fails with the first partition whose leader does not tell its end.
 pub async fn positions(kafka: &Kafka, coordinator: NodeId, group: &str) -> Result<Positions, ClientError> {
-    let committed = committed(kafka, coordinator, group).await?;
+    let response = kafka.ask(coordinator, &groups::fetch_offsets(group), groups::NAMED_TOPICS_VERSION_MAX).await?;
+    let committed = groups::committed(response)?;
     let ends = offsets_at(kafka, committed.keys(), LATEST).await?;
     let position = |(id, committed)| {
         let end = *ends.get(&id)?;
         Some((id, Position { committed, end }))
     };
     Ok(committed.into_iter().filter_map(position).collect())
-}
-
-async fn committed(
-    kafka: &Kafka,
-    coordinator: NodeId,
-    group: &str,
-) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-    let asked = OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![asked], ..Default::default() };
-    let answer = kafka.ask(coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?;
-    let answer = answer.groups.into_iter().next().ok_or_else(|| ClientError::nothing_said_of("the group"))?;
-    check(answer.error_code, None)?;
-    let mut committed = BTreeMap::new();
-    for topic in answer.topics {
-        for p in topic.partitions.into_iter().filter(|p| p.committed_offset >= 0) {
-            check(p.error_code, None)?;
-            committed.insert(partition(&topic.name, p.partition_index), p.committed_offset);
-        }
-    }
-    Ok(committed)
 }
 
 /// The offsets of these partitions at a ListOffsets timestamp; deleted partitions are left out.

@@ -3,13 +3,14 @@
 
 use super::output::say;
 use super::tries::{NotThere, Tries};
-use crate::client::{ClientConfig, ClientError, Cluster, Silence};
+use crate::client::{ClientConfig, ClientError, Cluster, Silence, configs};
 use anyhow::{Context, Result, bail};
-use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::metadata::MetadataResponseTopic;
 use rookery_protocol::messages::{MetadataResponse, Request};
+use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,6 +100,13 @@ impl KafkaClient {
         Ok(partitions.filter(|p| p.leader_id >= 0).map(|p| (p.partition_index, p.leader_id)).collect())
     }
 
+    /// The value of one config of a topic; `None` if the broker has no such config.
+    pub async fn topic_config(&mut self, topic: &str, name: &str) -> Result<Option<SmolStr>> {
+        let resource = ConfigResource { kind: ConfigResourceType::Topic, name: topic.to_owned() };
+        let response = self.ask_any(&configs::describe(&resource, Some(name))).await?;
+        Ok(configs::described(response)?.pop().and_then(|config| config.value))
+    }
+
     /// What the cluster says of one topic.
     pub async fn topic(&mut self, name: &str) -> Result<MetadataResponseTopic, ClientError> {
         self.cluster.topic(name).await
@@ -125,11 +133,6 @@ fn led(topic: MetadataResponseTopic) -> Result<MetadataResponseTopic> {
         0 => Ok(topic),
         without => bail!("topic {name}: {without} of {} partitions have no leader", topic.partitions.len()),
     }
-}
-
-/// Bytes as people read them; what is no text is shown as such.
-pub fn shown(bytes: &Bytes) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(bytes)
 }
 
 #[cfg(test)]

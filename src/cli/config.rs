@@ -1,10 +1,13 @@
 //! `rookery config`: configs of topics, brokers and groups, as they are now and as they should be.
 
 use super::client::KafkaClient;
+use super::confirm::Confirm;
 use super::exit::WrongUsage;
 use super::output::{OutputArgument, say, table};
+use super::retention;
 use super::tries::NotThere;
 use crate::client::configs;
+use crate::text::escape;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use rookery_protocol::codec::SmolStr;
@@ -57,6 +60,8 @@ enum ConfigCommand {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
+        confirm: Confirm,
+        #[command(flatten)]
         output: OutputArgument,
     },
     /// Go back to what is so by default
@@ -66,6 +71,8 @@ enum ConfigCommand {
         /// The configs' names
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        #[command(flatten)]
+        confirm: Confirm,
         #[command(flatten)]
         output: OutputArgument,
     },
@@ -115,24 +122,24 @@ pub async fn run(arguments: ConfigArguments) -> Result<()> {
             let values: Vec<_> = found.iter().map(entry).collect();
             output.show(&values, || shown(&found, &owner.name))
         }
-        ConfigCommand::Set { owner, changes, dry_run, output } => {
+        ConfigCommand::Set { owner, changes, dry_run, confirm, output } => {
             let changes = changes.iter().map(|change| match change.split_once('=') {
                 Some((name, value)) => Ok((SmolStr::new(name), Some(SmolStr::new(value)))),
                 None => Err(WrongUsage(format!("{change}: expected NAME=VALUE, such as retention.ms=3600000"))),
             });
             let changes = changes.collect::<Result<Vec<_>, _>>()?;
             let names: Vec<SmolStr> = changes.iter().map(|(name, _)| name.clone()).collect();
-            change(&mut client, &owner, changes, dry_run, output).await?;
+            change(&mut client, &owner, changes, dry_run, confirm, output).await?;
             // The change is made, whether a hint can be given or not.
             tell_of_no_effect(&mut client, &owner, &names).await.or(Ok(()))
         }
-        ConfigCommand::Unset { owner, names, output } => {
+        ConfigCommand::Unset { owner, names, confirm, output } => {
             let known = described(&mut client, &owner).await?;
             if let Some(unknown) = names.iter().find(|name| !known.iter().any(|config| config.name == name.as_str())) {
                 return Err(NotThere(format!("{unknown} is not set, and no config that {} has", owner.name)).into());
             }
             let changes = names.iter().map(|name| (SmolStr::new(name), None)).collect();
-            change(&mut client, &owner, changes, false, output).await
+            change(&mut client, &owner, changes, false, confirm, output).await
         }
     }
 }
@@ -149,12 +156,12 @@ async fn tell_of_no_effect(client: &mut KafkaClient, owner: &Owner, names: &[Smo
 
 fn shown(configs: &[Config], owner: &str) -> String {
     if configs.is_empty() {
-        return format!("nothing is set for {owner}: --all shows what is so by default");
+        return format!("nothing is set for {}: --all shows what is so by default", escape(owner));
     }
     let mut table = table(["config", "value", "what it does"]);
     for config in configs {
         let value = if config.is_sensitive { "(secret)" } else { config.value.as_deref().unwrap_or("-") };
-        table.add_row([config.name.as_str(), value, config.documentation.as_deref().unwrap_or_default()]);
+        table.add_row([config.name.as_str(), value, config.documentation.as_deref().unwrap_or_default()].map(escape));
     }
     table.to_string()
 }
@@ -171,15 +178,55 @@ async fn change(
     owner: &Owner,
     changes: Vec<(SmolStr, Option<SmolStr>)>,
     dry_run: bool,
+    confirm: Confirm,
     output: OutputArgument,
 ) -> Result<()> {
     let resource = owner.resource()?;
     let entry =
         |(name, value): &(SmolStr, Option<SmolStr>)| json!({ "name": name.as_str(), "value": value.as_deref() });
     let changed: Vec<_> = changes.iter().map(entry).collect();
+    let losses = match losses(client, owner, &changes).await {
+        // A script's change does not depend on the preview.
+        Err(_) if !confirm.prompts() => Vec::new(),
+        losses => losses?,
+    };
+    if dry_run {
+        losses.iter().for_each(say);
+    } else if !losses.is_empty() {
+        confirm.ask(losses, "Apply the change?")?;
+    }
     let answer = ask_owner(client, &resource, &configs::alter(&resource, changes, dry_run)).await?;
     configs::altered(&answer).with_context(|| owner.name.clone())?;
     output.tell(&json!({ "kind": owner.kind, "name": owner.name, "dry_run": dry_run, "configs": changed }))
+}
+
+/// The records that retention would delete because of the changes.
+async fn losses(
+    client: &mut KafkaClient,
+    owner: &Owner,
+    changes: &[(SmolStr, Option<SmolStr>)],
+) -> Result<Vec<String>> {
+    if !changes.iter().any(|(name, value)| retention::loss(name, None, value.as_deref()).is_some()) {
+        return Ok(Vec::new());
+    }
+    // Kafka's `ConfigSource` of a value that is set on this resource.
+    let (own_source, scope) = match (owner.kind, owner.name.as_str()) {
+        (Kind::Topic, name) => (1, format!("topic {name}")),
+        (Kind::Broker, "all") => (3, "every topic without its own value".to_owned()),
+        (Kind::Broker, id) => (2, format!("every topic on broker {id} without its own value")),
+        (Kind::Group, _) => return Ok(Vec::new()),
+    };
+    let current = described(client, owner).await?;
+    let loss = |(name, value): &(SmolStr, Option<SmolStr>)| {
+        let config = current.iter().find(|config| config.name == *name);
+        let new = match value {
+            Some(value) => Some(value.to_string()),
+            None => retention::fallback(config.filter(|config| config.config_source == own_source)?),
+        };
+        let loss = retention::loss(name, config.and_then(|config| config.value.as_deref()), new.as_deref())?;
+        Some(format!("{scope}: {loss}"))
+    };
+    Ok(changes.iter().filter_map(loss).collect())
 }
 
 /// Asks the broker whose configs they are, or any.

@@ -12,7 +12,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 
 // The `--yes` flag; add it to a command with `#[command(flatten)]`.
-#[derive(Args, Clone, Copy, Debug, Default)]
+#[derive(Args, Clone, Copy, Debug)]
 pub struct Confirm {
     /// Do not prompt for confirmation on a terminal
     #[arg(long, short = 'y')]
@@ -20,6 +20,11 @@ pub struct Confirm {
 }
 
 impl Confirm {
+    /// For a command whose own flag takes the place of `--yes`.
+    pub fn unless(yes: bool) -> Self {
+        Self { yes }
+    }
+
     /// Prints `losses`, one per line, and on a terminal prompts with `question`, such as
     /// `Delete topic orders?`. Fails (exit code 1) unless the reply is `y` or `yes`.
     pub fn ask(self, losses: impl IntoIterator<Item = impl Display>, question: &str) -> Result<()> {
@@ -53,4 +58,13 @@ impl Confirm {
         ensure!(accepts(reply.trim()), "not confirmed; nothing was changed");
         Ok(())
     }
+}
+
+/// The first losses of a list that may not fit on a screen, and the number of the others.
+pub fn abridged(mut losses: impl Iterator<Item = String>) -> Vec<String> {
+    const LINES_MAX: usize = 20;
+    let mut lines: Vec<String> = losses.by_ref().take(LINES_MAX).collect();
+    let omitted = losses.count();
+    lines.extend((omitted > 0).then(|| format!("and {omitted} more")));
+    lines
 }

@@ -1,9 +1,10 @@
 //! `rookery consume`: records to standard output, one a line.
 
-use super::client::{KafkaClient, check, shown};
+use super::client::{KafkaClient, check};
 use super::output::{OutputArgument, Results, reader_gone};
 use super::tries::Tries;
 use crate::client::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, unpack};
+use crate::text::{escape, escape_bytes};
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -15,13 +16,15 @@ use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 
 /// Read records: one a line, from now on or from the beginning
 #[derive(Args)]
 #[command(after_help = "\
 With --output json each line is an object: topic, partition, offset, timestamp (milliseconds since 1970), key, value, headers. What is no
 UTF-8 is in key_base64 or value_base64 instead.
+
+Keys and values go to a pipe or a file unchanged. On a terminal, control characters are escaped.
 
   rookery consume orders                                    what comes from now on
   rookery consume orders --from-beginning --max-messages 10 --details
@@ -71,6 +74,7 @@ async fn consume(arguments: ConsumeArguments) -> Result<()> {
         client.patiently(async |client| start(client, &topic, from_beginning, exit_at_end).await).await?;
     let mut left = max_messages.unwrap_or(usize::MAX);
     let mut out = std::io::BufWriter::new(Results::new());
+    let is_terminal = std::io::stdout().is_terminal();
     let mut failing: Option<Tries> = None;
     while left > 0 && positions.values().any(|p| p.end.is_none_or(|end| p.offset < end)) {
         let leaders: std::collections::BTreeSet<i32> =
@@ -83,8 +87,8 @@ async fn consume(arguments: ConsumeArguments) -> Result<()> {
                     for (partition, record) in records.into_iter().take(left) {
                         left -= 1;
                         match output.is_json() {
-                            true => writeln!(out, "{}", object(&topic, partition, &record))?,
-                            false => print(&mut out, details, partition, &record)?,
+                            true => writeln!(out, "{}", escape(&object(&topic, partition, &record).to_string()))?,
+                            false => print(&mut out, details, is_terminal, partition, &record)?,
                         }
                     }
                 }
@@ -185,13 +189,17 @@ async fn fetch(
     Ok((records, trouble))
 }
 
-fn print(out: &mut impl Write, details: bool, partition: i32, record: &Record) -> Result<()> {
+fn print<W: Write>(out: &mut W, details: bool, is_terminal: bool, partition: i32, record: &Record) -> Result<()> {
+    let write_field = |out: &mut W, bytes: &[u8]| match is_terminal {
+        true => out.write_all(escape_bytes(bytes).as_bytes()),
+        false => out.write_all(bytes),
+    };
     if details {
-        let key = record.key.as_ref().map_or("null".into(), shown);
-        write!(out, "{partition}\t{}\t{}\t{key}\t", record.offset, record.timestamp)?;
+        write!(out, "{partition}\t{}\t{}\t", record.offset, record.timestamp)?;
+        write_field(out, record.key.as_deref().unwrap_or(b"null"))?;
+        out.write_all(b"\t")?;
     }
-    // As they are: a value need not be text.
-    out.write_all(record.value.as_deref().unwrap_or_default())?;
+    write_field(out, record.value.as_deref().unwrap_or_default())?;
     out.write_all(b"\n")?;
     Ok(())
 }

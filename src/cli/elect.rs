@@ -1,8 +1,10 @@
 //! `rookery topic elect`: a leader by hand (ElectLeaders).
 //!
-//! An unclean election takes an acknowledgement of the loss: without it the command says what may be lost, and does nothing.
+//! An unclean election prints what may be lost. It then needs `--accept-data-loss` or a
+//! confirmation on a terminal.
 
 use super::client::{KafkaClient, check};
+use super::confirm::{Confirm, abridged};
 use super::output::{OutputArgument, say};
 use super::tries::NotThere;
 use anyhow::{Result, bail};
@@ -17,14 +19,12 @@ use rookery_protocol::messages::{DescribeTopicPartitionsRequest, ElectLeadersReq
 use serde_json::json;
 
 const TIMEOUT_MS: i32 = 30_000;
-/// Of partitions on one screen.
-const LINES_MAX: usize = 10;
 
 /// Elect leaders now: the preferred ones, or, where there is none and none is to come, any that are left
 #[derive(Args)]
 #[command(after_help = "\
   rookery topic elect orders                 give all partitions back to their first replicas, if these are in sync
-  rookery topic elect orders 3 --unclean     say what would be lost if partition 3 went on with what is left
+  rookery topic elect orders 3 --unclean     show what partition 3 may lose; on a terminal, prompt
   rookery topic elect orders 3 --unclean --accept-data-loss")]
 pub struct ElectArguments {
     /// The topic
@@ -61,12 +61,13 @@ pub async fn run(arguments: ElectArguments) -> Result<()> {
         let nothing = json!({ "topic": topic, "partitions": [] });
         return output.show(&nothing, || format!("{what} {well}: nothing had to be done"));
     }
-    if unclean && !accept_data_loss {
-        needing.iter().take(LINES_MAX).for_each(|p| say(format_args!("{}", what_may_be_lost(&topic, p))));
-        if needing.len() > LINES_MAX {
-            say(format_args!("and {} more partitions", needing.len() - LINES_MAX));
+    if unclean {
+        let losses = abridged(needing.iter().map(|p| what_may_be_lost(&topic, p)));
+        let confirm = Confirm::unless(accept_data_loss);
+        confirm.ask(losses, "Elect unclean leaders?")?;
+        if !accept_data_loss && !confirm.prompts() {
+            bail!("nothing was done: to go on with what is left, repeat this with --accept-data-loss");
         }
-        bail!("nothing was done: to go on with what is left, repeat this with --accept-data-loss");
     }
     let numbers: Vec<i32> = needing.iter().map(|p| p.partition_index).collect();
     elect(&mut client, &topic, numbers, unclean, output).await

@@ -60,7 +60,7 @@ pub fn show(arguments: &EventsArguments) -> Result<()> {
 pub fn line(event: &Value) -> String {
     let because = match event["because"].as_str() {
         None | Some("") => String::new(),
-        Some(why) => format!(", because {why}"),
+        Some(_) => format!(", because {}", text(&event["because"])),
     };
     let [number, time, what] = [&event["number"], &event["time"], &event["what"]].map(text);
     format!("{time}  {:>7}  {what}{because}", format!("#{number}"))

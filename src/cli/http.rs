@@ -3,6 +3,7 @@
 use crate::admin::parse_rfc3339;
 use crate::client::now_ms;
 use crate::config::listeners::HostPort;
+use crate::text::escape;
 use anyhow::{Context, Result};
 use clap::Args;
 use serde_json::Value;
@@ -206,10 +207,10 @@ fn http_date(text: &str) -> Option<i64> {
     parse_rfc3339(&format!("{year}-{month:02}-{day}T{time}Z"))
 }
 
-/// A JSON value as a person reads it.
+/// A JSON value for display, with control characters escaped. Not for use in a request.
 pub fn text(value: &Value) -> String {
     match value {
-        Value::String(text) => text.clone(),
+        Value::String(text) => escape(text).into_owned(),
         Value::Null => "-".to_owned(),
         other => other.to_string(),
     }

@@ -15,12 +15,16 @@ mod elect;
 mod events;
 mod exit;
 mod group;
+mod group_offsets;
 mod health;
 mod http;
+mod lines;
 mod output;
 mod produce;
+mod producer;
 mod quorum_rebuild;
 mod reassign;
+mod retention;
 mod server;
 mod topic;
 mod topic_delete;
@@ -131,7 +135,7 @@ pub fn run() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if output::is_reader_gone(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            output::say(format_args!("{error:#}"));
+            output::report(&error);
             ExitCode::from(exit::Failure::of(&error) as u8)
         }
     }
@@ -156,6 +160,27 @@ fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_size_and_duration_flag_takes_a_unit() {
+        let mut commands = vec![Arguments::command()];
+        let mut checked = 0;
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands().cloned());
+            for argument in command.get_arguments() {
+                let value = match argument.get_value_names().map(|names| names[0].as_str()) {
+                    Some("BYTES") => "1.5MiB",
+                    Some("TIME") => "1m30s",
+                    _ => continue,
+                };
+                let alone = clap::Arg::new("value").value_parser(argument.get_value_parser().clone());
+                let parsed = clap::Command::new("test").arg(alone).try_get_matches_from(["test", value]);
+                assert!(parsed.is_ok(), "{} of `{}` rejects {value}", argument.get_id(), command.get_name());
+                checked += 1;
+            }
+        }
+        assert!(checked > 20, "{checked}");
+    }
 
     #[test]
     fn every_command_says_what_it_does_and_shows_how() {

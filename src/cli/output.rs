@@ -2,7 +2,12 @@
 //!
 //! A reader that has seen enough (`| head`) is no failure. [`Results`] marks that error, so that it is not taken for a
 //! connection that broke, and [`is_reader_gone`] finds it where the process ends.
+//!
+//! Every line is escaped ([`escape`]). Newlines in a result are its layout, so values are escaped
+//! before they are laid out; `http::text` does that for values from the admin API.
 
+use crate::config::ConfigError;
+use crate::text::escape;
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -98,7 +103,7 @@ impl OutputArgument {
         };
         let mut out = Results::new();
         // Tables fill their lines up.
-        text.trim_end().lines().try_for_each(|line| writeln!(out, "{}", line.trim_end()))?;
+        text.trim_end().lines().try_for_each(|line| writeln!(out, "{}", escape(line.trim_end())))?;
         Ok(())
     }
 
@@ -129,5 +134,15 @@ pub fn progress(length: u64, what: String) -> ProgressBar {
 
 /// One line on standard error. Nobody need read that either.
 pub fn say(text: impl Display) {
-    let _ = writeln!(io::stderr(), "rookery: {text}");
+    let _ = writeln!(io::stderr(), "rookery: {}", escape(&text.to_string()));
+}
+
+/// Prints the error that ends a command, on one line unless it quotes the user's config file.
+pub fn report(error: &anyhow::Error) {
+    let message = format!("{error:#}");
+    if !error.is::<ConfigError>() {
+        return say(message);
+    }
+    let lines: Vec<_> = message.lines().map(escape).collect();
+    let _ = writeln!(io::stderr(), "rookery: {}", lines.join("\n"));
 }

@@ -1,178 +1,167 @@
 //! `rookery produce`: each line of standard input becomes a record, written once even if it has to be sent twice.
 
-use super::client::{KafkaClient, check};
-use super::output::{OutputArgument, say};
-use crate::client::{now_ms, partition_of_key};
-use anyhow::{Context, Result};
+use super::exit::WrongUsage;
+use super::lines::{Lines, Separator, resembles_utf16};
+use super::output::{OutputArgument, counted, say};
+use super::producer::Producer;
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use clap::Args;
-use rookery_protocol::batch::RecordBatchBuilder;
-use rookery_protocol::messages::InitProducerIdRequest;
+use memchr::memmem;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::time::{Instant, timeout_at};
+use tokio::io::AsyncReadExt;
 
 /// Write records: one for each line of standard input
 #[derive(Args)]
 #[command(after_help = "\
-It ends once every in-sync replica has all records. With --output json it says how many have been acknowledged, also where it fails.
+It ends once every in-sync replica has all records. A failure names the line and the number of records written.
+
+Lines may hold any bytes and end with LF, CRLF or CR. A UTF-8 byte-order mark is dropped. Separators take the escapes \
+\\t, \\n, \\r, \\0, \\\\, \\001, \\x1f and \\u001f.
 
 Records with a key go where Kafka's own producer puts them, the others to one partition after the other.
 
   rookery produce orders < lines.txt
   echo 'customer-7=two apples' | rookery produce orders --key-separator =
+  rookery produce orders --key-separator '\\t' < orders.tsv
   rookery produce orders --output json < lines.txt")]
 pub struct ProduceArguments {
     /// The topic
     topic: String,
     /// Split each line at the first of these into key and value
     #[arg(long, value_name = "TEXT")]
-    key_separator: Option<String>,
+    key_separator: Option<Separator>,
+    /// End lines only at this separator; CR and byte-order marks are then data
+    #[arg(long, value_name = "TEXT")]
+    line_separator: Option<Separator>,
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
     cluster: super::ClusterAddress,
 }
 
-/// Records go out when so many bytes of them wait, or when the first of them has waited so long.
-const BATCH_BYTES: usize = 256 << 10;
-const LINGER: Duration = Duration::from_millis(20);
+const READ_BYTES: usize = 256 << 10;
+/// Bounds the memory of one line, unless the topic accepts more.
+const LINE_BYTES_MAX: usize = 100 << 20;
+/// Further lines without a key separator are only counted.
+const WARNINGS_MAX: u64 = 5;
 
-struct Producer {
-    client: KafkaClient,
-    topic: String,
-    producer_id: i64,
-    /// Leader and next sequence of each partition.
-    partitions: Vec<(i32, i32)>,
-    /// The partition that gets records without a key now.
-    next: usize,
-    /// What has not been sent yet.
-    waiting: BTreeMap<usize, RecordBatchBuilder>,
-    /// Records that every in-sync replica has.
-    acknowledged: usize,
+/// Sends all lines and reports how many were written.
+pub async fn run(arguments: ProduceArguments) -> Result<()> {
+    check_separators(&arguments)?;
+    let ProduceArguments { topic, key_separator, line_separator, output, cluster } = arguments;
+    let mut producer = Producer::start(cluster.client(), topic.clone()).await?;
+    if std::io::stdin().is_terminal() {
+        say(format_args!("each line becomes a record of topic {topic}; end with Ctrl-D"));
+    }
+    let lines = Lines::new(line_separator, producer.topic_limit().unwrap_or(0).max(LINE_BYTES_MAX));
+    let mut keys = KeySplitter { separator: key_separator, missing: 0 };
+    let done = send_lines(&mut producer, lines, &mut keys).await;
+    if keys.missing > WARNINGS_MAX {
+        say(format_args!("warning: {} lines in total have no key separator", keys.missing));
+    }
+    let records = producer.acknowledged();
+    if let Err(error) = done {
+        let line = producer.first_unacknowledged_line();
+        // The failure takes precedence over a closed standard output.
+        let _ = output.tell(&json!({ "topic": topic, "records": records, "first_unacknowledged_line": line }));
+        return Err(error.context(progress(records, line - 1)));
+    }
+    if !output.is_json() {
+        say(format_args!("{records} records written and acknowledged by every in-sync replica"));
+    }
+    output.tell(&json!({ "topic": topic, "records": records }))
 }
 
-/// Send all lines; says how many at the end.
-pub async fn run(arguments: ProduceArguments) -> Result<()> {
-    let ProduceArguments { topic, key_separator, output, cluster } = arguments;
-    let mut client = cluster.client();
-    let found = client.patiently(async |client| client.topic_with_leaders(&topic).await).await?;
-    let producer_id = client.patiently(producer_id).await?;
-    let mut leaders: Vec<_> = found.partitions.iter().map(|p| (p.partition_index, p.leader_id)).collect();
-    leaders.sort_unstable();
-    // Many short runs spread over all partitions.
-    let next = rand::random_range(0..leaders.len().max(1));
-    let partitions = leaders.into_iter().map(|(_, leader)| (leader, 0)).collect();
-    let waiting = BTreeMap::new();
-    let mut producer = Producer { client, topic, producer_id, partitions, next, waiting, acknowledged: 0 };
-    if std::io::stdin().is_terminal() {
-        say(format_args!("each line becomes a record of topic {}; end with Ctrl-D", producer.topic));
+fn check_separators(arguments: &ProduceArguments) -> Result<()> {
+    let key = arguments.key_separator.as_ref().map_or(&[][..], |separator| &separator.0);
+    let contains_line_end = match &arguments.line_separator {
+        Some(Separator(line)) if line.is_empty() => bail!(WrongUsage("--line-separator is empty".to_owned())),
+        Some(Separator(line)) => memmem::find(key, line).is_some(),
+        None => key.contains(&b'\n') || key.contains(&b'\r'),
+    };
+    if contains_line_end {
+        bail!(WrongUsage("--key-separator contains a line end, so it cannot occur in a line".to_owned()));
     }
-    let done = producer.send_lines(key_separator.as_deref()).await;
-    let Producer { topic, acknowledged, .. } = producer;
-    if output.is_json() {
-        let told = output.show(&json!({ "topic": topic, "records": acknowledged }), String::new);
-        return done.and(told);
-    }
-    done?;
-    say(format_args!("{acknowledged} records written and acknowledged by every in-sync replica"));
     Ok(())
 }
 
-/// A new one, with epoch 0.
-pub async fn producer_id(client: &mut KafkaClient) -> Result<i64> {
-    let request =
-        InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
-    let response = client.ask_any(&request).await?;
-    check(response.error_code, None).context("a producer id")?;
-    Ok(response.producer_id)
+/// Describes `records` written, of which `prefix` are the first lines of the input without a gap.
+fn progress(records: u64, prefix: u64) -> String {
+    let which = match (prefix, records - prefix) {
+        (0, 0) => String::new(),
+        (0, _) => " (not line 1)".to_owned(),
+        (_, 0) => format!(" (up to line {prefix})"),
+        (_, later) => format!(" (up to line {prefix}, and {})", counted(later, "later line")),
+    };
+    format!("stopped with {} written{which}", counted(records, "record"))
 }
 
-impl Producer {
-    /// All of standard input.
-    async fn send_lines(&mut self, key_separator: Option<&str>) -> Result<()> {
-        let mut lines = BufReader::new(tokio::io::stdin()).lines();
-        // Input may be slow, and endless: what waits goes out in time.
-        let mut due = Instant::now();
-        loop {
-            let is_idle = self.waiting.is_empty();
-            let next = if is_idle { Ok(lines.next_line().await) } else { timeout_at(due, lines.next_line()).await };
-            let Ok(next) = next else {
-                self.send_all().await?;
+async fn send_lines(producer: &mut Producer, mut lines: Lines, keys: &mut KeySplitter) -> Result<()> {
+    let mut input = tokio::io::stdin();
+    let mut piece = vec![0; READ_BYTES];
+    let read = 'input: loop {
+        let length = tokio::select! {
+            biased;
+            () = producer.linger() => {
+                producer.flush().await?;
                 continue;
+            }
+            read = input.read(&mut piece) => match read {
+                Ok(length) => length,
+                Err(error) => break Err(error).context("cannot read standard input"),
+            },
+        };
+        lines.push(&piece[..length]);
+        loop {
+            let line = match lines.next_line() {
+                Ok(Some(line)) => line,
+                Ok(None) if length == 0 => break 'input Ok(()),
+                Ok(None) => break,
+                Err(error) => break 'input Err(error),
             };
-            let Some(line) = next.context("standard input")? else { break };
-            let (key, value) = match key_separator.and_then(|separator| line.split_once(separator)) {
-                Some((key, value)) => (Some(key.as_bytes()), value),
-                None => (None, line.as_str()),
-            };
-            if is_idle {
-                due = Instant::now() + LINGER;
+            if producer.next_line() == 1 && resembles_utf16(&line) {
+                say("warning: line 1 resembles UTF-16; the bytes are written unchanged");
             }
-            let partition = self.partition_for(key);
-            let batch = self.waiting.entry(partition).or_default();
-            batch.push(now_ms(), key, Some(value.as_bytes()), &[]);
-            if batch.plain_size() >= BATCH_BYTES {
-                self.send(partition).await?;
-            }
+            let (key, value) = keys.split(producer.next_line(), line);
+            producer.push(key, value).await?;
         }
-        self.send_all().await
-    }
+    };
+    // Also after bad input, so that exactly the lines before it are written.
+    producer.flush().await?;
+    read.with_context(|| format!("line {}", producer.next_line()))
+}
 
-    /// Records with one key stay in one partition, whichever client wrote them.
-    fn partition_for(&self, key: Option<&[u8]>) -> usize {
-        let count = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
-        key.map_or(self.next, |key| partition_of_key(key, count) as usize)
-    }
+struct KeySplitter {
+    separator: Option<Separator>,
+    /// The number of lines without the separator.
+    missing: u64,
+}
 
-    async fn send_all(&mut self) -> Result<()> {
-        while let Some(partition) = self.waiting.keys().next().copied() {
-            self.send(partition).await?;
+impl KeySplitter {
+    /// The key and the value of a line. Warns if the separator is missing.
+    fn split(&mut self, number: u64, line: Bytes) -> (Option<Bytes>, Bytes) {
+        let Some(Separator(separator)) = &self.separator else { return (None, line) };
+        if let Some(position) = memmem::find(&line, separator) {
+            return (Some(line.slice(..position)), line.slice(position + separator.len()..));
         }
-        Ok(())
-    }
-
-    /// What waits for a partition, until it is acknowledged or patience is over.
-    async fn send(&mut self, partition: usize) -> Result<()> {
-        let Producer { client, topic, producer_id, partitions, next, waiting, acknowledged } = self;
-        let Some(batch) = waiting.remove(&partition) else { return Ok(()) };
-        let count = batch.len();
-        if partition == *next {
-            *next = (partition + 1) % partitions.len();
+        self.missing += 1;
+        if self.missing <= WARNINGS_MAX {
+            say(format_args!("warning: line {number} has no key separator; its record has a null key"));
         }
-        let sequence = partitions[partition].1;
-        let bytes = batch.producer(*producer_id, 0, sequence).build()?.into_bytes();
-        let mut again = false;
-        let sent = client.patiently(async |client| {
-            if again {
-                for (partition, leader) in client.leaders(topic).await.unwrap_or_default() {
-                    if let Some(slot) = usize::try_from(partition).ok().and_then(|i| partitions.get_mut(i)) {
-                        slot.0 = leader;
-                    }
-                }
-            }
-            again = true;
-            try_send(client, topic, (partition, partitions[partition].0), bytes.clone()).await
-        });
-        sent.await?;
-        let sent = i32::try_from(count).context("a batch of too many records")?;
-        partitions[partition].1 = sequence.checked_add(sent).unwrap_or(0);
-        *acknowledged += count;
-        Ok(())
+        (None, line)
     }
 }
 
-async fn try_send(
-    client: &mut KafkaClient,
-    topic: &str,
-    (partition, leader): (usize, i32),
-    batch: Bytes,
-) -> Result<()> {
-    let index = i32::try_from(partition).context("a partition's number")?;
-    let leader = client.cluster().address_of(leader)?;
-    let produced = client.cluster().connections().produce(leader, topic, index, batch).await;
-    produced.map(drop).with_context(|| format!("topic {topic} partition {partition}"))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_reports_lines_written_after_a_gap() {
+        assert_eq!(progress(0, 0), "stopped with 0 records written");
+        assert_eq!(progress(1, 0), "stopped with 1 record written (not line 1)");
+        assert_eq!(progress(7, 4), "stopped with 7 records written (up to line 4, and 3 later lines)");
+    }
 }

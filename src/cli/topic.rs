@@ -2,9 +2,8 @@
 
 use super::client::{KafkaClient, check};
 use super::exit::WrongUsage;
-use super::output::{OutputArgument, table};
+use super::output::{OutputArgument, say, table};
 use super::{elect, topic_delete};
-use crate::client::configs;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use rookery_protocol::codec::SmolStr;
@@ -14,7 +13,6 @@ use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicCo
 use rookery_protocol::messages::metadata::MetadataResponsePartition;
 use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use rookery_raft::image::config_def::DURABILITY;
-use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use serde_json::json;
 
 /// Controllers decide at once, or have no majority: whoever waits hears of that only when this time is over.
@@ -190,18 +188,11 @@ async fn describe(client: &mut KafkaClient, name: &str, output: OutputArgument) 
         })
     };
     let partitions: Vec<_> = topic.partitions.iter().map(partition).collect();
-    let durability = durability(client, name).await.unwrap_or_else(|error| {
-        eprintln!("warning: the durability of {name} is not known: {error:#}");
+    let durability = client.topic_config(name, DURABILITY).await.unwrap_or_else(|error| {
+        say(format_args!("warning: the durability of {name} is not known: {error:#}"));
         None
     });
     let value = json!({ "name": name, "id": id, "durability": durability.as_deref(), "partitions": partitions });
     let durability = durability.map_or_else(String::new, |durability| format!(", durability {durability}"));
     output.show(&value, || format!("topic {name}, id {id}{durability}\n{table}"))
-}
-
-/// If the broker tells it: other brokers than this one have no such config.
-async fn durability(client: &mut KafkaClient, topic: &str) -> Result<Option<SmolStr>> {
-    let resource = ConfigResource { kind: ConfigResourceType::Topic, name: topic.to_owned() };
-    let answer = client.ask_any(&configs::describe(&resource, Some(DURABILITY))).await?;
-    Ok(configs::described(answer)?.pop().and_then(|config| config.value))
 }

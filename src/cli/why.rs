@@ -72,8 +72,8 @@ fn told(answer: &Value) -> String {
         lines.push(format!("last event:  {}", super::events::line(last).trim_start()));
     }
     for (name, label) in [("waiting_for", "waiting for"), ("what_to_do", "what to do")] {
-        if let Some(said) = answer[name].as_str() {
-            lines.push(format!("{:<12} {said}", format!("{label}:")));
+        if answer[name].is_string() {
+            lines.push(format!("{:<12} {}", format!("{label}:"), text(&answer[name])));
         }
     }
     lines.into_iter().map(|line| line + "\n").collect()

@@ -11,6 +11,7 @@ pub mod configs;
 mod connection;
 mod connections;
 mod error;
+pub(crate) mod groups;
 mod partition;
 mod partitioner;
 

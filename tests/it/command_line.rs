@@ -246,9 +246,10 @@ fn configs_groups_and_health_are_told_and_changed() {
     cluster.produce("t", 0..100);
 
     assert!(kafka(&["config", "get", "topic", "t"]).1.contains("nothing is set"));
+    let loss = "rookery: topic t: changing retention.ms from 604800000 to 3600000 deletes records older than that\n";
     assert_eq!(
         kafka(&["config", "set", "topic", "t", "retention.ms=3600000", "cleanup.policy=delete"]),
-        (true, String::new())
+        (true, loss.to_owned())
     );
     let (_, set) = kafka(&["config", "get", "topic", "t", "--output", "json"]);
     let set: Value = serde_json::from_str(&set).unwrap();
@@ -270,8 +271,14 @@ fn configs_groups_and_health_are_told_and_changed() {
     assert!(admin(&["group", "describe", "g"]).1.lines().any(|line| line.contains("t-0") && line.contains(" 9 ")));
     let reset = cluster.rookery(&["group", "reset", "g", "t", "--to", "earliest", "--output", "json"], "");
     let reset: Value = serde_json::from_slice(&reset.stdout).unwrap();
-    let places = [json!({ "partition": 0, "offset": 0 }), json!({ "partition": 1, "offset": 0 })];
-    assert_eq!(reset, json!({ "group": "g", "topic": "t", "dry_run": false, "partitions": places }));
+    let places = [
+        json!({ "partition": 0, "offset": 0, "old_offset": 9 }),
+        json!({ "partition": 1, "offset": 0, "old_offset": null }),
+    ];
+    assert_eq!(
+        reset,
+        json!({ "group": "g", "group_existed": true, "topic": "t", "dry_run": false, "partitions": places })
+    );
     let (_, group) = admin(&["group", "describe", "g", "--output", "json"]);
     let group: Value = serde_json::from_str(&group).unwrap();
     let offsets: Vec<_> = group["lags"].as_array().unwrap().iter().map(|lag| lag["current_offset"].clone()).collect();

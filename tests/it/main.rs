@@ -16,6 +16,7 @@
 //! | `shutdown` | SIGTERM hands over what the node leads; a rolling restart |
 //! | `refusals` | starts that are refused in one line, and change nothing |
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
+//! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
 //! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
@@ -40,9 +41,13 @@ mod bench;
 #[cfg(feature = "rocksdb")]
 mod brokers;
 #[cfg(feature = "rocksdb")]
+mod client_text;
+#[cfg(feature = "rocksdb")]
 mod cluster;
 #[cfg(feature = "rocksdb")]
 mod command_line;
+#[cfg(feature = "rocksdb")]
+mod confirmations;
 #[cfg(feature = "rocksdb")]
 mod conflicts;
 #[cfg(feature = "rocksdb")]
@@ -61,6 +66,8 @@ mod memory;
 mod no_quorum;
 #[cfg(feature = "rocksdb")]
 mod post_mortem;
+#[cfg(feature = "rocksdb")]
+mod produce_input;
 #[cfg(feature = "rocksdb")]
 mod quorum;
 #[cfg(feature = "rocksdb")]
@@ -89,6 +96,8 @@ mod small_disk;
 mod state_limits;
 #[cfg(feature = "rocksdb")]
 mod storage_kill;
+#[cfg(feature = "rocksdb")]
+mod terminal;
 #[cfg(feature = "rocksdb")]
 mod unclean;
 #[cfg(feature = "rocksdb")]

@@ -1,6 +1,7 @@
 //! Leaders elected by hand, and unclean elections: only where an operator or the topic says so, and told as what they are.
 
 use crate::harness::{Cluster, Role, expected, rookery};
+use crate::terminal::on_terminal;
 use serde_json::Value;
 use std::process::Output;
 
@@ -92,6 +93,9 @@ fn a_partition_whose_last_disks_are_gone_is_led_again_only_when_somebody_accepts
         !refused.status.success() && told.contains("lost for ever") && told.contains("--accept-data-loss"),
         "{told}"
     );
+    let command = format!("topic elect {TOPIC} --unclean --bootstrap {}", cluster.bootstrap());
+    let (code, screen) = on_terminal(&command, Some("n\n"));
+    assert!(code == 1 && screen.contains("lost for ever"), "{screen}");
     assert!(unclean_elections(&cluster).is_empty() && counted(&cluster) == Some(0));
     assert!(why(&cluster)["summary"].as_str().unwrap().starts_with("leader none"));
 
@@ -152,8 +156,9 @@ fn the_only_replica_without_its_disk_leads_an_empty_log_when_it_is_asked_to_and_
     cluster.launch(1);
     cluster.wait_ready(1);
     wait_for_summary(&cluster, "no replica is left that holds everything committed");
-    let elected = elect(&cluster, &["--unclean", "--accept-data-loss"]);
-    assert!(elected.status.success(), "{elected:?}\n{}", cluster.tails());
+    let command = format!("topic elect {TOPIC} 0 --unclean --bootstrap {}", cluster.bootstrap());
+    let (code, screen) = on_terminal(&command, Some("y\n"));
+    assert_eq!(code, 0, "{screen}\n{}", cluster.tails());
     cluster.until("it has recovered", || (why(&cluster)["healthy"] == true).then_some(()));
     assert_eq!(cluster.consume(TOPIC), expected(0));
     cluster.produce(TOPIC, 0..10);

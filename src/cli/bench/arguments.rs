@@ -3,10 +3,10 @@
 use super::payload::{STAMP_BYTES, Shape};
 use crate::cli::exit::WrongUsage;
 use crate::cli::output::Output;
-use crate::config::size;
 use anyhow::{Result, bail};
 use clap::Args;
 use rookery_protocol::compression::Compression;
+use rookery_raft::image::config_def::units;
 use std::time::Duration;
 
 /// A run without an end of its own.
@@ -182,8 +182,9 @@ pub struct FetchArguments {
 /// The largest size that Kafka's int32 fields take.
 const BYTES_MAX: u64 = i32::MAX as u64;
 
-fn bytes(text: &str) -> Result<u64, String> {
-    let all = size::bytes(text).ok_or("expected bytes, such as 65536, 64KiB or 1MB")?;
+/// Parses a size in bytes, with or without a unit.
+pub fn bytes(text: &str) -> Result<u64, String> {
+    let all = units::bytes(text).ok_or("expected bytes, such as 65536, 64KiB or 1MB")?;
     if all <= BYTES_MAX { Ok(all) } else { Err(format!("at most {BYTES_MAX} bytes")) }
 }
 
@@ -203,21 +204,9 @@ fn in_flight(text: &str) -> Result<InFlight, String> {
     }
 }
 
-/// `Nms`, `Ns`, `Nm`, `Nh`; the number may have decimals.
+/// Parses a duration with a unit.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "expected a time, such as 500ms, 10s, 5m or 1h".to_owned();
-    let at = text.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
-    let (number, unit) = text.split_at(at);
-    let seconds = match unit.trim() {
-        "us" => 1e-6,
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(wrong()),
-    };
-    let number: f64 = number.parse().map_err(|_| wrong())?;
-    Duration::try_from_secs_f64(number * seconds).map_err(|_| wrong())
+    units::duration(text).ok_or_else(|| "expected a time, such as 500ms, 10s, 5m or 1h".to_owned())
 }
 
 fn rate(text: &str) -> Result<f64, String> {
@@ -252,13 +241,16 @@ mod tests {
     fn sizes_and_times_as_people_write_them() {
         assert_eq!(bytes("100"), Ok(100));
         assert_eq!((bytes("64KiB"), bytes("1MB"), bytes("1 GiB")), (Ok(65_536), Ok(1_000_000), Ok(1 << 30)));
-        assert!(bytes("2GiB").is_err() && bytes("1.5MiB").is_err() && bytes("MiB").is_err() && bytes("-1").is_err());
+        assert!(
+            bytes("2GiB").is_err() && bytes("1.5MiB") == Ok(3 << 19) && bytes("MiB").is_err() && bytes("-1").is_err()
+        );
         assert!(record_bytes("0").is_err() && record_bytes("1KiB") == Ok(1024));
         assert_eq!(in_flight("20000"), Ok(InFlight::Records(20_000)));
         assert_eq!(in_flight("4MiB"), Ok(InFlight::Bytes(4 << 20)));
         assert!(in_flight("0").is_err() && in_flight("0MiB").is_err());
         assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!((duration("0ms"), duration("2m")), (Ok(Duration::ZERO), Ok(Duration::from_secs(120))));
+        assert_eq!(duration("1h30m"), Ok(Duration::from_secs(5400)));
         assert!(duration("5").is_err() && duration("s").is_err() && duration("1 year").is_err());
     }
 

@@ -15,7 +15,7 @@ use crate::cli::client::KafkaClient;
 use crate::cli::consume::list_offset;
 use crate::cli::exit::WrongUsage;
 use crate::cli::output::say;
-use crate::cli::produce::producer_id;
+use crate::cli::producer::producer_id;
 use crate::cli::topic;
 use crate::client::{EARLIEST, LATEST};
 use anyhow::{Context, Result, bail};
@@ -52,7 +52,7 @@ pub struct Reading {
     #[arg(long)]
     pub verify: bool,
     /// Bytes of key and value of each record, if that is known: throughput is that of those, and not of whole batches
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = super::arguments::bytes)]
     pub record_bytes: Option<u64>,
 }
 

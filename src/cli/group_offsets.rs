@@ -1,0 +1,291 @@
+//! `rookery group delete|reset`: the commands that discard a group's committed offsets.
+
+use super::client::{KafkaClient, check};
+use super::confirm::{Confirm, abridged};
+use super::output::{OutputArgument, counted, say, table};
+use super::tries::NotThere;
+use crate::admin::parse_rfc3339;
+use crate::client::{ClientError, EARLIEST, LATEST, groups};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use rookery_protocol::messages::{
+    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, OffsetCommitRequest,
+};
+use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_raft::ids::TopicPartition;
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+/// Delete a group without active members, and its offsets
+#[derive(Args)]
+pub struct DeleteArguments {
+    /// Its id
+    group: String,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    cluster: super::ClusterAddress,
+}
+
+/// Reset the offsets of a group without active members
+#[derive(Args)]
+pub struct ResetArguments {
+    /// Its id
+    group: String,
+    /// The topic
+    topic: String,
+    /// One partition instead of all
+    #[arg(long, value_name = "N")]
+    partition: Option<i32>,
+    /// `earliest`, `latest`, an offset, or a time such as 2026-03-01T14:00:00Z
+    #[arg(long, value_name = "PLACE")]
+    to: Place,
+    /// Show the old and new offsets without changing them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    cluster: super::ClusterAddress,
+}
+
+/// Where in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    Offset(i64),
+    /// Milliseconds since 1970, or what stands for an end.
+    Time(i64),
+}
+
+impl FromStr for Place {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match (text, text.parse::<i64>()) {
+            ("earliest", _) => Ok(Place::Time(EARLIEST)),
+            ("latest", _) => Ok(Place::Time(LATEST)),
+            (_, Ok(offset)) if offset >= 0 => Ok(Place::Offset(offset)),
+            _ => parse_rfc3339(text).map(Place::Time).ok_or_else(|| {
+                "expected earliest, latest, an offset, or a time such as 2026-03-01T14:00:00Z".to_owned()
+            }),
+        }
+    }
+}
+
+/// A group as its coordinator reports it.
+#[derive(Default)]
+struct GroupSnapshot {
+    exists: bool,
+    members: usize,
+    offsets: BTreeMap<TopicPartition, i64>,
+}
+
+/// The reset of one partition. The field names are JSON output.
+#[derive(Serialize)]
+struct OffsetChange {
+    partition: i32,
+    offset: i64,
+    old_offset: Option<i64>,
+}
+
+impl OffsetChange {
+    fn old(&self) -> String {
+        self.old_offset.map_or_else(|| "none".to_owned(), |offset| offset.to_string())
+    }
+
+    fn effect(&self) -> String {
+        match self.old_offset {
+            None => "first commit".to_owned(),
+            Some(old) if old < self.offset => format!("skips {}", counted(self.offset - old, "record")),
+            Some(old) if old > self.offset => format!("rewinds by {}", counted(old - self.offset, "record")),
+            Some(_) => "unchanged".to_owned(),
+        }
+    }
+}
+
+/// Lists the group's offsets and, once confirmed, deletes the group.
+pub async fn delete(arguments: DeleteArguments) -> Result<()> {
+    let DeleteArguments { group, confirm, output, cluster } = arguments;
+    let mut client = cluster.client();
+    let before = client.patiently(async |client| snapshot(client, &group).await).await?;
+    let refusal = match before {
+        GroupSnapshot { exists: false, .. } => ErrorCode::GroupIdNotFound,
+        GroupSnapshot { members: 1.., .. } => ErrorCode::NonEmptyGroup,
+        _ => ErrorCode::None,
+    };
+    check(refusal.code(), None).with_context(|| format!("group {group}"))?;
+    say(format_args!(
+        "deleting group {group} removes {}; its consumers then start according to auto.offset.reset",
+        counted(before.offsets.len(), "committed offset")
+    ));
+    let offsets = before.offsets.iter().map(|(partition, offset)| format!("{partition}: offset {offset}"));
+    confirm.ask(abridged(offsets), &format!("Delete group {group}?"))?;
+    let request = DeleteGroupsRequest { groups_names: vec![SmolStr::new(&group)] };
+    let deleted = client.patiently(async |client| {
+        let coordinator = find_coordinator(client, &group).await?;
+        Ok(client.cluster().ask_node(coordinator, &request, i16::MAX).await?)
+    });
+    let result = deleted.await?.results.pop().context("the response omits the group")?;
+    check(result.error_code, result.error_message.as_ref())?;
+    output.tell(&json!({ "group": group, "status": "deleted" }))
+}
+
+/// Shows the old and new offsets and, once confirmed, commits the new ones.
+pub async fn reset(arguments: ResetArguments) -> Result<()> {
+    let ResetArguments { group, topic, partition, to, dry_run, confirm, output, cluster } = arguments;
+    let mut client = cluster.client();
+    let offsets = places(&mut client, &topic, partition, to).await?;
+    let before = client.patiently(async |client| snapshot(client, &group).await).await?;
+    let change = |&(partition, offset): &(i32, i64)| {
+        let old_offset = before.offsets.get(&TopicPartition { topic: topic.as_str().into(), partition }).copied();
+        OffsetChange { partition, offset, old_offset }
+    };
+    let changes: Vec<OffsetChange> = offsets.iter().map(change).collect();
+    if !before.exists {
+        say(format_args!("group {group} does not exist; a reset creates it"));
+    }
+    if before.members > 0 {
+        let active =
+            format!("group {group} has {}: stop its consumers first", counted(before.members, "active member"));
+        ensure!(dry_run, active);
+        say(active);
+    }
+    if !dry_run {
+        let changed = changes.iter().filter(|c| c.old_offset != Some(c.offset));
+        let lines =
+            changed.map(|c| format!("{topic}-{}: offset {} -> {} ({})", c.partition, c.old(), c.offset, c.effect()));
+        confirm.ask(abridged(lines), &format!("Reset the offsets of group {group}?"))?;
+        client.patiently(async |client| commit(client, &group, &topic, &offsets).await).await?;
+    }
+    let result = json!({
+        "group": group,
+        "group_existed": before.exists,
+        "topic": topic,
+        "dry_run": dry_run,
+        "partitions": changes,
+    });
+    output.show(&result, || {
+        // Scripts read the new offset from the second column.
+        let mut table = table(["partition", "new offset", "old offset", "effect"]);
+        for change in &changes {
+            let partition = format!("{topic}-{}", change.partition);
+            table.add_row([partition, change.offset.to_string(), change.old(), change.effect()]);
+        }
+        table.to_string()
+    })?;
+    if dry_run {
+        say("nothing was changed");
+    }
+    Ok(())
+}
+
+async fn find_coordinator(client: &mut KafkaClient, group: &str) -> Result<i32> {
+    let request = FindCoordinatorRequest { coordinator_keys: vec![SmolStr::new(group)], ..Default::default() };
+    let found = client.ask_any(&request).await?.coordinators.pop();
+    let found = found.ok_or_else(|| ClientError::nothing_said_of("the coordinator"))?;
+    check(found.error_code, found.error_message.as_ref())?;
+    client.metadata(Some(&[])).await?;
+    Ok(found.node_id)
+}
+
+async fn snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot> {
+    // FindCoordinator would create the offsets topic, which a dry run must not do.
+    if client.topic(GROUP_METADATA_TOPIC).await?.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+        return Ok(GroupSnapshot::default());
+    }
+    let coordinator = find_coordinator(client, group).await?;
+    let cluster = client.cluster();
+    let request = DescribeGroupsRequest { groups: vec![SmolStr::new(group)], ..Default::default() };
+    let described = cluster.ask_node(coordinator, &request, i16::MAX).await?.groups.pop();
+    let described = described.ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+    let is_known = match check(described.error_code, None) {
+        Err(error) if error.kafka() == Some(ErrorCode::GroupIdNotFound) => false,
+        checked => checked.map(|()| described.group_state != "Dead")?,
+    };
+    let request = groups::fetch_offsets(group);
+    let offsets = groups::committed(cluster.ask_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?)?;
+    Ok(GroupSnapshot { exists: is_known || !offsets.is_empty(), members: described.members.len(), offsets })
+}
+
+/// The offset that a place means in each partition.
+async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to: Place) -> Result<Vec<(i32, i64)>> {
+    let found = client.patiently(async |client| client.topic_with_leaders(topic).await).await?;
+    let mut partitions: Vec<_> = found.partitions.iter().map(|p| (p.partition_index, p.leader_id)).collect();
+    partitions.sort_unstable();
+    partitions.retain(|(number, _)| only.is_none_or(|only| only == *number));
+    if partitions.is_empty() {
+        let (count, wanted) = (found.partitions.len(), only.unwrap_or_default());
+        return Err(NotThere(format!("topic {topic} has {count} partitions: none is {wanted}")).into());
+    }
+    let mut offsets = Vec::new();
+    for (number, leader) in partitions {
+        let cluster = client.cluster();
+        let leader = cluster.address_of(leader)?;
+        let at = async |time| cluster.connections().list_offset(leader, topic, number, time).await;
+        let offset = match to {
+            Place::Offset(offset) => {
+                let (earliest, latest) = (at(EARLIEST).await?, at(LATEST).await?);
+                let inside = offset.clamp(earliest, latest);
+                if inside != offset {
+                    say(format_args!(
+                        "{topic}-{number} has offsets from {earliest} to {latest}: {offset} becomes {inside}"
+                    ));
+                }
+                inside
+            }
+            Place::Time(time) => match at(time).await? {
+                // Nothing is as young as that.
+                -1 => at(LATEST).await?,
+                offset => offset,
+            },
+        };
+        offsets.push((number, offset));
+    }
+    Ok(offsets)
+}
+
+async fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<()> {
+    let partition = |(number, offset): &(i32, i64)| OffsetCommitRequestPartition {
+        partition_index: *number,
+        committed_offset: *offset,
+        ..Default::default()
+    };
+    let request = OffsetCommitRequest {
+        group_id: SmolStr::new(group),
+        topics: vec![OffsetCommitRequestTopic {
+            name: SmolStr::new(topic),
+            partitions: offsets.iter().map(partition).collect(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let coordinator = find_coordinator(client, group).await?;
+    let response = client.cluster().ask_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?;
+    for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+        check(partition.error_code, None).with_context(|| format!("{topic}-{}", partition.partition_index))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_named_as_people_name_them() {
+        let place = |text: &str| text.parse::<Place>().ok();
+        assert_eq!(place("earliest"), Some(Place::Time(EARLIEST)));
+        assert_eq!(place("17"), Some(Place::Offset(17)));
+        assert_eq!(place("1970-01-01T00:00:01Z"), Some(Place::Time(1000)));
+        assert_eq!(["-1", "yesterday", ""].map(place), [None, None, None]);
+    }
+}

@@ -1,0 +1,73 @@
+//! Destructive commands print what will be lost, and prompt on a terminal only.
+
+use crate::harness::Cluster;
+use crate::terminal::on_terminal;
+use serde_json::{Value, json};
+
+fn start_with_ten_records() -> Cluster {
+    let cluster = Cluster::start(1);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "1"], "");
+    cluster.produce("t", 0..10);
+    cluster
+}
+
+/// Runs a command on a terminal, and requires its exit code and a part of its output.
+fn expect(cluster: &Cluster, command: &str, reply: Option<&str>, code: i32, part: &str) {
+    let (found, screen) = on_terminal(&format!("{command} --bootstrap {}", cluster.bootstrap()), reply);
+    assert!(found == code && screen.contains(part), "{command}: exit code {found}: {screen}");
+}
+
+fn has_topic(cluster: &Cluster, name: &str) -> bool {
+    cluster.rookery_fallible(&["topic", "describe", name], "").status.success()
+}
+
+#[test]
+fn records_are_deleted_on_a_terminal_only_after_confirmation() {
+    let cluster = start_with_ten_records();
+    let shorten = "config set topic t retention.ms=3600000";
+    expect(&cluster, shorten, Some("n\n"), 1, "from 604800000 to 3600000 deletes records");
+    expect(&cluster, &format!("{shorten} --dry-run"), None, 0, "from 604800000 to 3600000 deletes records");
+    expect(&cluster, "config unset topic t retention.ms", None, 0, "");
+    expect(&cluster, "config set topic t retention.ms=-1", None, 0, "");
+    expect(&cluster, "config unset topic t retention.ms", Some("y\n"), 0, "from -1 to 604800000 deletes records");
+
+    const CTRL_D: &str = "\x04";
+    for reply in ["n\n", "\n", "yesterday\n", CTRL_D] {
+        expect(&cluster, "topic delete t", Some(reply), 1, "nothing was changed");
+    }
+    expect(&cluster, "topic delete t", Some("Y\n"), 0, "removes 10 records in 1 partition,");
+    cluster.until("the topic is deleted", || (!has_topic(&cluster, "t")).then_some(()));
+    expect(&cluster, "topic delete t", None, 3, "UNKNOWN_TOPIC_OR_PARTITION");
+
+    for (name, unattended, part) in
+        [("a", "--yes", "0 records"), ("b", "</dev/null", "0 records"), ("c", "2>/dev/null", "")]
+    {
+        cluster.rookery(&["topic", "create", name], "");
+        cluster.consume(name); // waits for the leader
+        expect(&cluster, &format!("topic delete {name} {unattended}"), None, 0, part);
+        cluster.until("the topic is deleted", || (!has_topic(&cluster, name)).then_some(()));
+    }
+}
+
+#[test]
+fn offsets_are_shown_before_they_are_replaced_or_deleted() {
+    let cluster = start_with_ten_records();
+    let state = || {
+        let output = cluster.rookery(&["group", "reset", "g", "t", "--to", "0", "--dry-run", "--output", "json"], "");
+        let plan: Value = serde_json::from_slice(&output.stdout).unwrap();
+        json!([plan["group_existed"], plan["partitions"][0]["old_offset"]])
+    };
+    expect(&cluster, "group reset g t --to 4 --dry-run", None, 0, "group g does not exist");
+    assert!(!has_topic(&cluster, "__consumer_offsets"), "a dry run creates nothing");
+    expect(&cluster, "group reset g t --to 4 --yes", None, 0, "group g does not exist");
+    expect(&cluster, "group reset g t --to latest", Some("n\n"), 1, "t-0: offset 4 -> 10 (skips 6 records)");
+    expect(&cluster, "group reset g t --to 1", Some("yes\n"), 0, "t-0: offset 4 -> 1 (rewinds by 3 records)");
+    expect(&cluster, "group delete g", Some("n\n"), 1, "t-0: offset 1");
+    expect(&cluster, "topic delete __consumer_offsets", Some("y\n"), 1, "every consumer group loses");
+    assert_eq!(state(), json!([true, 1]));
+
+    expect(&cluster, "group delete g", Some("y\n"), 0, "removes 1 committed offset;");
+    assert_eq!(state(), json!([false, null]));
+    expect(&cluster, "group delete g", None, 3, "GROUP_ID_NOT_FOUND");
+    expect(&cluster, "topic delete __consumer_offsets", Some("__consumer_offsets\n"), 0, "internal topic");
+}

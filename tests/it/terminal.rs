@@ -1,0 +1,31 @@
+//! Runs a command on a real pseudo-terminal, provided by `script` from util-linux.
+
+use crate::harness::PATIENCE;
+use std::io::{BufReader, Read, Write};
+use std::process::{Command, Stdio};
+
+/// Runs `rookery ARGUMENTS` through a shell and types `reply` at its prompt. Returns the exit code
+/// and the terminal's output. Fails unless there is a prompt exactly when there is a reply.
+pub fn on_terminal(arguments: &str, mut reply: Option<&str>) -> (i32, String) {
+    let mut process = Command::new("timeout")
+        .args([&PATIENCE.as_secs().to_string(), "script", "--quiet", "--return", "--command"])
+        .args([&format!("\"$PROGRAM\" {arguments}"), "/dev/null"])
+        .envs([("PROGRAM", env!("CARGO_BIN_EXE_rookery")), ("SHELL", "/bin/sh")])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut keyboard = process.stdin.take().unwrap();
+    let mut screen = Vec::new();
+    for byte in BufReader::new(process.stdout.take().unwrap()).bytes() {
+        screen.push(byte.unwrap());
+        if screen.ends_with(b"[y/N] ") || screen.ends_with(b"to confirm: ") {
+            let reply = reply.take().unwrap_or_else(|| panic!("unexpected prompt: {}", screen.escape_ascii()));
+            keyboard.write_all(reply.as_bytes()).unwrap();
+        }
+    }
+    let code = process.wait().unwrap().code().unwrap();
+    let screen = String::from_utf8(screen).unwrap().replace("\r\n", "\n");
+    assert!(reply.is_none(), "no prompt: {screen}");
+    (code, screen)
+}
