@@ -1,7 +1,8 @@
 //! How fast replicas that move are copied: the configs that Kafka's `kafka-reassign-partitions --throttle` sets too, and takes away with `--verify`.
 //!
 //! The rate is a config of each broker that gets replicas; which replicas it holds for is one of their topics. Only the followers' configs are set, as
-//! those of leaders have no effect here. The cluster's own topics are copied as fast as can be: nobody may change their configs.
+//! those of leaders have no effect here. Internal topics are not throttled, because older brokers
+//! refuse changes to their configs.
 //!
 //! A topic's list gets the replicas of a plan, and loses them if the plan comes to nothing: what another plan puts there meanwhile stays.
 
