@@ -88,6 +88,8 @@ impl MetadataPublisher for GroupElections {
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let max_message_bytes = self.replicas.topic_configs().number(image, GROUP_METADATA_TOPIC, "max.message.bytes");
+        self.groups.set_max_message_bytes(usize::try_from(max_message_bytes).unwrap_or(0));
         let topic = image.topics.by_name(GROUP_METADATA_TOPIC).map(|topic| OffsetsTopic {
             id: topic.id,
             partitions: i32::try_from(topic.partitions.len()).expect("partition numbers are i32"),

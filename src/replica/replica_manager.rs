@@ -511,6 +511,11 @@ impl ReplicaManager {
         }
     }
 
+    /// Resolves topic configs with this broker's defaults.
+    pub(crate) fn topic_configs(&self) -> &TopicConfigs {
+        &self.config.topic_configs
+    }
+
     /// One pass of retention over everything led here. **Blocks.**
     fn retain(&self) {
         let image = self.image.load_full();
@@ -518,7 +523,7 @@ impl ReplicaManager {
         let now_ms = self.clock.wall_ms();
         let expiration_ms = self.config.broker_configs.number(&image, "producer.id.expiration.ms");
         let retention_of = |topic_id| {
-            let topic = image.topics.by_id(topic_id).filter(|topic| image.is_retention_bound(&topic.name))?;
+            let topic = image.topics.by_id(topic_id).filter(|topic| has_retention(&image, &topic.name))?;
             let number = |name| self.config.topic_configs.number(&image, &topic.name, name);
             Some((number("retention.ms"), number("retention.bytes")))
         };
@@ -990,10 +995,16 @@ pub(super) fn broker_views(image: &MetadataImage, state: &PartitionState) -> BTr
     state.replicas.iter().filter_map(view).collect()
 }
 
+/// Whether retention deletes the topic's records. Invariant: only its coordinator trims an internal
+/// topic, whatever `cleanup.policy` says, because an old record can hold a group's current offset.
+fn has_retention(image: &MetadataImage, topic: &str) -> bool {
+    image.is_retention_bound(topic) && !is_internal(topic)
+}
+
 fn log_class(configs: &TopicConfigs, image: &MetadataImage, id: TopicIdPartition) -> LogClass {
     let Some(topic) = image.topics.by_id(id.topic_id) else { return LogClass::of(false, -1, -1) };
     let number = |name| configs.number(image, &topic.name, name);
-    LogClass::of(!image.is_retention_bound(&topic.name), number("retention.ms"), number("retention.bytes"))
+    LogClass::of(!has_retention(image, &topic.name), number("retention.ms"), number("retention.bytes"))
 }
 
 fn durability(image: &MetadataImage, id: TopicIdPartition) -> Durability {

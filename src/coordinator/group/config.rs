@@ -26,7 +26,7 @@ pub struct GroupConfig {
     pub expirations_per_pass_max: usize,
     /// `offsets.commit.timeout.ms`: how long an assignment may take to commit before the group rebalances again.
     pub offset_commit_timeout: Duration,
-    /// The largest record of one group, in bytes; just below the topic's `max.message.bytes`.
+    /// The largest record of one group, in bytes, unless the topic's `max.message.bytes` is larger.
     pub group_record_bytes_max: usize,
     /// For records that are read or written: the coordinators' part of `memory.budget`.
     pub memory_bytes: usize,

@@ -1,6 +1,7 @@
 //! The front of all groups this broker coordinates: finds the partition, asks its shard.
 
 use super::config::GroupConfig;
+use super::record_limit::RecordLimit;
 use super::shard::GroupShard;
 use super::types::*;
 use crate::coordinator::{CoordinatorError, CoordinatorLog, CoordinatorRuntime, RuntimeConfig};
@@ -27,6 +28,7 @@ pub struct GroupCoordinator<L> {
     runtime: CoordinatorRuntime<GroupShard, L>,
     /// Partitions that `__consumer_offsets` has; 0 while there is no such topic.
     partitions: AtomicI32,
+    record_limit: RecordLimit,
 }
 
 /// Unpacks the response of one kind; a shard answers each request with its own kind.
@@ -54,9 +56,18 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         let mut runtime = RuntimeConfig::new(GROUP_METADATA_TOPIC, config.memory_bytes);
         runtime.limits.write_timeout = config.offset_commit_timeout;
         let config = Arc::new(config);
-        let factory =
-            move |_partition| GroupShard::with_budget(config.clone(), StdRng::seed_from_u64(random()), &budget);
-        Self { runtime: CoordinatorRuntime::new(factory, runtime), partitions: AtomicI32::new(0) }
+        let record_limit = RecordLimit::default();
+        let shared = record_limit.clone();
+        let factory = move |_partition| {
+            GroupShard::with_budget(config.clone(), StdRng::seed_from_u64(random()), &budget)
+                .with_record_limit(shared.clone())
+        };
+        Self { runtime: CoordinatorRuntime::new(factory, runtime), partitions: AtomicI32::new(0), record_limit }
+    }
+
+    /// Applies `max.message.bytes` of `__consumer_offsets` to the records that groups write next.
+    pub(crate) fn set_max_message_bytes(&self, bytes: usize) {
+        self.record_limit.set_max_message_bytes(bytes);
     }
 
     /// How many partitions `__consumer_offsets` has, by the metadata; `None` while there is no such topic.

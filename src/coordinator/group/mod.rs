@@ -44,6 +44,7 @@ mod group_table;
 mod offset_store;
 mod offsets;
 mod rebalance;
+mod record_limit;
 mod records;
 mod shard;
 mod types;

@@ -85,7 +85,7 @@ impl GroupShard {
     /// Kafka counts UTF-16 units here, and the record's own limit is in bytes.
     fn is_metadata_too_large(&self, metadata: &str) -> bool {
         let max = self.config().offset_metadata_bytes_max;
-        metadata.len() > max && (metadata.encode_utf16().count() > max || metadata.len() > STRING_BYTES_MAX)
+        metadata.len() > STRING_BYTES_MAX || (metadata.len() > max && metadata.encode_utf16().count() > max)
     }
 
     fn write_offset(

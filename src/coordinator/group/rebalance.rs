@@ -22,6 +22,8 @@ use std::time::Duration;
 pub(super) struct Context<'a> {
     pub now: Now,
     pub config: &'a GroupConfig,
+    /// The largest value that this group's record may have, in bytes.
+    pub record_bytes_max: usize,
     pub timers: &'a mut Timers<TimerKey>,
     pub random: &'a mut StdRng,
     pub out: &'a mut Output<GroupChange, GroupResponse>,
@@ -205,7 +207,7 @@ impl ClassicGroup {
             GroupState::Stable => {
                 let record = self.to_record(|member| member.assignment.clone());
                 let stays = self.select_protocol() == self.protocol;
-                if !stays || encoded_group_bytes(&record) > cx.config.group_record_bytes_max {
+                if !stays || encoded_group_bytes(&record) > cx.record_bytes_max {
                     return self.rebalance_or_complete_join(cx);
                 }
                 self.take_join(&id);
@@ -388,8 +390,14 @@ impl ClassicGroup {
     fn store_assignment(&mut self, cx: &mut Context<'_>, assignments: Vec<(MemberId, Bytes)>) {
         let assignments: BTreeMap<_, _> = assignments.into_iter().collect();
         let record = self.to_record(|member| assignments.get(&member.member_id).cloned().unwrap_or_default());
-        if encoded_group_bytes(&record) > cx.config.group_record_bytes_max {
-            tracing::warn!(group = &*self.group_id, "the group's assignment does not fit into one record");
+        let bytes = encoded_group_bytes(&record);
+        if bytes > cx.record_bytes_max {
+            tracing::warn!(
+                group = &*self.group_id,
+                bytes,
+                limit = cx.record_bytes_max,
+                "the group's subscriptions and assignments are too large; raise max.message.bytes of __consumer_offsets"
+            );
             self.abandon_assignment(cx, CoordinatorError::UnknownServerError);
             return self.prepare_rebalance(cx);
         }

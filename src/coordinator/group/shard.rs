@@ -5,6 +5,7 @@ use super::config::GroupConfig;
 use super::group_table::GroupTable;
 use super::offset_store::OffsetStore;
 use super::rebalance::Context;
+use super::record_limit::RecordLimit;
 use super::records::{self, GroupChange};
 use super::types::{
     CommittedTopic, DescribedGroup, DescribedMember, GroupId, GroupRequest, GroupResponse, JoinGroupRequest,
@@ -42,6 +43,7 @@ pub(super) enum TimerKey {
 #[derive(Debug)]
 pub struct GroupShard {
     config: Arc<GroupConfig>,
+    record_limit: RecordLimit,
     random: StdRng,
     timers: Timers<TimerKey>,
     pub(super) groups: GroupTable,
@@ -59,7 +61,19 @@ impl GroupShard {
     /// dropped.
     pub fn with_budget(config: Arc<GroupConfig>, random: StdRng, budget: &StateBudget) -> Self {
         let (groups, offsets) = (GroupTable::default(), OffsetStore::default());
-        Self { config, random, timers: Timers::default(), groups, offsets, account: budget.account() }
+        Self {
+            config,
+            record_limit: RecordLimit::default(),
+            random,
+            timers: Timers::default(),
+            groups,
+            offsets,
+            account: budget.account(),
+        }
+    }
+
+    pub(super) fn with_record_limit(self, record_limit: RecordLimit) -> Self {
+        Self { record_limit, ..self }
     }
 
     pub(super) fn config(&self) -> &GroupConfig {
@@ -75,7 +89,9 @@ impl GroupShard {
         event: impl FnOnce(&mut ClassicGroup, &mut Context<'_>) -> R,
     ) -> Option<R> {
         let (config, timers, random) = (&self.config, &mut self.timers, &mut self.random);
-        self.groups.update(group_id, |group| event(group, &mut Context { now, config, timers, random, out }))
+        let record_bytes_max = self.record_limit.value_bytes(config, group_id);
+        self.groups
+            .update(group_id, |group| event(group, &mut Context { now, config, record_bytes_max, timers, random, out }))
     }
 
     fn join(&mut self, now: Now, request: RequestId, join: JoinGroupRequest, out: &mut Out) {

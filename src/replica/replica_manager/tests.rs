@@ -272,6 +272,23 @@ async fn a_topic_both_compacted_and_deleted_kept_its_records_for_ever() {
     }
 }
 
+#[tokio::test]
+async fn retention_never_deletes_committed_offsets() {
+    let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
+    let manager = start_with_clock(&store, clock.clone());
+    log.register(&manager, 1);
+    // Both topics have the defaults: cleanup.policy=delete, and a retention of seven days.
+    log.tell(&manager, &alone("t", TOPIC));
+    log.tell(&manager, &alone("__consumer_offsets", OTHER_TOPIC));
+    append(&manager, P, 0).unwrap();
+    append(&manager, Q, 0).unwrap();
+    store.commit();
+    manager.retain();
+    clock.advance(Duration::from_hours(8 * 24));
+    manager.retain();
+    assert_eq!([P, Q].map(|id| manager.partition(id).unwrap().log().offsets().log_start), [1, 0]);
+}
+
 /// A leader that was paused, or cut off for a moment, may not speak until its standing is confirmed again.
 #[tokio::test]
 async fn a_producer_heard_of_a_gap_behind_a_batch_that_was_refused_for_a_moment() {
