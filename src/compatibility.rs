@@ -21,29 +21,96 @@ const FIX: &str = "ROOKERY_FIX_DOCS";
 
 const HEAD: &str = "# Compatibility with Apache Kafka 4.4
 
-Written by `make fix` out of the tables that the code goes by; a test holds that it is up to date.
+`make fix` generates this page from tables in the code, and a test checks that it is current.
 
 ## Requests
 
-What a client may send, and in which versions. ApiVersions tells clients the same, so that they do without what is missing or say what they lack.
-*Shown by* names checks of real clients as `make test-clients` prints them, in which the request does what it was sent for.
-A request may name as many things (topics, partitions, replicas) as `memory.budget` has room for: by default 83,886, a fetch twice as many, and never fewer than 16,384. One with more closes
-its connection, and the node's log says why.
+The table lists the supported versions of each request. ApiVersions reports the same ranges, so clients choose a
+supported version by themselves. *Shown by* names the checks of `make test-clients` that use the request with real
+clients.
 
-| key | request | versions here | in Kafka 4.4 | shown by | |
+| key | request | versions here | in Kafka 4.4 | shown by | differences |
 |---|---|---|---|---|---|
 ";
 
-/// What nodes of Kafka say to each other, and what it has given up.
-const NOT_FOR_CLIENTS: &str = "
-Keys 4 to 7 went with Kafka 4.0. 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73 and 82 are spoken between Kafka's own nodes only; Rookery's have a protocol
-of their own, on a port of their own.
+/// Follows the table of requests.
+const REQUEST_NOTES: &str = "
+Kafka 4.0 removed keys 4 to 7. Keys 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73 and 82 are used only between Kafka's
+nodes; Rookery's nodes use their own protocol.
+
+As in Kafka, bytes in a string that are not UTF-8 are read as U+FFFD. If such a string then exceeds 32,767 bytes, the
+broker closes the connection, because a response could not repeat it.
+
+### Produce
+
+| difference | reason |
+|---|---|
+| Some malformed batches that Kafka stores are refused ([validation](validation.md)). | They would stop consumers. |
+| Decompression is [limited](validation.md#limits-on-decompression). | One batch must not exhaust the broker's memory. |
+| For ten minutes after an election, an unknown producer that does not start at sequence 0 gets \
+NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. The retry keeps its records in order. |
+| A write that waits for no follower times out after `timeout_ms`, but no sooner than 30 s. In Kafka it never does. \
+| A stalled disk produces an error instead of a request that hangs. |
+
+### Memory limits
+
+A Kafka broker accepts the following until its heap is full. Rookery refuses the one request and keeps serving other
+clients. Each limit can be raised ([memory](memory.md)).
+
+| limit | setting | beyond it |
+|---|---|---|
+| topics, partitions and other entries in one request: 83,886 by default, twice that in a Fetch, at least 16,384 \
+| `memory.budget` | the broker closes the connection and logs the cause |
+| offsets in one OffsetCommit: 16 MiB by default | `memory.budget` | INVALID_COMMIT_OFFSET_SIZE |
+| groups, members and offsets | `group.state.max.bytes` | INVALID_COMMIT_OFFSET_SIZE or GROUP_MAX_SIZE_REACHED |
+| producer ids | `producer.state.max.bytes` | POLICY_VIOLATION |
+
+### Internal topics
+
+Clients can create, configure, throttle and reassign `__consumer_offsets`. As in Kafka, its `max.message.bytes` (by
+default the broker's `message.max.bytes`) limits the subscriptions and assignments of one group. Beyond the limit,
+SyncGroup gets UNKNOWN_SERVER_ERROR and the broker logs the group's size.
+
+| difference | reason |
+|---|---|
+| A group may always use 1,023 KiB. | A low `message.max.bytes` that is meant for producers does not stop groups. |
+| `cleanup.policy`, `retention.ms` and `retention.bytes` have no effect. | They would delete current offsets. \
+The coordinator compacts the topic itself, and `offsets.retention.minutes` expires offsets. |
+| `compression.type` has no effect. | The coordinator's compaction keeps the topic small. |
+| CreatePartitions is refused. | Groups are hashed to partitions, so most groups would lose their offsets. |
+| `__transaction_state` and `__share_group_state` cannot be created. | There are no transactions or share groups yet. |
+";
+
+const LOGGERS: &str = "
+### Broker loggers
+
+The loggers are `root` and Rookery's modules instead of Java classes. A change edits the node's `log.level` until the
+node restarts. The level `FATAL` turns a logger off.
+
+```sh
+kafka-configs --bootstrap-server localhost:9092 --broker-logger 1 --describe
+kafka-configs --bootstrap-server localhost:9092 --broker-logger 1 --alter --add-config rookery.replica=DEBUG
+```
+";
+
+const DEFAULTS: &str = "
+### Defaults that differ from Kafka
+
+| config | in Kafka | reason for the default above |
+|---|---|---|
+| `default.replication.factor`, `min.insync.replicas` | `1`, `1` | acknowledged records survive the loss of a broker |
+| `broker.heartbeat.interval.ms`, `broker.session.timeout.ms` | `2000`, `9000` | failover is faster |
+| `replica.lag.time.max.ms` | `30000` | a stalled follower delays `acks=all` for less time |
+| `leader.imbalance.check.interval.seconds` | `300` | a restarted broker takes back its load sooner |
+| `log.retention.check.interval.ms` | `300000` | expired records are deleted sooner |
+| `max.connections`, `queued.max.request.bytes` | no limit | the node stays within `memory.budget` |
 ";
 
 const COMMANDS: &str = "
 ## Command-line tools
 
-What becomes of the programs in `bin/` of Kafka 4.4. They take `--bootstrap-server` only: controllers have no Kafka listener here.
+These are the programs in `bin/` of Kafka 4.4. Use `--bootstrap-server`: every broker forwards requests to the
+controller. `--bootstrap-controller` does not work, because the controller listener uses Rookery's own protocol.
 
 | tool | here | shown by |
 |---|---|---|
@@ -61,9 +128,9 @@ Every topic config of Kafka 4.4 can be set, and an illegal value is refused as i
 const BROKERS: &str = "
 ## Broker configs
 
-All of them may stand in a node's settings, also in the `server.properties` of a Kafka broker (`rookery server --config server.properties`): what does
-nothing here is named in one warning when the node starts. A name that neither Kafka nor Rookery knows is an error. In the column *live*, a config can
-be changed while the cluster runs (`kafka-configs --alter --entity-type brokers`), for one broker or, with `--entity-default`, for all.
+[Configuration](configuration.md) describes how files, unknown names and security settings are read. A *live* config can
+be changed while the cluster runs (`kafka-configs --alter --entity-type brokers`), for one broker or, with
+`--entity-default`, for all.
 
 | config | by default | live | what it does | shown by |
 |---|---|---|---|---|
@@ -97,26 +164,17 @@ fn text() -> String {
     for key in ApiKey::ALL {
         let row = versions::api(*key);
         let here = row.map_or("–".to_owned(), |row| range(&row.offered));
-        let remark = match row {
-            None => missing(*key).to_owned(),
-            Some(row) if row.offered != row.accepted => {
-                let from = format!("answered from {} on", row.accepted.start());
-                match difference(*key) {
-                    "" => from,
-                    more => format!("{from}; {more}"),
-                }
-            }
-            Some(_) => difference(*key).to_owned(),
-        };
+        let remark = if row.is_some() { difference(*key) } else { missing(*key) };
         let (theirs, shown) = (range(&key.versions()), quoted(checks::of_request(*key)));
         writeln!(out, "| {} | {} | {here} | {theirs} | {shown} | {remark} |", *key as i16, key.name())
             .expect("into a string");
     }
-    out += NOT_FOR_CLIENTS;
+    out += REQUEST_NOTES;
     out += COMMANDS;
     for tool in TOOLS {
         writeln!(out, "| `{}` | {} | {} |", tool.name, tool.here, quoted(tool.checks)).expect("into a string");
     }
+    out += LOGGERS;
     out += TOPICS;
     for def in TOPIC_CONFIGS {
         let (what, shown) = (def.documentation(), quoted(checks::of_config(def.name)));
@@ -131,6 +189,7 @@ fn text() -> String {
                 .expect("into a string");
         }
     }
+    out += DEFAULTS;
     out += NOTHING;
     without_effect(&mut out, broker_configs());
     out += OTHERS;
@@ -173,31 +232,36 @@ fn without_effect<'d>(out: &mut String, configs: impl Iterator<Item = &'d Config
     }
 }
 
-/// Why the newest version of a request is not answered, or what its answers tell that Kafka's do not.
+/// How a supported request differs from Kafka's, and why.
 fn difference(key: ApiKey) -> &'static str {
     match key {
-        ApiKey::DescribeLogDirs => "deleted records do not count; in Kafka they do until their segment goes",
-        ApiKey::UpdateFeatures => "the one feature is `metadata.version`, whose levels are Rookery's own",
-        ApiKey::OffsetFetch => {
-            "with `require_stable`, a broker that is not the coordinator also calls each partition unstable: only so does librdkafka ask again. \
-             A partition that is named twice is answered once"
-        }
-        ApiKey::DescribeGroups => "a group that is named twice is answered once",
-        ApiKey::OffsetCommit => {
-            "more than an eightieth of `memory.budget` in records (16 MiB) is INVALID_COMMIT_OFFSET_SIZE; so is a new group beyond `group.state.max.bytes`"
-        }
-        ApiKey::JoinGroup => "a new group beyond `group.state.max.bytes` is GROUP_MAX_SIZE_REACHED",
         ApiKey::Produce => {
-            "for ten minutes after an election, a producer that the partition does not know, and that does not begin at sequence 0, hears NOT_LEADER_OR_FOLLOWER once: its first batch may be under way. \
-             A new producer id beyond `producer.state.max.bytes` is POLICY_VIOLATION. \
-             Every record is validated. Unlike Kafka, the broker also refuses what it knows to stop a consumer, and limits decompression (see [validation](validation.md))"
+            "versions 0 to 2 are advertised but refused, as in Kafka. See [Produce](#produce) and [memory \
+             limits](#memory-limits)"
+        }
+        ApiKey::Fetch => {
+            "only leaders serve consumers: fetching from followers (KIP-392) is not supported yet. A request with a \
+             replica id gets INVALID_REQUEST, because followers use the peer listener"
+        }
+        ApiKey::OffsetCommit | ApiKey::JoinGroup | ApiKey::SyncGroup => "see [memory limits](#memory-limits)",
+        ApiKey::OffsetFetch => {
+            "with `require_stable`, a broker that is not the coordinator also marks each partition as unstable, \
+             because librdkafka retries only then. A repeated partition is returned once, which bounds the response"
+        }
+        ApiKey::DescribeGroups => "a repeated group is returned once, which bounds the response",
+        ApiKey::CreateTopics | ApiKey::CreatePartitions => "see [internal topics](#internal-topics)",
+        ApiKey::AlterReplicaLogDirs => "a broker has one data directory; any other path gets LOG_DIR_NOT_FOUND",
+        ApiKey::DescribeLogDirs => {
+            "sizes exclude deleted records at once, because partitions have no segment files of their own"
+        }
+        ApiKey::UpdateFeatures => {
+            "the only feature is `metadata.version`; its levels describe Rookery's metadata format"
         }
         ApiKey::IncrementalAlterConfigs => {
-            "an unknown operation is INVALID_REQUEST, where Kafka says UNKNOWN_SERVER_ERROR"
+            "an unknown operation gets INVALID_REQUEST, which names the cause; Kafka returns UNKNOWN_SERVER_ERROR"
         }
-        ApiKey::FindCoordinator => "6 is for share groups",
-        ApiKey::ApiVersions => "5 lets a client name the node it means (KIP-1242)",
-        ApiKey::InitProducerId => "6 is not stable in Kafka itself (KIP-939)",
+        ApiKey::FindCoordinator => "version 6 only adds share groups",
+        ApiKey::InitProducerId => "version 6 only adds two-phase commit (KIP-939), and is not stable in Kafka",
         _ => "",
     }
 }
@@ -208,12 +272,11 @@ fn missing(key: ApiKey) -> &'static str {
         24..=28 | 65 | 66 => "no transactions yet",
         17 | 29..=31 | 36 | 38..=41 | 50 | 51 => "no authentication and no ACLs yet",
         48 | 49 => "no quotas yet",
-        34 => "a node has one data directory",
         68 | 69 => "only the classic group protocol yet",
-        71 | 72 => "clients are not asked for their metrics yet",
+        71 | 72 => "no client metrics yet; Kafka also offers it only with a metrics plugin",
         76..=79 | 83..=87 | 90..=92 => "no share groups yet",
         88 | 89 | 93 => "no streams groups yet",
-        94 => "a controller without a vote is registered nowhere",
+        94 => "not needed: removing a voter leaves no registration behind",
         _ => "not yet",
     }
 }

@@ -11,7 +11,7 @@ pub fn is_internal(topic: &str) -> bool {
     matches!(topic, GROUP_METADATA_TOPIC | "__transaction_state" | "__share_group_state")
 }
 
-/// Whether no client may create a topic of this name.
+/// Whether the name belongs to an internal topic or to the metadata log.
 pub fn is_reserved(topic: &str) -> bool {
     is_internal(topic) || topic == CLUSTER_METADATA_TOPIC
 }

@@ -5,8 +5,6 @@
 //!
 //! Each row goes up to the last version of Kafka 4.4, except:
 //!
-//! - **ApiVersions** stops at 4: version 5 (KIP-1242) lets a client name the node it means, and its rules are not
-//!   implemented.
 //! - **Produce** is offered from 0 and accepted from 3: librdkafka does not compress unless version 0 is in the range
 //!   (KAFKA-18659).
 //! - **FindCoordinator** stops at 5: 6 only adds share groups, which there are not. A client that needs them learns it
@@ -60,7 +58,7 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::SyncGroup, 0, 5),
     row(ApiKey::DescribeGroups, 0, 6),
     row(ApiKey::ListGroups, 0, 5),
-    row(ApiKey::ApiVersions, 0, 4),
+    row(ApiKey::ApiVersions, 0, 5),
     row(ApiKey::CreateTopics, 2, 7),
     row(ApiKey::DeleteTopics, 1, 6),
     row(ApiKey::DeleteRecords, 0, 2),
@@ -68,6 +66,7 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::OffsetForLeaderEpoch, 2, 4),
     row(ApiKey::DescribeConfigs, 1, 4),
     row(ApiKey::AlterConfigs, 0, 2),
+    row(ApiKey::AlterReplicaLogDirs, 1, 2),
     row(ApiKey::DescribeLogDirs, 1, 5),
     row(ApiKey::CreatePartitions, 0, 3),
     row(ApiKey::DeleteGroups, 0, 3),

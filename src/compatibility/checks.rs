@@ -38,6 +38,7 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
         ApiKey::DescribeConfigs => &["configs topic-configs"],
         // The newest clients do without it.
         ApiKey::AlterConfigs => &["java-2.1 alter-configs"],
+        ApiKey::AlterReplicaLogDirs => &["tools reassign-log-dirs"],
         ApiKey::DescribeLogDirs => &["java delete-records", "tools log-dirs"],
         ApiKey::CreatePartitions => &["java grow", "tools log-dirs"],
         ApiKey::DeleteGroups => &["tools groups-delete"],

@@ -20,6 +20,9 @@ pub fn handle(handlers: &Handlers, version: i16, request: &ApiVersionsRequest) -
         return ApiVersionsResponse { error_code: ErrorCode::InvalidRequest.code(), ..Default::default() };
     }
     let image = handlers.broker.image();
+    if let Err(error) = check_destination(handlers, request) {
+        return ApiVersionsResponse { error_code: error.code(), ..Default::default() };
+    }
     let finalized = image.features.iter().map(|(name, level)| FinalizedFeatureKey {
         name: SmolStr::new(name),
         max_version_level: level,
@@ -35,6 +38,20 @@ pub fn handle(handlers: &Handlers, version: i16, request: &ApiVersionsRequest) -
         finalized_features: finalized.collect(),
         finalized_features_epoch: image.offset.0,
         ..table(ErrorCode::None)
+    }
+}
+
+/// KIP-1242: a client may name the cluster and the broker that it expects at this address.
+fn check_destination(handlers: &Handlers, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (_, -1) => Err(ErrorCode::InvalidRequest),
+        (Some(cluster), node) => {
+            let own_cluster = handlers.broker.image().cluster.cluster_id();
+            let is_misrouted =
+                node != handlers.broker.config.node_id.0 || own_cluster.is_some_and(|id| id.to_string() != cluster);
+            if is_misrouted { Err(ErrorCode::RebootstrapRequired) } else { Ok(()) }
+        }
     }
 }
 

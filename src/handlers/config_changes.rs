@@ -7,7 +7,7 @@ use super::create_topics::bounded_timeout;
 use super::errors::{channel_code, controller_code};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::topics::{is_internal, is_legal_topic_name};
+use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub async fn change<C>(
     for (place, wanted) in wanted.into_iter().enumerate() {
         let resource = match times[&(wanted.resource_type, wanted.name.as_str())] {
             1 => resource(handlers, wanted.resource_type, wanted.name),
-            _ => invalid("Each resource must appear at most once."),
+            _ => repeated(),
         };
         outcomes.push(resource.and_then(|resource| {
             asked.push((resource, wanted.changes?));
@@ -58,11 +58,15 @@ pub async fn change<C>(
         };
         places.into_iter().zip(results).for_each(|(place, result)| outcomes[place] = result);
     }
-    let told = |outcome: Result<(), Refusal>| match outcome {
+    outcomes.into_iter().map(code_and_message).collect()
+}
+
+/// The error fields of one resource in a response.
+pub fn code_and_message(outcome: Result<(), Refusal>) -> (i16, Option<SmolStr>) {
+    match outcome {
         Ok(()) => (ErrorCode::None.code(), None),
         Err((code, why)) => (code.code(), Some(SmolStr::new(why))),
-    };
-    outcomes.into_iter().map(told).collect()
+    }
 }
 
 fn resource(handlers: &Handlers, resource_type: i8, name: &str) -> Result<ConfigResource, Refusal> {
@@ -75,9 +79,6 @@ fn resource(handlers: &Handlers, resource_type: i8, name: &str) -> Result<Config
         ConfigResourceType::Topic if !is_legal_topic_name(name) => {
             Err((ErrorCode::InvalidTopicException, "no topic can have this name".to_owned()))
         }
-        ConfigResourceType::Topic if is_internal(name) => {
-            invalid("this topic is the cluster's own: its configs are part of how it works")
-        }
         // Kafka's clients ask that broker itself.
         ConfigResourceType::Broker if !name.is_empty() && name != me.to_string() => {
             invalid(&format!("Unexpected broker id, expected {me}, but received {name}"))
@@ -89,6 +90,11 @@ fn resource(handlers: &Handlers, resource_type: i8, name: &str) -> Result<Config
 /// INVALID_REQUEST.
 pub fn invalid<T>(why: &str) -> Result<T, Refusal> {
     Err((ErrorCode::InvalidRequest, why.to_owned()))
+}
+
+/// INVALID_REQUEST for a resource that a request names more than once.
+pub fn repeated<T>() -> Result<T, Refusal> {
+    invalid("Each resource must appear at most once.")
 }
 
 /// INVALID_REQUEST for a config that is set to nothing.

@@ -22,7 +22,7 @@ pub async fn handle(handlers: &Handlers, request: CreatePartitionsRequest) -> Cr
     // Kafka lets a group's coordinator be looked for in another partition than the one that has its offsets.
     let (internal, asked): (Vec<_>, Vec<_>) =
         request.topics.iter().filter(|t| !twice.contains(&t.name)).partition(|t| is_internal(&t.name));
-    let message = "this topic is the cluster's own: where things are in it depends on its number of partitions";
+    let message = "an internal topic cannot get more partitions: coordinators would no longer find their stored state";
     results.extend(internal.iter().map(|topic| result(&topic.name, refused(ErrorCode::InvalidRequest, message))));
     if !asked.is_empty() {
         let create =

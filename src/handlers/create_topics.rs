@@ -7,7 +7,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult};
 use rookery_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use rookery_protocol::topics::is_reserved;
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_reserved};
 use rookery_raft::controller::{
     ControllerRequest, ControllerResponse, CreateTopicsRequest as Create, NewTopic, TopicCreated,
 };
@@ -39,8 +39,8 @@ pub async fn handle(handlers: &Handlers, request: CreateTopicsRequest) -> Create
     let mut asked = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         match wanted(topic) {
-            _ if is_reserved(&topic.name) => {
-                let message = "this topic is the cluster's own: it makes it when it is needed";
+            _ if is_reserved(&topic.name) && topic.name != GROUP_METADATA_TOPIC => {
+                let message = "this name is reserved for an internal topic";
                 results.push(refused(topic, ErrorCode::InvalidRequest, message));
             }
             _ if twice.contains(&topic.name) => {

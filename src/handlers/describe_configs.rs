@@ -1,6 +1,7 @@
 //! DescribeConfigs (key 32): what is set on topics, brokers, groups and subscriptions to clients' metrics, and where from.
 
 use super::Handlers;
+use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{Refusal, invalid};
 use crate::config::{Source, definitions};
 use rookery_protocol::codec::SmolStr;
@@ -17,6 +18,7 @@ use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
 
 // Kafka's numbers of a `ConfigEntry.ConfigSource` that only these resources have.
+const BROKER_LOGGER_CONFIG: i8 = 6;
 const CLIENT_METRICS_CONFIG: i8 = 7;
 const GROUP_CONFIG: i8 = 8;
 
@@ -46,6 +48,7 @@ pub fn handle(handlers: &Handlers, request: &DescribeConfigsRequest) -> Describe
             Some(ConfigResourceType::Broker) => broker(handlers, &image, resource),
             Some(ConfigResourceType::Group) => group(&image, resource),
             Some(ConfigResourceType::ClientMetrics) => client_metrics(&image, resource),
+            None if resource.resource_type == BROKER_LOGGER => loggers(handlers, resource),
             None => invalid(&format!("Unsupported resource type: {}", resource.resource_type)),
         };
         let mut result = DescribeConfigsResult {
@@ -140,6 +143,19 @@ fn broker(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigs
         Some(described)
     });
     Ok(configs.collect())
+}
+
+fn loggers(handlers: &Handlers, resource: &DescribeConfigsResource) -> Outcome {
+    let levels = broker_loggers::describe(handlers, &resource.resource_name)?;
+    let configs = levels.into_iter().filter(|(name, _)| is_asked(resource, name)).map(|(name, level)| {
+        DescribeConfigsResourceResult {
+            name: name.into(),
+            value: Some(level.into()),
+            config_source: BROKER_LOGGER_CONFIG,
+            ..Default::default()
+        }
+    });
+    Ok(configs.map(|config| Described { def: None, config }).collect())
 }
 
 /// All configs that a group has, whether there is such a group or not.

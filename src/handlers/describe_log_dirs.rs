@@ -15,11 +15,18 @@ use rookery_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
+
+/// The path by which clients know this broker's one log directory.
+pub fn log_dir(handlers: &Handlers) -> PathBuf {
+    let data_dir = &handlers.broker.config.data_dir;
+    std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone())
+}
 
 pub async fn handle(handlers: &Handlers, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let data_dir = handlers.broker.config.data_dir.clone();
-    let path = std::path::absolute(&data_dir).unwrap_or_else(|_| data_dir.clone());
+    let path = log_dir(handlers);
     let mut result = DescribeLogDirsResult { log_dir: SmolStr::new(path.to_string_lossy()), ..Default::default() };
     if handlers.replicas.store_failure().borrow().is_some() {
         result.error_code = ErrorCode::KafkaStorageError.code();

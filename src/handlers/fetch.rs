@@ -42,8 +42,6 @@ const TOPIC_IDS_FROM: i16 = 13;
 const HINTS_FROM: i16 = 12;
 /// Version 16 and above is told where leaders are (KIP-951).
 const ENDPOINTS_FROM: i16 = 16;
-/// Version 10 and above has zstd (KIP-110).
-const ZSTD_FROM: i16 = 10;
 /// The `isolation_level` of a client that leaves out what was aborted.
 const READ_COMMITTED: i8 = 1;
 /// A fetch is never parked longer than this, whatever it asks for.
@@ -154,9 +152,6 @@ fn partition_data(image: &MetadataImage, version: i16, committed: bool, read: Pa
     };
     match read {
         Err(error) => refused(error.kafka_code()),
-        Ok(read) if version < ZSTD_FROM && read.batches.iter().any(|b| is_zstd(b)) => {
-            refused(ErrorCode::UnsupportedCompressionType.code())
-        }
         Ok(read) => PartitionData {
             partition_index: asked.name.partition,
             high_watermark: read.high_watermark,
@@ -172,11 +167,6 @@ fn partition_data(image: &MetadataImage, version: i16, committed: bool, read: Pa
             ..Default::default()
         },
     }
-}
-
-/// Bits 0–2 of the attributes, whose low byte is the 23rd of a batch.
-fn is_zstd(batch: &[u8]) -> bool {
-    batch.get(22).is_some_and(|attributes| attributes & 7 == 4)
 }
 
 fn endpoints(image: &MetadataImage, context: &RequestContext, leaders: BTreeSet<i32>) -> Vec<NodeEndpoint> {

@@ -1,14 +1,19 @@
 //! IncrementalAlterConfigs (key 44, KIP-339): changes of configs while the cluster runs.
 
 use super::Handlers;
-use super::config_changes::{Refusal, Wanted, change, invalid, no_value};
+use super::broker_loggers::{self, BROKER_LOGGER};
+use super::config_changes::{Refusal, Wanted, change, code_and_message, invalid, no_value, repeated};
+use super::create_topics::named_twice;
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use rookery_raft::controller::{ConfigChange, ConfigOp, ControllerRequest, IncrementalAlterConfigsRequest as Alter};
 
 pub async fn handle(handlers: &Handlers, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let validate_only = request.validate_only;
-    let wanted = request.resources.iter().map(|resource| Wanted {
+    // Log levels belong to this node; all other configs go to the controller.
+    let (loggers, stored): (Vec<_>, Vec<_>) =
+        request.resources.iter().partition(|resource| resource.resource_type == BROKER_LOGGER);
+    let wanted = stored.iter().map(|resource| Wanted {
         resource_type: resource.resource_type,
         name: &resource.resource_name,
         changes: changes(resource),
@@ -16,7 +21,15 @@ pub async fn handle(handlers: &Handlers, request: IncrementalAlterConfigsRequest
     let outcomes = change(handlers, wanted.collect(), |resources| {
         ControllerRequest::IncrementalAlterConfigs(Alter { resources, validate_only })
     });
-    let responses = request.resources.iter().zip(outcomes.await).map(|(resource, (error_code, error_message))| {
+    let mut outcomes: Vec<_> = stored.iter().copied().zip(outcomes.await).collect();
+    let twice = named_twice(loggers.iter().map(|resource| &resource.resource_name));
+    for resource in loggers {
+        let broker = &resource.resource_name;
+        let changes = if twice.contains(broker) { repeated() } else { changes(resource) };
+        let outcome = changes.and_then(|changes| broker_loggers::alter(handlers, broker, &changes, validate_only));
+        outcomes.push((resource, code_and_message(outcome)));
+    }
+    let responses = outcomes.into_iter().map(|(resource, (error_code, error_message))| {
         let AlterConfigsResource { resource_type, resource_name, .. } = resource.clone();
         AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
     });

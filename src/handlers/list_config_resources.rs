@@ -1,6 +1,7 @@
 //! ListConfigResources (key 74, KIP-1142): who has configs, or could have. Version 0 knows subscriptions to clients' metrics only.
 
 use super::Handlers;
+use super::broker_loggers::BROKER_LOGGER;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::list_config_resources::ConfigResource;
@@ -9,8 +10,6 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::record::ConfigResourceType as Type;
 use std::collections::BTreeSet;
 
-/// Loggers of a broker: a type that Kafka knows, and of which there is nothing here.
-const BROKER_LOGGER: i8 = 8;
 const ALL: [i8; 5] =
     [Type::Topic as i8, Type::Broker as i8, BROKER_LOGGER, Type::ClientMetrics as i8, Type::Group as i8];
 
@@ -41,7 +40,7 @@ fn names(image: &MetadataImage, resource_type: i8) -> Vec<String> {
             .filter(|(resource, _)| resource.kind == kind)
             .map(|(resource, _)| resource.name)
             .collect(),
-        Some(Type::Broker) => image.cluster.brokers().map(|broker| broker.id().to_string()).collect(),
-        None => Vec::new(),
+        // The one supported type that the metadata does not store is BROKER_LOGGER.
+        Some(Type::Broker) | None => image.cluster.brokers().map(|broker| broker.id().to_string()).collect(),
     }
 }

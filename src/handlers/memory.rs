@@ -67,7 +67,7 @@ impl Memory {
 
     /// A request with more would not fit though it were alone.
     pub fn entries_max(&self, key: ApiKey) -> usize {
-        (self.pool(key).total() / cost(key, 1, 0).max(ENTRY_BYTES)).max(ENTRIES_LEAST)
+        (self.pool(key).total() / cost(key, 1, 0, 0).max(ENTRY_BYTES)).max(ENTRIES_LEAST)
     }
 
     /// How long a fetch that holds so much may wait for records, if it asks for so long.
@@ -77,13 +77,14 @@ impl Memory {
     }
 }
 
-/// Bytes for a request with so many entries in a frame that counts for so many bytes.
-pub fn cost(key: ApiKey, entries: usize, frame_bytes: usize) -> usize {
+/// Bytes to reserve for a decoded request. `text_growth` is what its strings gained from the
+/// replacement of invalid UTF-8.
+pub fn cost(key: ApiKey, entries: usize, frame_bytes: usize, text_growth: usize) -> usize {
     match key {
-        ApiKey::Produce => (entries * WAITING_BYTES).saturating_sub(frame_bytes),
+        ApiKey::Produce => (entries * WAITING_BYTES + text_growth).saturating_sub(frame_bytes),
         ApiKey::JoinGroup | ApiKey::SyncGroup => 0,
         // Its texts are copied.
-        _ => entries * ENTRY_BYTES + frame_bytes,
+        _ => entries * ENTRY_BYTES + frame_bytes + text_growth,
     }
 }
 

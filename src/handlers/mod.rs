@@ -11,8 +11,10 @@
 mod add_raft_voter;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod alter_replica_log_dirs;
 mod api_versions;
 mod authorized_operations;
+mod broker_loggers;
 mod config_changes;
 mod create_partitions;
 mod create_topics;
@@ -132,7 +134,7 @@ impl Handlers {
                 let version = RequestHeader::peek(frame).map_or(-1, |peeked| peeked.api_version);
                 Handled::Close(format!("{} version {version}: {error}{advice}", key.name()))
             })?;
-            let cost = memory::cost(key, input.elements(), frame_bytes);
+            let cost = memory::cost(key, input.elements(), frame_bytes, input.text_growth());
             if held.try_grow_to(cost) {
                 return Ok((context, request));
             }
@@ -180,6 +182,7 @@ impl Handlers {
             RequestKind::AddRaftVoter(r) => add_raft_voter::handle(self, r).await.into(),
             RequestKind::AlterConfigs(r) => alter_configs::handle(self, r).await.into(),
             RequestKind::AlterPartitionReassignments(r) => alter_partition_reassignments::handle(self, r).await.into(),
+            RequestKind::AlterReplicaLogDirs(r) => alter_replica_log_dirs::handle(self, &r).into(),
             RequestKind::ApiVersions(r) => api_versions::handle(self, version, &r).into(),
             RequestKind::CreatePartitions(r) => create_partitions::handle(self, r).await.into(),
             RequestKind::CreateTopics(r) => create_topics::handle(self, r).await.into(),

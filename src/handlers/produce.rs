@@ -49,6 +49,10 @@ const HINTS_FROM: i16 = 10;
 /// An answer is never waited for longer than this, whatever the client says.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
+/// The shortest timeout of a write that waits for no follower. In Kafka `timeout_ms` limits only
+/// the wait for replication, so clients may send 0 for such a write.
+const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+
 /// A request that takes longer is told in the log, at level `debug`; what the disks did meanwhile is there, too.
 const SLOW: Duration = Duration::from_millis(50);
 
@@ -128,7 +132,7 @@ pub async fn handle(
     let image = handlers.broker.image();
     let acks = RequiredAcks::try_from(request.acks);
     let by_id = context.version >= TOPIC_IDS_FROM;
-    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     // That of the slowest topic.
     let mut fsync = false;
@@ -157,24 +161,31 @@ pub async fn handle(
                 records.shrink_to_fit();
                 record_errors_left = record_errors_left.saturating_sub(records.len());
             }
-            partitions.push((index, appended));
+            let state = found.as_ref().ok().and_then(|topic| topic.partition(index));
+            let awaits_followers =
+                matches!(acks, Ok(RequiredAcks::All)) && state.is_some_and(|state| state.isr.len() > 1);
+            let timeout = if awaits_followers { timeout } else { timeout.max(LOCAL_TIMEOUT_MIN) };
+            partitions.push((index, timeout, appended));
         }
         topics.push((topic.name, topic.topic_id, found.ok().map(|t| t.id), partitions));
     }
     by_durability!("rookery_produce_append_seconds", fsync).record(began.elapsed().as_secs_f64());
     if request.acks == 0 {
-        return without_answer(topics.into_iter().flat_map(|(.., partitions)| partitions));
+        return without_answer(
+            topics.into_iter().flat_map(|(.., partitions)| partitions).map(|(.., appended)| appended),
+        );
     }
     of_frame.keep(WAITING_BYTES * topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>());
     let (handlers, appended) = (handlers.clone(), tokio::time::Instant::now());
     Handled::Later(
         async move {
             let _until_answered = (of_frame, of_entries);
-            let deadline = tokio::time::Instant::now() + timeout.min(TIMEOUT_MAX);
+            let waiting_since = tokio::time::Instant::now();
             let responses = join_all(topics.into_iter().map(|(name, topic_id, id, partitions)| {
                 let (handlers, context) = (&handlers, &context);
                 async move {
-                    let answers = partitions.into_iter().map(|(index, appended)| async move {
+                    let answers = partitions.into_iter().map(|(index, timeout, appended)| async move {
+                        let deadline = waiting_since + timeout;
                         let outcome = match appended {
                             Err(refusal) => Err(refusal),
                             Ok(outcome) => match tokio::time::timeout_at(deadline, outcome.acknowledged()).await {
@@ -295,9 +306,9 @@ fn rules(
 }
 
 /// With acks=0 the client hears nothing, unless something went wrong: then the connection closes, and it looks again.
-fn without_answer(partitions: impl Iterator<Item = (i32, Appended)>) -> Handled {
+fn without_answer(partitions: impl Iterator<Item = Appended>) -> Handled {
     let mut failed = BTreeSet::new();
-    for (_, appended) in partitions {
+    for appended in partitions {
         if let Err(refusal) = appended {
             failed.insert(refusal.code);
         }

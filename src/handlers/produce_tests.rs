@@ -118,3 +118,40 @@ async fn a_response_names_a_bounded_number_of_records_and_one_in_every_batch() {
     let named: Vec<_> = produce_all(&f, vec![keyless; 3]).await.iter().map(|p| p.record_errors.len()).collect();
     assert_eq!(named, [RECORD_ERRORS_MAX - 10, 10, 1]);
 }
+
+#[tokio::test]
+async fn every_fetch_version_returns_zstd_batches() {
+    for compression_type in ["producer", "zstd"] {
+        let f = topic_with(&[("compression.type", compression_type)]);
+        assert_eq!(produce(&f, compressed(Compression::Zstd, &[1000], 10)).await.0, "NONE");
+        let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
+        let topic = wire::fetch::FetchTopic { topic: "t".into(), topic_id: TOPIC.0, partitions: vec![partition] };
+        let request = FetchRequest { topics: vec![topic], ..Default::default() };
+        for version in ApiKey::Fetch.versions() {
+            let fetched = f.ask(version, &request).await.unwrap().responses.remove(0).partitions.remove(0);
+            assert_eq!(fetched.error_code, OK, "{compression_type}, version {version}");
+            let batch = RecordBatch::parse(fetched.records.unwrap().into_bytes()).unwrap();
+            assert_eq!(batch.header().compression().unwrap(), Compression::Zstd);
+        }
+    }
+}
+
+/// With the clock paused, a timeout of 0 always expires before the store's next commit.
+#[tokio::test(start_paused = true)]
+async fn the_timeout_limits_only_the_wait_for_followers() {
+    let mut more = vec![registration(OTHER, 2), MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }];
+    more.extend(topic("replicated", TopicId(Uuid::from_u128(9)), ME));
+    let f = Fixture::start_with(more);
+    let timed_out = ErrorCode::RequestTimedOut.code();
+    for (name, acks, expected) in [("t", 1, OK), ("t", -1, OK), ("replicated", 1, OK), ("replicated", -1, timed_out)] {
+        for timeout_ms in [0, -1] {
+            let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch(&[1000]).into()) }];
+            let topic_data = vec![TopicProduceData { name: name.into(), partition_data, ..Default::default() }];
+            let began = Instant::now();
+            let response =
+                f.ask(9, &ProduceRequest { acks, timeout_ms, topic_data, ..Default::default() }).await.unwrap();
+            assert_eq!(response.responses[0].partition_responses[0].error_code, expected, "{name}, acks={acks}");
+            assert!(began.elapsed() < Duration::from_secs(1), "{name}, acks={acks}");
+        }
+    }
+}

@@ -363,7 +363,7 @@ async fn null_and_empty_are_as_in_kafka() {
             "isolation level {isolation_level}, an unknown partition"
         );
     }
-    let topics = vec![wire::create_topics::CreatableTopic { name: "__consumer_offsets".into(), ..Default::default() }];
+    let topics = vec![wire::create_topics::CreatableTopic { name: "__cluster_metadata".into(), ..Default::default() }];
     let refused = f.ask(7, &CreateTopicsRequest { topics, ..Default::default() }).await.expect("an answer");
     assert!(refused.topics[0].error_code != OK && refused.topics[0].configs == Some(vec![]), "{refused:?}");
 }
@@ -524,6 +524,17 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             let answer = f.ask_both(version, &request).await;
             assert!(answer.error_code == OK && answer.api_keys.len() == APIS.len());
         }
+        ApiKey::AlterReplicaLogDirs => {
+            use wire::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+            let described = f.ask(1, &DescribeLogDirsRequest::default()).await.expect("a response");
+            let topic = AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0, 9] };
+            let paths = [described.results[0].log_dir.clone(), "/another".into()];
+            let dirs = paths.map(|path| AlterReplicaLogDir { path, topics: vec![topic.clone()] }).to_vec();
+            let response = f.ask_both(version, &wire::AlterReplicaLogDirsRequest { dirs }).await;
+            let codes: Vec<_> = response.results.iter().flat_map(|t| &t.partitions).map(|p| p.error_code).collect();
+            let not_found = ErrorCode::LogDirNotFound.code();
+            assert_eq!(codes, [OK, ErrorCode::UnknownTopicOrPartition.code(), not_found, not_found]);
+        }
         ApiKey::Produce => {
             let partition =
                 wire::produce::PartitionProduceData { index: 0, records: Some(Records::from(batch(&[1000, 3000]))) };
@@ -638,7 +649,7 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
                 configuration_keys: None,
             };
             let resources =
-                [(2, "t"), (4, "1"), (32, "g"), (16, "s"), (4, "7"), (4, "x"), (32, ""), (8, "1"), (2, "?")];
+                [(2, "t"), (4, "1"), (32, "g"), (16, "s"), (4, "7"), (4, "x"), (32, ""), (8, "7"), (2, "?")];
             let resources = resources.map(|(kind, name)| resource(kind, name)).to_vec();
             let include_documentation = version >= 3;
             let request = DescribeConfigsRequest { resources, include_synonyms: true, include_documentation };
@@ -665,7 +676,7 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
                 answer.config_resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect()
             };
             let answer = f.ask_both(version, &asked(vec![])).await;
-            let all = vec![(2, "__consumer_offsets".into()), (2, "t".into()), (4, "1".into())];
+            let all = vec![(2, "__consumer_offsets".into()), (2, "t".into()), (4, "1".into()), (8, "1".into())];
             assert_eq!((answer.error_code, listed(&answer)), (OK, if version == 0 { vec![] } else { all }));
             if version > 0 {
                 assert_eq!(listed(&f.ask_both(version, &asked(vec![4])).await), [(4, "1".into())]);
@@ -761,8 +772,7 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             let answer = f.ask_both(version, &request).await;
             let invalid = ErrorCode::InvalidRequest.code();
             let codes: Vec<_> = answer.responses.iter().map(|r| (r.resource_type, r.error_code)).collect();
-            let expected =
-                [(2, invalid), (2, invalid), (2, OK), (4, invalid), (2, invalid), (2, invalid), (77, invalid)];
+            let expected = [(2, invalid), (2, invalid), (2, OK), (4, invalid), (2, invalid), (2, OK), (77, invalid)];
             assert_eq!(codes, expected);
         }
         ApiKey::ElectLeaders => {

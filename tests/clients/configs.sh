@@ -60,6 +60,7 @@ expect topic-illegal 'Invalid value soon for configuration retention.ms' "$work/
 
 alter all brokers "" message.max.bytes=2000000 &
 alter topic topics configs 'cleanup.policy=[compact,delete],retention.ms=5000' &
+alter logger broker-loggers 1 rookery.admin=WARN &
 alter group groups configs consumer.session.timeout.ms=50000 &
 wait
 tool client-metrics --alter --name configs --metrics org.apache.kafka. --interval 30000 >"$work/subscribe" 2>&1 &
@@ -73,11 +74,13 @@ why=
 grep -q 'cleanup.policy=compact,delete sensitive=false' "$work/topic" && grep -q 'retention.ms=5000 ' "$work/topic" || why=$(cat "$work/topic")
 report topic-configs "$why"
 
+tool configs --describe --entity-type broker-loggers --entity-name 1 >>"$work/logger" 2>&1 &
 tool client-metrics --describe --name configs >"$work/subscription" 2>&1 &
 tool configs --describe --entity-type groups --entity-name configs >"$work/group" 2>&1 &
 tool configs --alter --entity-type brokers --entity-default --delete-config message.max.bytes >"$work/delete" 2>&1 &
 wait
 expect client-metrics 'interval.ms=30000' "$work/subscription"
+expect broker-loggers 'rookery.admin=WARN sensitive=false' "$work/logger"
 expect group-configs 'consumer.session.timeout.ms=50000' "$work/group"
 expect broker-default-again 'Completed updating default config for brokers in the cluster.' "$work/delete"
 

@@ -200,6 +200,17 @@ grep -q throttled "$work/throttles" && why+="throttles are left: $(cat "$work/th
 report reassign "${why:+$why$(cat "$work/verify" "$work/describe")}"
 expect reassign-nothing-to-list 'No partition reassignments found.' "$work/list"
 
+# A throttled plan for __consumer_offsets that names a log directory. It only reorders replicas.
+directory=$(grep -oP '"broker":1,"logDirs":.*?"logDir":\K"[^"]*"' "$work/dirs")
+echo '{"version": 1, "partitions": [{"topic": "__consumer_offsets", "partition": 0, "replicas": [1, 3, 2],
+  "log_dirs": ['"$directory"', "any", "any"]}]}' >"$work/internal.json"
+move execute --execute --throttle 10000000 --reassignment-json-file "$work/internal.json"
+expect reassign-log-dirs 'Successfully started moving log directory' "$work/execute"
+why=
+move verify --verify --reassignment-json-file "$work/internal.json" || why+="--verify failed; "
+grep -q 'Clearing topic-level throttles on topic __consumer_offsets' "$work/verify" || why+="not completed; "
+report reassign-offsets-topic "${why:+$why$(cat "$work/verify")}"
+
 # A move that would take hours, of more than a few fetches bring, is listed and called off.
 tool topics --create --topic tools-slow --replica-assignment 1:2 >"$work/create" 2>&1
 tool producer-perf-test --topic tools-slow --num-records 100 --record-size 100000 --throughput -1 --command-property acks=all >"$work/produce" 2>&1

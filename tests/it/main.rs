@@ -11,6 +11,7 @@
 //! | `quorum` | the first formation, a majority, wiped voters |
 //! | `quorum_rebuild` | a voter with a damaged metadata log rebuilds it and keeps its partition data |
 //! | `roles` | brokers and controllers in processes of their own |
+//! | `kafka_requests` | large groups, text that is not UTF-8, misrouted connections, broker loggers |
 //! | `listeners` | several named listeners, and what they advertise |
 //! | `settings` | settings of nodes that are defaults of topics' configs, and changes of configs while the cluster runs |
 //! | `shutdown` | SIGTERM hands over what the node leads; a rolling restart |
@@ -58,6 +59,8 @@ mod harness;
 mod health;
 #[cfg(feature = "rocksdb")]
 mod http;
+#[cfg(feature = "rocksdb")]
+mod kafka_requests;
 #[cfg(feature = "rocksdb")]
 mod listeners;
 #[cfg(feature = "rocksdb")]

@@ -27,6 +27,9 @@ impl Default for DecodeLimits {
     }
 }
 
+/// The longest string that every version of a message can carry.
+const STRING_BYTES_MAX: usize = i16::MAX as usize;
+
 /// A cursor over one frame. Invariant: `position <= end <= frame.len()`; every read is checked against `end` first.
 #[derive(Debug)]
 pub struct Decoder {
@@ -37,6 +40,7 @@ pub struct Decoder {
     array_bytes_left: usize,
     elements: usize,
     elements_max: usize,
+    text_growth: usize,
 }
 
 impl Decoder {
@@ -49,7 +53,7 @@ impl Decoder {
     pub fn with_limits(frame: Bytes, limits: DecodeLimits) -> Self {
         let end = frame.len();
         let array_bytes_left = limits.floor.saturating_add(limits.factor.saturating_mul(end));
-        Self { frame, position: 0, end, array_bytes_left, elements: 0, elements_max: limits.elements }
+        Self { frame, position: 0, end, array_bytes_left, elements: 0, elements_max: limits.elements, text_growth: 0 }
     }
 
     /// How many bytes are left.
@@ -65,6 +69,11 @@ impl Decoder {
     /// How many elements the arrays that were read have together.
     pub fn elements(&self) -> usize {
         self.elements
+    }
+
+    /// How many bytes the strings read so far have gained from the replacement of invalid UTF-8.
+    pub fn text_growth(&self) -> usize {
+        self.text_growth
     }
 
     fn advance(&mut self, length: usize) -> Result<usize, DecodeError> {
@@ -141,11 +150,23 @@ impl Decoder {
         Ok(self.frame.slice(start..start + length))
     }
 
-    /// `length` bytes of UTF-8.
+    /// `length` bytes of text. As in Kafka, each sequence that is not UTF-8 becomes U+FFFD.
+    ///
+    /// Fails with [`DecodeError::InvalidUtf8`] if such a string is longer than 32,767 bytes after
+    /// the replacement, because a response could not repeat it.
     pub fn text(&mut self, length: usize) -> Result<SmolStr, DecodeError> {
         let offset = self.advance(length)?;
-        let text = std::str::from_utf8(&self.frame[offset..offset + length]);
-        text.map(SmolStr::new).map_err(|_| DecodeError::InvalidUtf8 { offset })
+        let bytes = &self.frame[offset..offset + length];
+        if let Ok(text) = std::str::from_utf8(bytes) {
+            return Ok(SmolStr::new(text));
+        }
+        // Replacement never shortens a string, so a prefix shows whether it is too long.
+        let text = String::from_utf8_lossy(&bytes[..length.min(STRING_BYTES_MAX + 1)]);
+        if text.len() > STRING_BYTES_MAX {
+            return Err(DecodeError::InvalidUtf8 { offset });
+        }
+        self.text_growth += text.len() - length;
+        Ok(SmolStr::new(text))
     }
 
     /// A length prefix of two bytes; None is null.
@@ -252,6 +273,24 @@ mod tests {
         assert!(matches!(short, Err(DecodeError::TaggedFieldSize { declared: 2, used: 1, .. })));
         let beyond = decoder(&[1, 0, 1, 7, 7]).tagged_fields(|input, _| input.i16().map(|_| true));
         assert!(matches!(beyond, Err(DecodeError::Truncated { needed: 2, remaining: 1, .. })), "{beyond:?}");
+    }
+
+    #[test]
+    fn invalid_utf8_is_replaced_and_its_growth_is_counted() {
+        let mut input = decoder(b"m\xfcde\xc3\xbc\xf0\x9f\x90");
+        assert_eq!(input.text(4).as_deref(), Ok("m\u{FFFD}de"));
+        assert_eq!(input.text(2).as_deref(), Ok("ü"));
+        assert_eq!(input.text(3).as_deref(), Ok("\u{FFFD}"));
+        assert_eq!(input.text_growth(), 2);
+    }
+
+    #[test]
+    fn invalid_utf8_is_refused_if_its_replacement_does_not_fit_a_string() {
+        let read = |length| Decoder::new(vec![0xff; length].into()).text(length).map(|text| text.len());
+        assert_eq!(read(10_922), Ok(32_766));
+        for length in [10_923, 100_000] {
+            assert_eq!(read(length), Err(DecodeError::InvalidUtf8 { offset: 0 }));
+        }
     }
 
     #[test]

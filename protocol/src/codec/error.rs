@@ -53,8 +53,8 @@ pub enum DecodeError {
         /// How many they may have.
         limit: usize,
     },
-    /// Text that is not UTF-8.
-    #[error("at byte {offset}: text is not UTF-8")]
+    /// Text that is not UTF-8 and is too long for a string once its invalid bytes are replaced.
+    #[error("at byte {offset}: text is not UTF-8, and is longer than 32767 bytes with replacement characters")]
     InvalidUtf8 {
         /// Where the text starts.
         offset: usize,
