@@ -167,6 +167,8 @@ struct Pass<'a> {
     pauses: Pauses,
     /// See invariant 4. Walks add to it.
     pinned: BTreeSet<SegmentId>,
+    /// The segments that the index points to, including those whose file is missing.
+    referenced: HashSet<SegmentId>,
     /// Garbage in tables that were not purged because they have another hard link.
     linked_table_bytes: u64,
 }
@@ -180,7 +182,17 @@ impl<'a> Pass<'a> {
     ) -> Self {
         let engine = &reclaimer.engine;
         let (pauses, pinned) = (Pauses::default(), BTreeSet::new());
-        Self { reclaimer, engine, history, damaged, pressure, pauses, pinned, linked_table_bytes: 0 }
+        Self {
+            reclaimer,
+            engine,
+            history,
+            damaged,
+            pressure,
+            pauses,
+            pinned,
+            referenced: HashSet::new(),
+            linked_table_bytes: 0,
+        }
     }
 
     /// Returns how soon there is more to do.
@@ -252,6 +264,7 @@ impl<'a> Pass<'a> {
             let add = |_: &[u8], at: Location| *live.entry(at.segment).or_default() += u64::from(at.length);
             keys.insert(family, self.walk(family, add)?);
         }
+        self.referenced.extend(live.keys());
         keys.insert(keys::TIME, self.count_keys(keys::TIME)?);
         let index: u64 = keys.keys().map(|family| self.number(family, TABLE_BYTES)).sum();
         let sealed = sealed.iter().map(|segment| File {

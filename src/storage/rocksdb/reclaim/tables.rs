@@ -152,6 +152,10 @@ impl Pass<'_> {
             }
         }
         self.history.purged.insert(family, purged);
+        if !candidates.is_empty() {
+            // The counts include deletions since the last checkpoint, and only flushed ones are purged.
+            self.checkpoint()?;
+        }
         candidates.sort_by(|one, other| other.0.total_cmp(&one.0));
         let (mut written, mut next) = (0, None);
         for (_, needed, unit, contents) in candidates {

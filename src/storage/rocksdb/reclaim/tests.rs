@@ -288,6 +288,43 @@ fn a_shortage_purges_a_table_of_which_less_than_a_tenth_is_deleted() {
 }
 
 #[test]
+fn a_purge_frees_what_was_deleted_after_the_checkpoint_of_its_pass() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = open(temp.path());
+    let log = small_batches(&store);
+    let bytes = || tables(&store, LogClass::Hours1).iter().map(|table| table.size).sum::<usize>();
+    let before = bytes();
+    with_pass(&store, |pass| {
+        let family = LogClass::Hours1.column_family();
+        let live = pass.count_keys(family).unwrap();
+        log.advance_log_start(500).unwrap();
+        log.when_written().blocking_recv().unwrap().unwrap();
+        pass.compact(family, live).unwrap();
+    });
+    assert!(bytes() < before - 500 * 400, "{} of {before}", bytes());
+}
+
+#[test]
+fn a_relocation_does_not_reuse_the_name_of_a_missing_segment() {
+    let shared = Shared::new();
+    shared.relocate();
+    let missing = files_ending(shared.temp.path(), "moved").pop_first().unwrap();
+    let backup = shared.temp.path().join("backup");
+    fs::rename(&missing, &backup).unwrap();
+    append(&shared.kept, 10, 100_000);
+    shared.kept.truncate_to(22, shared.kept.end(), 0).unwrap();
+    synced(&shared.kept);
+    let later = shared.kept.read(20, 22, EVERYTHING).unwrap().batches;
+    shared.store.set_space_pressure(SHORT);
+    shared.store.reclaim().unwrap();
+    assert!(files_ending(shared.temp.path(), "moved").len() == 1 && !missing.exists());
+
+    fs::rename(&backup, &missing).unwrap();
+    shared.assert_all_is_kept();
+    assert!(shared.kept.read(20, 22, EVERYTHING).unwrap().batches == later);
+}
+
+#[test]
 fn tables_of_tombstones_and_of_live_keys_do_not_accumulate() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
