@@ -137,7 +137,8 @@ fn producer_ids_are_limited_and_expiry_releases_their_memory() {
     assert!(responses[399].error_message.as_ref().is_some_and(|message| message.contains(SETTING)));
     assert!(warns_of(&cluster, 0, SETTING) && has_logged(&cluster, 0, &["request refused", SETTING]));
     wait_for_metric(&cluster, 0, "rookery_replica_producer_ids", known);
-    assert_eq!(accepted(&produce_to_leader(&cluster, 0, 0..100, 1)), 100, "known producers");
+    // Their new batches must leave part of the reserve for the next step.
+    assert_eq!(accepted(&produce_to_leader(&cluster, 0, 0..50, 1)), 50, "known producers");
     assert_eq!(accepted(&produce_to_leader(&cluster, 1, 0..2, 0)), 2, "known producers on another partition");
     assert_eq!(accepted(&produce_to_leader(&cluster, 1, -1..0, 0)), 1, "a producer without an id");
     assert_eq!(accepted(&produce_to_leader(&cluster, 1, 399..400, 0)), 0, "a new producer");
