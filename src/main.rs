@@ -1,7 +1,5 @@
 //! The `rookery` binary: everything it does is in the library.
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    rookery::cli::run()
+fn main() {
+    rookery::cli::run_and_exit()
 }

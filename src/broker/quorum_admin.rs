@@ -2,12 +2,14 @@
 
 use super::{LocalMetadata, Metadata, MetadataCell, MetadataQuorum};
 use crate::peer::{Lane, PeerAddress, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::quorum::{QuorumError, QuorumNode, Report, Standing};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -124,7 +126,7 @@ impl QuorumChangeError {
 pub struct QuorumAdmin {
     me: NodeId,
     /// As the settings have them.
-    listed: BTreeMap<NodeId, QuorumNode>,
+    listed: Arc<ArcSwap<BTreeMap<NodeId, QuorumNode>>>,
     metadata: MetadataCell,
     pool: PeerPool,
 }
@@ -132,7 +134,12 @@ pub struct QuorumAdmin {
 impl QuorumAdmin {
     /// Of this node.
     pub fn new(me: NodeId, listed: BTreeMap<NodeId, QuorumNode>, metadata: MetadataCell, pool: PeerPool) -> Self {
-        Self { me, listed, metadata, pool }
+        Self { me, listed: Arc::new(ArcSwap::from_pointee(listed)), metadata, pool }
+    }
+
+    /// Replaces the voters of the settings with those found at the bootstrap servers.
+    pub fn set_listed(&self, listed: BTreeMap<NodeId, QuorumNode>) {
+        self.listed.store(Arc::new(listed));
     }
 
     /// Every voter, asked now.
@@ -144,7 +151,7 @@ impl QuorumAdmin {
             known.map(|v| (v.id.node_id, Some(v.id), QuorumNode { address: v.address.clone() })).collect();
         if members.is_empty() {
             // Before the metadata are here there are only the settings.
-            members = self.listed.iter().map(|(id, node)| (*id, None, node.clone())).collect();
+            members = self.listed.load().iter().map(|(id, node)| (*id, None, node.clone())).collect();
         }
         let asked = members.into_iter().map(|(node, expected, address)| async move {
             let report = match metadata {
@@ -343,7 +350,8 @@ impl QuorumAdmin {
     pub fn outdated_settings(&self) -> Option<String> {
         let image = self.metadata.image();
         let others: Vec<_> = image.cluster.voters().iter().filter(|voter| voter.id.node_id != self.me).collect();
-        if others.is_empty() || others.iter().any(|voter| self.listed.contains_key(&voter.id.node_id)) {
+        let listed = self.listed.load();
+        if others.is_empty() || listed.is_empty() || others.iter().any(|voter| listed.contains_key(&voter.id.node_id)) {
             return None;
         }
         let voters: Vec<String> =

@@ -112,6 +112,15 @@ impl ClusterAddress {
 
 /// Parse the arguments of this process and do what they say.
 pub fn run() -> ExitCode {
+    ExitCode::from(execute())
+}
+
+/// Like [`run`], and ends the process in a way that is safe while storage threads still run.
+pub fn run_and_exit() -> ! {
+    crate::storage::exit_process(execute())
+}
+
+fn execute() -> u8 {
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Command::Server(arguments) => server::run(arguments),
@@ -132,11 +141,11 @@ pub fn run() -> ExitCode {
         Command::Why(arguments) => why::show(&arguments),
     };
     match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) if output::is_reader_gone(&error) => ExitCode::SUCCESS,
+        Ok(()) => 0,
+        Err(error) if output::is_reader_gone(&error) => 0,
         Err(error) => {
             output::report(&error);
-            ExitCode::from(exit::Failure::of(&error) as u8)
+            exit::Failure::of(&error) as u8
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::storage::open_files;
 use crate::telemetry::{self, LogFormat};
 use clap::Args;
 use rookery_raft::image::config_def::Effect;
+use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,15 +18,15 @@ use tokio::sync::oneshot;
 /// Where every setting can come from: a flag, `--set NAME=VALUE`, ROOKERY_NAME in the environment, the file, the default.
 #[derive(Args)]
 #[command(after_help = "\
-A flag goes before the environment (ROOKERY_NODE_ID is node.id), and that before the file. `rookery doctor` takes the same arguments and
-tells whether this machine is fit for them.
+Precedence: flags, ROOKERY_* variables (ROOKERY_NODE_ID is node.id), KAFKA_* variables, the file.
+`rookery doctor` takes the same arguments and checks this machine against them.
 
   rookery server                                           a complete one-node cluster on the default ports
   rookery server --config /etc/rookery/server.properties   the file of a Kafka broker will do
   rookery server --node-id 1 --data-dir /data --listen n1:9092 --voters 1@n1:9192,2@n2:9192,3@n3:9192
   rookery server --help-settings                           everything that can be set")]
 pub struct ServerArguments {
-    /// File of settings, such as `node.id = 1`: TOML, or Kafka's own if its name ends in .properties
+    /// File of settings, such as `node.id = 1`: TOML, or Kafka's server.properties
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// This node's number [node.id]
@@ -82,6 +83,12 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     if arguments.help_settings {
         return print_settings();
     }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // First, because reading the settings may wait for a name server.
+    let stop = {
+        let _entered = runtime.enter();
+        told_to_stop()
+    };
     let mut settings = Settings::default();
     let strange = read_settings(&arguments, &mut settings)?;
     let config = ServerConfig::new(settings)?;
@@ -93,6 +100,9 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     telemetry::init_log(format, config.settings.text("log.level"))?;
     if let Some(told) = config.settings.without_effect() {
         tracing::warn!("settings of a Kafka broker that have no effect here: {told}");
+    }
+    for warning in config.settings.warnings() {
+        tracing::warn!("{warning}");
     }
     let budget = config.limits.memory.budget;
     match memory::machine_bytes().filter(|there| *there < budget) {
@@ -115,13 +125,11 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     for variable in strange {
         tracing::warn!(variable, "this environment variable begins like a setting and is none");
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // Two, so that gossip goes on while a large change of the metadata is applied.
     let control =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("control").enable_all().build()?;
     runtime.spawn(telemetry::keep_metrics(prometheus.clone()));
-    let ended =
-        runtime.block_on(async { Node::run(config, control.handle().clone(), prometheus, told_to_stop()).await });
+    let ended = runtime.block_on(async { Node::run(config, control.handle().clone(), prometheus, stop).await });
     // A commit that hangs in the kernel must not hold the process.
     for runtime in [control, runtime] {
         runtime.shutdown_timeout(Duration::from_secs(1));
@@ -144,7 +152,7 @@ fn told_to_stop() -> impl Future<Output = ()> {
                 Some(told) => drop(told.send(())),
                 None => {
                     tracing::warn!("told to stop again: this process ends at once, without leaving in order");
-                    std::process::exit(1);
+                    crate::storage::exit_process(1);
                 }
             }
         }
@@ -158,7 +166,9 @@ fn read_settings(arguments: &ServerArguments, settings: &mut Settings) -> anyhow
     if let Some(path) = &arguments.config {
         settings.read_file(path)?;
     }
-    let mut strange = settings.read_environment(std::env::vars());
+    // Invalid UTF-8 becomes U+FFFD, which is refused only in a setting that the node uses.
+    let lossy = |text: OsString| text.to_string_lossy().into_owned();
+    let mut strange = settings.read_environment(std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))));
     strange.retain(|variable| ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE].contains(&variable.as_str()));
     let named = |text: &String| if text.contains("://") { text.clone() } else { format!("PLAINTEXT://{text}") };
     for (flag, name, value) in [

@@ -79,6 +79,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         "compression.gzip.level" => &["effects gzip-level"],
         "compression.type" => &["effects compression-type"],
         "compression.zstd.level" => &["effects zstd-level"],
+        "config.providers" | "inter.broker.listener.name" => &["effects server-properties"],
         "connections.max.idle.ms" => &["effects idle-connection"],
         "controller.quorum.bootstrap.servers" | "listener.security.protocol.map" => {
             &["effects refused-settings", "effects server-properties"]

@@ -1,7 +1,12 @@
 //! Named listeners, as in Kafka: `NAME://HOST:PORT`.
 
-use super::{ConfigError, Settings};
+use super::{ConfigError, Settings, Source, host, security};
 use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
+
+const LISTENERS: &str = "listeners";
+const ADVERTISED: &str = "advertised.listeners";
+const CONTROLLER_NAMES: &str = "controller.listener.names";
 
 /// A host name or address and a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -28,14 +33,22 @@ impl HostPort {
         Some(HostPort { host: host.to_owned(), port: port.parse().ok()? })
     }
 
-    /// True for an address that means "every interface" and so cannot be told to others.
-    pub fn is_wildcard(&self) -> bool {
-        matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
+    /// Also takes an IPv6 address without brackets, as Kafka does.
+    pub(super) fn parse_as_kafka(text: &str) -> Option<HostPort> {
+        Self::parse(text).or_else(|| {
+            let (host, port) = text.trim().rsplit_once(':')?;
+            Some(HostPort { host: host.parse::<Ipv6Addr>().ok()?.to_string(), port: port.parse().ok()? })
+        })
     }
 
-    /// What to bind to: an empty host is every interface.
+    /// True for an address that means "every interface" and so cannot be told to others.
+    pub fn is_wildcard(&self) -> bool {
+        self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
+    }
+
+    /// What to bind to: an empty host is every interface, on IPv4 and IPv6.
     pub fn bind_address(&self) -> (&str, u16) {
-        (if self.host.is_empty() { "0.0.0.0" } else { &self.host }, self.port)
+        (if self.host.is_empty() { host::all_interfaces() } else { &self.host }, self.port)
     }
 }
 
@@ -60,48 +73,105 @@ pub struct Listener {
     pub advertised: HostPort,
 }
 
-/// Read `listeners` and `advertised.listeners` and match them by name.
+/// The client listeners with their advertised addresses, the inter-broker listener first.
 pub fn listeners(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
-    // Kafka's controllers have listeners of their own; here they are reached at `peer.listener`.
-    let of_controllers = settings.text("controller.listener.names").to_uppercase();
-    let is_for_clients = |(name, _): &(String, HostPort)| of_controllers.split(',').all(|other| other.trim() != name);
-    let mut bound = parse_list(settings, "listeners")?;
-    bound.retain(is_for_clients);
-    if bound.is_empty() {
-        return Err(settings.invalid("listeners", "at least one NAME://HOST:PORT"));
+    let is_for_clients = |name: &str| !settings.list(CONTROLLER_NAMES).any(|other| other.eq_ignore_ascii_case(name));
+    let mut result = all(settings)?;
+    result.retain(|listener| is_for_clients(&listener.name));
+    if result.is_empty() {
+        return Err(settings.invalid(LISTENERS, "at least one NAME://HOST:PORT"));
     }
-    let mut advertised = parse_list(settings, "advertised.listeners")?;
-    advertised.retain(is_for_clients);
-    if let Some((name, _)) = advertised.iter().find(|(name, _)| !bound.iter().any(|(n, _)| n == name)) {
-        return Err(settings.invalid("advertised.listeners", format!("names of `listeners` only; {name} is none")));
+    for listener in &result {
+        security::check_listener(settings, &listener.name)?;
     }
-    check_security(settings, &bound)?;
-    let mut result: Vec<Listener> = Vec::with_capacity(bound.len());
-    for (name, bind) in bound {
-        if result.iter().any(|l| l.name == name) {
-            return Err(settings.invalid("listeners", format!("every name once; {name} is there twice")));
+    let advertised = parse_list(settings, ADVERTISED)?;
+    let is_meta_address = |address: &HostPort| address.is_wildcard() && !address.host.is_empty();
+    for (name, address) in advertised.iter().filter(|(name, _)| is_for_clients(name)) {
+        if !result.iter().any(|listener| listener.name == *name) {
+            return Err(settings.invalid(ADVERTISED, format!("names of `listeners` only; {name} is none")));
         }
-        let told = advertised.iter().find(|(n, _)| *n == name).map(|(_, a)| a.clone());
-        if told.is_none() && bind.is_wildcard() {
+        if is_meta_address(address) {
+            return Err(settings.invalid(ADVERTISED, "an address that clients can reach, not every interface"));
+        }
+    }
+    for (name, bind) in parse_list(settings, LISTENERS)? {
+        if advertised.is_empty() && is_for_clients(&name) && is_meta_address(&bind) {
             return Err(ConfigError::Conflict(format!(
-                "listener {name} binds to every interface ({bind}): say in advertised.listeners what clients shall connect to"
+                "listener {name} binds to every interface ({bind}): set {ADVERTISED} to the address that clients use"
             )));
         }
-        if told.as_ref().is_some_and(HostPort::is_wildcard) {
-            return Err(
-                settings.invalid("advertised.listeners", "an address that clients can reach, not every interface")
-            );
+    }
+    let inter_broker = match settings.text("inter.broker.listener.name") {
+        "" if settings.is_from_kafka(LISTENERS) => "PLAINTEXT",
+        name => name,
+    };
+    result.sort_by_key(|listener| !listener.name.eq_ignore_ascii_case(inter_broker));
+    Ok(result)
+}
+
+/// The first of `controller.listener.names` that is among the listeners.
+pub(super) fn controller(settings: &mut Settings) -> Result<Option<Listener>, ConfigError> {
+    let all = all(settings)?;
+    let named = |name: &str| all.iter().find(|listener| listener.name.eq_ignore_ascii_case(name));
+    let found: Vec<&Listener> = settings.list(CONTROLLER_NAMES).filter_map(named).collect();
+    for listener in found.iter().skip(1) {
+        settings.warn(format!("listener {} is not opened: a node has one controller listener", listener.name));
+    }
+    Ok(found.first().copied().cloned())
+}
+
+/// Fills in `listeners` on a broker that does not set it.
+pub(super) fn set_default(settings: &mut Settings) -> Result<(), ConfigError> {
+    if settings.is_set(LISTENERS) {
+        return Ok(());
+    }
+    let advertised = parse_list(settings, ADVERTISED)?;
+    if !advertised.is_empty() && settings.is_from_kafka(ADVERTISED) {
+        let derived: Vec<String> = match (&advertised[..], settings.source(ADVERTISED)) {
+            // Kafka's default. The advertised port may be forwarded to it.
+            ([(name, _)], Source::File(_)) if name == "PLAINTEXT" => vec!["PLAINTEXT://:9092".to_owned()],
+            // As in Kafka's container images.
+            _ => advertised.iter().map(|(name, at)| format!("{name}://:{}", at.port)).collect(),
+        };
+        settings.derive(LISTENERS, derived.join(","), ADVERTISED);
+        settings.warn(format!("{LISTENERS} is not set: this node listens on every interface, {}", derived.join(",")));
+    } else if !advertised.is_empty() || settings.has_kafka_source() {
+        let default = settings.text(LISTENERS);
+        settings.warn(format!("{LISTENERS} is not set: this node accepts clients only at {default}"));
+    }
+    Ok(())
+}
+
+/// Client and controller listeners. One without an advertised host advertises the host name.
+fn all(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
+    let bound = parse_list(settings, LISTENERS)?;
+    let advertised = parse_list(settings, ADVERTISED)?;
+    let mut result: Vec<Listener> = Vec::with_capacity(bound.len());
+    for (name, mut bind) in bound.iter().cloned() {
+        if result.iter().any(|listener| listener.name == name) {
+            return Err(settings.invalid(LISTENERS, format!("every name once; {name} is there twice")));
         }
-        result.push(Listener { advertised: told.unwrap_or_else(|| bind.clone()), name, bind });
+        // To Java, 0.0.0.0 includes IPv6. An IPv6 listener may share the port instead (KIP-797).
+        let shares_port = bound.iter().any(|(other, address)| *other != name && address.port == bind.port);
+        if bind.host == "0.0.0.0" && settings.is_from_kafka(LISTENERS) && !shares_port {
+            bind.host.clear();
+        }
+        let set = advertised.iter().find(|(other, _)| *other == name);
+        let mut advertised = set.map_or(&bind, |(_, address)| address).clone();
+        if advertised.is_wildcard() {
+            host::name().clone_into(&mut advertised.host);
+        }
+        result.push(Listener { name, bind, advertised });
     }
     Ok(result)
 }
 
-fn parse_list(settings: &Settings, name: &str) -> Result<Vec<(String, HostPort)>, ConfigError> {
-    let items = settings.text(name).split(',').map(str::trim).filter(|item| !item.is_empty());
-    items
+pub(super) fn parse_list(settings: &Settings, name: &str) -> Result<Vec<(String, HostPort)>, ConfigError> {
+    settings
+        .list(name)
         .map(|item| {
-            let parsed = item.split_once("://").and_then(|(n, a)| Some((n.to_uppercase(), HostPort::parse(a)?)));
+            let parsed =
+                item.split_once("://").and_then(|(n, a)| Some((n.to_uppercase(), HostPort::parse_as_kafka(a)?)));
             match parsed {
                 Some((n, address)) if is_listener_name(&n) => Ok((n, address)),
                 _ => Err(settings.invalid(name, format!("NAME://HOST:PORT, comma-separated; `{item}` is not that"))),
@@ -111,41 +181,12 @@ fn parse_list(settings: &Settings, name: &str) -> Result<Vec<(String, HostPort)>
 }
 
 fn is_listener_name(name: &str) -> bool {
-    !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'))
-}
-
-/// A listener whose protocol is not spoken must not silently fall back to plain text.
-fn check_security(settings: &Settings, bound: &[(String, HostPort)]) -> Result<(), ConfigError> {
-    const MAP: &str = "listener.security.protocol.map";
-    let map: Vec<(String, String)> = settings
-        .text(MAP)
-        .split(',')
-        .filter(|item| !item.trim().is_empty())
-        .map(|item| {
-            let (name, protocol) =
-                item.split_once(':').ok_or_else(|| settings.invalid(MAP, "NAME:PROTOCOL, comma-separated"))?;
-            Ok((name.trim().to_uppercase(), protocol.trim().to_uppercase()))
-        })
-        .collect::<Result<_, ConfigError>>()?;
-    for (name, _) in bound {
-        let mapped = map.iter().find(|(n, _)| n == name).map(|(_, p)| p.as_str());
-        let protocol = mapped.unwrap_or(match name.as_str() {
-            "SSL" | "SASL_PLAINTEXT" | "SASL_SSL" => name,
-            _ => "PLAINTEXT",
-        });
-        if protocol != "PLAINTEXT" {
-            return Err(ConfigError::Conflict(format!(
-                "listener {name} has security protocol {protocol}, which this version does not speak yet: only PLAINTEXT"
-            )));
-        }
-    }
-    Ok(())
+    !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Source;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Vec<Listener>, ConfigError> {
         let mut settings = Settings::default();

@@ -83,7 +83,7 @@ impl MemoryShares {
     pub fn state_limit(&self, s: &Settings, kind: StateKind) -> Result<usize, ConfigError> {
         let name = kind.setting();
         let bytes =
-            if is_set(s, name) { size::bytes(s.text(name).trim()) } else { Some(self.budget.saturating_sub(OWN) / 3) };
+            if s.is_set(name) { size::bytes(s.text(name).trim()) } else { Some(self.budget.saturating_sub(OWN) / 3) };
         let bytes = bytes.filter(|bytes| (STATE_LEAST..=MOST).contains(bytes));
         let bytes = bytes.ok_or_else(|| s.invalid(name, "bytes, such as 512MiB, and at least 64KiB"))?;
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
@@ -136,7 +136,7 @@ impl MemoryShares {
         let budget = if set == 0 { machine.map_or(DEFAULT, |bytes| DEFAULT.min(bytes / 2)).max(LEAST) } else { set };
         // By its MiB of the default.
         let part = |mib: u64| usize::try_from((budget - OWN) / ((DEFAULT - OWN) / MIB) * mib).unwrap_or(usize::MAX);
-        let or_set = |name: &str, mib: u64| if is_set(s, name) { s.number(name) } else { Ok(part(mib)) };
+        let or_set = |name: &str, mib: u64| if s.is_set(name) { s.number(name) } else { Ok(part(mib)) };
         let shares = Self {
             budget,
             requests: or_set("queued.max.request.bytes", 224)?,
@@ -157,7 +157,7 @@ impl MemoryShares {
         };
         let all = shares.parts().iter().fold(OWN as usize, |all, (_, bytes)| all.saturating_add(*bytes));
         if set != 0 && all as u64 > budget {
-            let named = shares.parts().into_iter().filter(|(name, _)| is_set(s, name));
+            let named = shares.parts().into_iter().filter(|(name, _)| s.is_set(name));
             let named = named.map(|(name, bytes)| format!("{name} ({bytes})")).collect::<Vec<_>>().join(" and ");
             return Err(ConfigError::Conflict(format!(
                 "{NAME} ({budget}) has no room for {named} beside its other parts: unset that, lower it by {} bytes, or raise the budget (docs/memory.md)",
@@ -175,10 +175,6 @@ impl MemoryShares {
         }
         Ok(shares)
     }
-}
-
-fn is_set(s: &Settings, name: &str) -> bool {
-    definitions::find(name).is_some() && *s.source(name) != Source::Default
 }
 
 /// What this process may use: the machine's memory, or what its container is allowed, if that is less.

@@ -5,20 +5,33 @@
 //! the environment once and never again; settings that change while a node runs live in the metadata log.
 //!
 //! - [`definitions`]: every setting by its name (Kafka's where the setting is Kafka's), with default and meaning
-//! - [`properties`]: the format of Kafka's own file
+//! - `file`, [`text`], [`properties`]: a config file's format and encoding
+//! - `environment`, `providers`: Kafka's `KAFKA_*` variables and `${provider:key}` references
 //! - [`sources`]: flags over environment over file over defaults, each value with its [`sources::Source`]
 //! - [`memory`]: `memory.budget`, and what has which part of it
 //! - [`size`]: bytes with a unit
 //! - [`listeners`]: `listeners` and `advertised.listeners`
+//! - `quorum`, `host`: the peer port and the voters; this machine's name and addresses
+//! - `security`: protections that this version cannot enforce, which stop the start
+//! - `adjustments`: values that Kafka accepts and that this node replaces, with a warning
 //! - [`server`]: the typed result, with the checks that need more than one setting
 
+mod adjustments;
 pub mod definitions;
+mod environment;
+mod file;
+mod host;
 pub mod listeners;
 pub mod memory;
 pub mod properties;
+mod providers;
+mod quorum;
+mod security;
 pub mod server;
 pub mod size;
 pub mod sources;
+#[cfg(test)]
+mod tests;
 pub mod text;
 
 pub use listeners::Listener;

@@ -38,28 +38,29 @@ fn split(line: &str) -> (String, String) {
     (unescape(name), unescape(value))
 }
 
+/// Works on UTF-16 units, because Java escapes a character above U+FFFF as a surrogate pair.
 fn unescape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
+    let mut units = Vec::with_capacity(text.len());
     let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.push(c);
-            continue;
+    while let Some(mut c) = chars.next() {
+        if c == '\\' {
+            c = match chars.next() {
+                Some('f') => '\x0C',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('t') => '\t',
+                Some('u') => {
+                    let code: String = chars.by_ref().take(4).filter(char::is_ascii_hexdigit).collect();
+                    units.push(u16::from_str_radix(&code, 16).ok().filter(|_| code.len() == 4).unwrap_or(0xFFFD));
+                    continue;
+                }
+                Some(other) => other,
+                None => break,
+            };
         }
-        match chars.next() {
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('t') => out.push('\t'),
-            Some('u') => {
-                let code: String = chars.by_ref().take(4).collect();
-                let meant = u32::from_str_radix(&code, 16).ok().and_then(char::from_u32);
-                out.push(meant.unwrap_or(char::REPLACEMENT_CHARACTER));
-            }
-            Some(other) => out.push(other),
-            None => {}
-        }
+        units.extend_from_slice(c.encode_utf16(&mut [0; 2]));
     }
-    out
+    String::from_utf16_lossy(&units)
 }
 
 #[cfg(test)]

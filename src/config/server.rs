@@ -1,26 +1,23 @@
 //! What a node makes of its settings.
 
+use super::host::is_loopback;
 use super::listeners::{self, HostPort, Listener};
 use super::memory::MemoryShares;
-use super::{ConfigError, Settings, Source, definitions};
+use super::quorum::{self, QuorumSettings};
+use super::{ConfigError, Settings, Source, adjustments, definitions, providers, security};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::{self, Effect, is_cluster_wide, topic_config_of_broker_config};
 use rookery_raft::image::topic_configs::TopicConfigs;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An initial voter: who, and its peer address.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Voter {
-    /// Whose.
-    pub node_id: NodeId,
-    /// Its `peer.listener` as others reach it.
-    pub address: HostPort,
-}
+pub use super::quorum::Voter;
+
+/// Stands for "never", and is far from overflowing when added to a point in time.
+const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 
 /// Everything a node must know before it starts.
 #[derive(Debug, Clone)]
@@ -43,7 +40,8 @@ pub struct ServerConfig {
     pub http: Option<HostPort>,
     /// `http.allowed.hosts`.
     pub http_names: Vec<String>,
-    /// `controller.quorum.voters`; this node alone if not set.
+    /// `controller.quorum.voters`; this node alone if no quorum is named. Empty if the node has to
+    /// discover the voters at its [`Self::bootstrap_servers`].
     pub voters: Vec<Voter>,
     /// `broker.rack`.
     pub rack: Option<String>,
@@ -171,34 +169,32 @@ impl ServerConfig {
     /// Check everything; the first thing wrong comes back as one line.
     pub fn new(mut settings: Settings) -> Result<ServerConfig, ConfigError> {
         settings.take_other_names();
+        resolve_references(&mut settings)?;
+        check_decoded(&settings)?;
+        adjustments::apply(&mut settings)?;
         let memory = MemoryShares::new(&settings)?;
         memory.set_defaults(&mut settings)?;
+        let node_id = node_id(&settings)?;
+        let (is_broker, is_controller) = roles(&settings)?;
+        if is_broker {
+            listeners::set_default(&mut settings)?;
+        }
+        security::check(&settings)?;
+        let listeners = if is_broker { listeners::listeners(&settings)? } else { Vec::new() };
+        let QuorumSettings { peer_bind, peer_advertised, voters } =
+            QuorumSettings::new(&mut settings, node_id, is_controller, &listeners)?;
         let s = &settings;
-        let node_id = NodeId(s.number("node.id")?);
         let topic_defaults = topic_defaults(s)?;
-        let (is_broker, is_controller) = roles(s)?;
         config_def::validate_together(|name| Some(s.text(name).to_owned()))
             .map_err(|refusal| ConfigError::Conflict(refusal.to_string()))?;
-        let listed = parse_voters(s)?;
-        let peer_bind = peer_bind(s, node_id, &listed)?;
-        let peer_advertised = match s.text("advertised.peer.listener") {
-            "" if peer_bind.is_wildcard() => {
-                return Err(ConfigError::Conflict(format!(
-                    "peer.listener binds to every interface ({peer_bind}): say in advertised.peer.listener what other nodes shall connect to"
-                )));
-            }
-            "" => peer_bind.clone(),
-            _ => address(s, "advertised.peer.listener")?,
-        };
-        let voters = voters(s, listed, node_id, is_controller, &peer_advertised)?;
         Ok(ServerConfig {
             node_id,
             is_broker,
             is_controller,
             data_dir: data_dir(s)?,
-            listeners: if is_broker { listeners::listeners(s)? } else { Vec::new() },
+            listeners,
             http_names: s.text("http.allowed.hosts").split(',').map(|name| name.trim().to_owned()).collect(),
-            http: if s.text("http.listener").trim().is_empty() { None } else { Some(address(s, "http.listener")?) },
+            http: if s.text("http.listener").trim().is_empty() { None } else { Some(s.address("http.listener")?) },
             peer_bind,
             peer_advertised,
             voters,
@@ -221,6 +217,17 @@ impl ServerConfig {
             limits: limits(s, memory)?,
             settings,
         })
+    }
+
+    /// `controller.quorum.bootstrap.servers`, unless the voters are known without it.
+    pub fn bootstrap_servers(&self) -> Vec<HostPort> {
+        quorum::bootstrap_servers(&self.settings).ok().filter(|_| self.voters.is_empty()).unwrap_or_default()
+    }
+
+    /// Whether the node may choose another port for one of Rookery's own addresses: that address
+    /// is not set, and the settings were written for Kafka, which has no such port.
+    pub fn may_choose(&self, setting: &str) -> bool {
+        self.settings.has_kafka_source() && !self.settings.is_set(setting)
     }
 
     /// This node alone is the cluster.
@@ -280,50 +287,55 @@ fn roles(s: &Settings) -> Result<(bool, bool), ConfigError> {
     Ok((broker, controller))
 }
 
+/// Resolves `${…}` in all settings, and a leading `~` in the data directory.
+fn resolve_references(s: &mut Settings) -> Result<(), ConfigError> {
+    let written = s.text("log.dirs").to_owned();
+    // Earlier versions took both literally. A node must not lose sight of the data it put there.
+    let is_literal =
+        (written.starts_with('~') || written.contains("${")) && Path::new(&written).join("directory.json").exists();
+    if is_literal {
+        s.warn(format!("log.dirs = {written} is taken literally, because a data directory has that very name"));
+    }
+    // `log.dir` has been copied to `log.dirs` if it counts.
+    providers::resolve(s, if is_literal { &["log.dir", "log.dirs"] } else { &["log.dir"] })?;
+    if let Some(rest) = s.text("log.dirs").strip_prefix('~').filter(|_| !is_literal) {
+        let home = std::env::home_dir().and_then(|home| home.into_os_string().into_string().ok());
+        let home = home.filter(|_| rest.is_empty() || rest.starts_with('/'));
+        let path = home.ok_or_else(|| s.invalid("log.dirs", "a full path: this home directory is not known"))? + rest;
+        s.replace("log.dirs", &path);
+    }
+    Ok(())
+}
+
+/// Refuses text that could not be decoded in a setting that the node uses.
+fn check_decoded(s: &Settings) -> Result<(), ConfigError> {
+    let mut used = definitions::all().filter(|def| matches!(def.effect, Effect::Does(_)));
+    match used.find(|def| s.text(def.name).contains(char::REPLACEMENT_CHARACTER)) {
+        Some(def) => Err(s.invalid(def.name, "UTF-8 text, and four hexadecimal digits after `\\u`")),
+        None => Ok(()),
+    }
+}
+
+fn node_id(s: &Settings) -> Result<NodeId, ConfigError> {
+    let differs = !["", "-1", s.text("node.id")].contains(&s.text("broker.id"));
+    if differs && s.is_from_kafka("node.id") && s.is_from_kafka("broker.id") {
+        return Err(s.invalid("broker.id", format!("the same value as node.id ({})", s.text("node.id"))));
+    }
+    s.number("node.id").map(NodeId)
+}
+
 fn data_dir(s: &Settings) -> Result<PathBuf, ConfigError> {
-    let text = s.text("log.dirs").trim();
-    if text.is_empty() || text.contains(',') {
-        return Err(s.invalid("log.dirs", "one directory"));
+    match s.list("log.dirs").collect::<Vec<_>>()[..] {
+        [only] => Ok(PathBuf::from(only)),
+        _ => Err(s.invalid("log.dirs", "one directory; to use several disks, join them with RAID or LVM")),
     }
-    Ok(PathBuf::from(text))
-}
-
-const VOTERS: &str = "controller.quorum.voters";
-const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
-
-/// Where other nodes connect: as set, or as the list of voters says of this node.
-fn peer_bind(s: &Settings, me: NodeId, listed: &[Voter]) -> Result<HostPort, ConfigError> {
-    match listed.iter().find(|v| v.node_id == me) {
-        Some(voter) if *s.source("peer.listener") == Source::Default => Ok(voter.address.clone()),
-        _ => address(s, "peer.listener"),
-    }
-}
-
-fn parse_voters(s: &Settings) -> Result<Vec<Voter>, ConfigError> {
-    let mut voters: Vec<Voter> = Vec::new();
-    for item in s.text(VOTERS).split(',').map(str::trim).filter(|i| !i.is_empty()) {
-        let parsed = item.split_once('@').and_then(|(id, address)| {
-            let id: i32 = id.trim().parse().ok().filter(|id| *id >= 0)?;
-            Some(Voter {
-                node_id: NodeId(id),
-                address: HostPort::parse(address).filter(|a| !a.is_wildcard() && a.port != 0)?,
-            })
-        });
-        let voter =
-            parsed.ok_or_else(|| s.invalid(VOTERS, format!("ID@HOST:PORT, comma-separated; `{item}` is not that")))?;
-        if voters.iter().any(|v| v.node_id == voter.node_id) {
-            return Err(s.invalid(VOTERS, format!("every id once; {} is there twice", voter.node_id)));
-        }
-        voters.push(voter);
-    }
-    voters.sort_by_key(|v| v.node_id);
-    Ok(voters)
 }
 
 impl ServerConfig {
     /// Addresses that only this machine can use, where the cluster is on others.
     pub fn unreachable_addresses(&self) -> Vec<String> {
-        if self.voters.iter().all(|voter| is_loopback(&voter.address.host)) {
+        let others = self.voters.iter().filter(|voter| voter.node_id != self.node_id).map(|voter| &voter.address);
+        if others.chain(&self.bootstrap_servers()).all(|address| is_loopback(&address.host)) {
             return Vec::new();
         }
         let mine = self.listeners.iter().map(|listener| ("advertised.listeners", &listener.advertised));
@@ -332,49 +344,6 @@ impl ServerConfig {
             .map(|(name, address)| format!("{name} {address}"))
             .collect()
     }
-}
-
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
-/// Whether nobody but this node can be meant; also if nothing is said.
-fn is_own_address(s: &Settings, address: &str, mine: &HostPort) -> bool {
-    let Some((host, _)) = address.rsplit_once(':') else { return address.is_empty() };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let is_listener = |name: &&str| s.text(name).contains(&format!("//{host}:"));
-    is_loopback(host) || host == mine.host || ["listeners", "advertised.listeners"].iter().any(is_listener)
-}
-
-fn voters(
-    s: &Settings,
-    mut voters: Vec<Voter>,
-    me: NodeId,
-    is_controller: bool,
-    my_address: &HostPort,
-) -> Result<Vec<Voter>, ConfigError> {
-    if voters.is_empty() {
-        // Each of them would otherwise form a cluster of its own.
-        if !is_own_address(s, s.text(BOOTSTRAP_SERVERS).trim(), my_address) {
-            let expected =
-                format!("this node's own address, or the voters in {VOTERS} as ID@HOST:PORT, comma-separated");
-            return Err(s.invalid(BOOTSTRAP_SERVERS, expected));
-        }
-        if !is_controller {
-            return Err(ConfigError::Conflict(format!(
-                "a node that is no controller needs {VOTERS}: where is its cluster?"
-            )));
-        }
-        voters.push(Voter { node_id: me, address: my_address.clone() });
-    }
-    if ![1, 3, 5].contains(&voters.len()) {
-        return Err(s.invalid(VOTERS, "1, 3 or 5 voters"));
-    }
-    if !is_controller && voters.iter().any(|v| v.node_id == me) {
-        let why = format!("node {me} is listed in {VOTERS} but process.roles has no `controller`");
-        return Err(ConfigError::Conflict(why));
-    }
-    Ok(voters)
 }
 
 fn groups(s: &Settings) -> Result<GroupSettings, ConfigError> {
@@ -405,7 +374,8 @@ fn timing(s: &Settings) -> Result<Timing, ConfigError> {
         broker_heartbeat: millis(s, "broker.heartbeat.interval.ms")?,
         broker_session: millis(s, "broker.session.timeout.ms")?,
         leader_rebalance: boolean(s, "auto.leader.rebalance.enable")?,
-        leader_rebalance_interval: Duration::from_secs(s.number("leader.imbalance.check.interval.seconds")?),
+        leader_rebalance_interval: Duration::from_secs(s.number("leader.imbalance.check.interval.seconds")?)
+            .min(FOREVER),
         leader_imbalance_percent: s.number("leader.imbalance.per.broker.percentage")?,
         replica_lag_max: millis(s, "replica.lag.time.max.ms")?,
         replica_fetch_wait: millis(s, "replica.fetch.wait.max.ms")?,
@@ -428,11 +398,6 @@ fn timing(s: &Settings) -> Result<Timing, ConfigError> {
                 .to_owned(),
         ));
     }
-    if t.broker_heartbeat * 3 > t.broker_session {
-        return Err(ConfigError::Conflict(
-            "broker.session.timeout.ms must be at least three times broker.heartbeat.interval.ms".to_owned(),
-        ));
-    }
     Ok(t)
 }
 
@@ -447,7 +412,10 @@ fn limits(s: &Settings, memory: MemoryShares) -> Result<Limits, ConfigError> {
     let limits = Limits {
         request_bytes,
         memory,
-        connection_idle: millis(s, "connections.max.idle.ms")?,
+        connection_idle: match s.number::<i64>("connections.max.idle.ms")? {
+            ..0 => FOREVER,
+            _ => millis(s, "connections.max.idle.ms")?,
+        },
         fetch_bytes: s.number("fetch.max.bytes")?,
         described_partitions: s.number("max.request.partition.size.limit")?,
         fetch_sessions: s.number("max.incremental.fetch.session.cache.slots")?,
@@ -473,16 +441,12 @@ fn limits(s: &Settings, memory: MemoryShares) -> Result<Limits, ConfigError> {
     Ok(limits)
 }
 
-fn address(s: &Settings, name: &str) -> Result<HostPort, ConfigError> {
-    HostPort::parse(s.text(name)).ok_or_else(|| s.invalid(name, "HOST:PORT"))
-}
-
 fn boolean(s: &Settings, name: &str) -> Result<bool, ConfigError> {
     s.get(name, "`true` or `false`")
 }
 
 fn millis(s: &Settings, name: &str) -> Result<Duration, ConfigError> {
-    s.number(name).map(Duration::from_millis)
+    Ok(Duration::from_millis(s.number(name)?).min(FOREVER))
 }
 
 #[cfg(test)]
@@ -501,7 +465,7 @@ mod tests {
     #[test]
     fn a_topic_default_that_is_no_value_of_its_config_is_refused() {
         for (name, value) in
-            [("message.max.bytes", "5MB"), ("log.retention.ms", "5d"), ("log.message.timestamp.type", "x")]
+            [("message.max.bytes", "5d"), ("log.retention.ms", "5MB"), ("log.message.timestamp.type", "x")]
         {
             let refused = with(&[(name, value)]).unwrap_err().to_string();
             assert!(refused.contains(name) && refused.contains(value) && refused.contains("--set"), "{refused}");
@@ -538,7 +502,7 @@ mod tests {
         let text = "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
                     listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ninter.broker.listener.name=PLAINTEXT\n\
                     advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
-                    controller.listener.names=CONTROLLER\nlistener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT\n\
+                    controller.listener.names=CONTROLLER\nlistener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n\
                     num.network.threads=3\nlog.dir=/var/lib/kafka\nlog.retention.hours=24\nzookeeper.connect=localhost:2181\n\
                     log.segment.bytes=1073741824\nlistener.name.controller.ssl.keystore.password=hush\nssl.key.password=hush\n";
         std::fs::write(&path, text).unwrap();
@@ -577,8 +541,7 @@ mod tests {
     #[test]
     fn wrong_settings_are_one_clear_line() {
         for (pairs, part) in [
-            (&[("controller.quorum.voters", "1@a:1,2@b:2")][..], "1, 3 or 5 voters"),
-            (&[("controller.quorum.voters", "1@a:1,1@b:2,3@c:3")], "there twice"),
+            (&[("controller.quorum.voters", "1@a:1,1@b:2,3@c:3")][..], "there twice"),
             (&[("controller.quorum.voters", "1@a")], "ID@HOST:PORT"),
             (&[("process.roles", "broker")], "where is its cluster"),
             (&[("process.roles", "zookeeper")], "`broker`, `controller`"),
@@ -586,14 +549,13 @@ mod tests {
             (&[("log.dirs", "/a,/b")], "one directory"),
             (&[("num.partitions", "0")], "from 1 to 100000"),
             (&[("leader.imbalance.per.broker.percentage", "101")], "from 0 to 100"),
-            (&[("leader.imbalance.check.interval.seconds", "0")], "from 1 to 86400"),
+            (&[("leader.imbalance.check.interval.seconds", "0")], "from 1 to"),
             (&[("min.insync.replicas", "many")], "not a 32-bit integer"),
-            (&[("message.max.bytes", "104857601")], "must be between 0 and 104857600"),
-            (&[("controller.quorum.bootstrap.servers", "a:1,b:1,c:1")], "in controller.quorum.voters"),
-            (&[("replica.fetch.response.max.bytes", "104857601")], "from 1024 to 104857600"),
+            (&[("message.max.bytes", "2GiB")], "from 0 to 2147483647"),
+            (&[("controller.quorum.bootstrap.servers", "a:1,b")], "`b` is not that"),
+            (&[("replica.fetch.response.max.bytes", "-1")], "from 0 to 2147483647"),
             (&[("num.partitions", "many")], "whole number"),
             (&[("quorum.heartbeat.interval.ms", "130")], "time-outs must grow"),
-            (&[("broker.session.timeout.ms", "200")], "three times"),
             (&[("peer.listener", "0.0.0.0:9192")], "advertised.peer.listener"),
             (&[("group.min.session.timeout.ms", "2000000")], "is above group.max.session.timeout.ms"),
         ] {

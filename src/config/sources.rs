@@ -1,9 +1,11 @@
 //! Flags over environment over file over defaults; every value remembers where it came from.
 
-use super::definitions;
-use super::{ConfigError, properties};
-use rookery_raft::image::config_def::{CORDONED_LOG_DIRS, ConfigDef, ConfigType, Effect, why_not_a_config};
-use std::collections::BTreeMap;
+use super::listeners::HostPort;
+use super::{ConfigError, definitions, environment, file};
+use rookery_raft::image::config_def::{
+    CORDONED_LOG_DIRS, ConfigDef, ConfigType, Effect, topic_config, why_not_a_config,
+};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
@@ -38,44 +40,119 @@ pub struct Settings {
     values: BTreeMap<&'static str, (String, Source)>,
     /// What belongs to a Kafka broker and is no setting here, with why.
     foreign: BTreeMap<String, &'static str>,
+    /// Names in a properties file or in `KAFKA_*` variables that neither Kafka nor Rookery knows.
+    unknown: BTreeSet<String>,
+    /// Settings whose value came from a properties file or a `KAFKA_*` variable.
+    from_kafka: BTreeSet<&'static str>,
+    /// The options of config providers that the built-in providers use.
+    provider_options: BTreeMap<String, String>,
+    warnings: Vec<String>,
 }
 
 /// Kafka's other names for settings: they count where the first name is not set.
 const OTHER_NAMES: &[(&str, &str)] = &[("node.id", "broker.id"), ("log.dirs", "log.dir")];
 
+/// Other options of a config provider may be secrets, and are not kept.
+const PROVIDER_OPTIONS: &[&str] = &[".class", ".param.allowed.paths", ".param.allowlist.pattern"];
+
 impl Default for Settings {
     fn default() -> Self {
         let values = definitions::all().map(|d| (d.name, (d.default.to_owned(), Source::Default))).collect();
-        Self { values, foreign: BTreeMap::new() }
+        Self {
+            values,
+            foreign: BTreeMap::new(),
+            unknown: BTreeSet::new(),
+            from_kafka: BTreeSet::new(),
+            provider_options: BTreeMap::new(),
+            warnings: Vec::new(),
+        }
     }
 }
 
 impl Settings {
     /// Set one value; later calls win, so call in rising order of precedence.
     pub fn set(&mut self, name: &str, value: impl Into<String>, source: Source) -> Result<(), ConfigError> {
+        let value: String = value.into();
         let Some(definition) = definitions::find(name) else {
+            if name.starts_with("config.providers.") && PROVIDER_OPTIONS.iter().any(|option| name.ends_with(option)) {
+                self.provider_options.insert(name.to_owned(), value.trim().to_owned());
+                return Ok(());
+            }
             if let Some(why) = why_not_a_config(name) {
-                self.foreign.insert(name.to_owned(), why);
+                if value.trim().is_empty() {
+                    self.foreign.remove(name);
+                } else {
+                    self.foreign.insert(name.to_owned(), why);
+                }
                 return Ok(());
             }
             let hint = definitions::nearest(name).map(|n| format!("; did you mean `{n}`?")).unwrap_or_default();
             return Err(ConfigError::Unknown { name: name.to_owned(), source_text: source.to_string(), hint });
         };
-        self.put(definition, value.into(), source);
+        self.put(definition, &value, source);
         Ok(())
     }
 
-    fn put(&mut self, definition: &ConfigDef, value: String, source: Source) {
+    fn put(&mut self, definition: &ConfigDef, value: &str, source: Source) {
         // Nothing here needs a secret yet, so none is kept.
-        let value = if definition.kind == ConfigType::Password { String::new() } else { value };
+        let value = if definition.kind == ConfigType::Password { String::new() } else { definition.normalize(value) };
         self.values.insert(definition.name, (value, source));
+        self.from_kafka.remove(definition.name);
+    }
+
+    /// Like [`Self::set`], but an unknown name is a warning, because Kafka ignores it. Returns
+    /// whether the name is known.
+    fn set_from_kafka(&mut self, name: &str, value: String, source: Source) -> bool {
+        let is_known = self.set(name, value, source).is_ok();
+        if !is_known {
+            self.unknown.insert(name.to_owned());
+        }
+        self.from_kafka.extend(definitions::find(name).map(|definition| definition.name));
+        is_known
+    }
+
+    /// Changes a value and keeps its source.
+    pub(super) fn replace(&mut self, name: &str, value: &str) {
+        if let (Some(definition), Some(entry)) = (definitions::find(name), self.values.get_mut(name)) {
+            entry.0 = definition.normalize(value);
+        }
+    }
+
+    /// Restores the default.
+    pub(super) fn reset(&mut self, name: &str) {
+        if let Some(definition) = definitions::find(name) {
+            self.put(definition, definition.default, Source::Default);
+        }
+    }
+
+    /// Sets `name` to a value that follows from the setting `from`.
+    pub(super) fn derive(&mut self, name: &'static str, value: String, from: &str) {
+        self.values.insert(name, (value, self.source(from).clone()));
+        if self.is_from_kafka(from) {
+            self.from_kafka.insert(name);
+        }
+    }
+
+    pub(super) fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
+    }
+
+    /// What the operator should know about how the settings were read, one line each. All unknown
+    /// names share one line.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut unknown: Vec<String> = self.unknown.iter().filter_map(|name| describe_unknown(name)).collect();
+        if unknown.len() < self.unknown.len() {
+            unknown.push(format!("{} not shaped like a setting", self.unknown.len() - unknown.len()));
+        }
+        let line = (!unknown.is_empty()).then(|| format!("unknown settings are ignored: {}", unknown.join(", ")));
+        line.into_iter().chain(self.warnings.iter().cloned()).collect()
     }
 
     /// Let Kafka's other names for settings count.
     pub fn take_other_names(&mut self) {
         for (name, other) in OTHER_NAMES {
             if *self.source(name) == Source::Default && *self.source(other) != Source::Default {
-                self.values.insert(name, self.entry(other).clone());
+                self.derive(name, self.text(other).to_owned(), other);
             }
         }
     }
@@ -99,48 +176,45 @@ impl Settings {
         Some(told.collect::<Vec<_>>().join("; ")).filter(|told| !told.is_empty())
     }
 
-    /// Take all settings of a file: Java's properties if its name ends so, as Kafka's `server.properties` does, else TOML. `node.id = 1` and
-    /// `"node.id" = 1` are the same setting.
+    /// Reads a Java properties file or a TOML file, in any encoding. An unknown name is an error in
+    /// TOML and one of the [`Self::warnings`] in a properties file.
     pub fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
-        let shown = path.display().to_string();
-        let text = std::fs::read_to_string(path)
-            .map_err(|e| ConfigError::File { path: shown.clone(), reason: e.to_string() })?;
-        if path.extension().is_some_and(|extension| extension == "properties") {
-            let mut pairs = properties::parse(&text).into_iter();
-            return pairs.try_for_each(|(name, value)| self.set(&name, value, Source::File(shown.clone())));
+        let source = Source::File(path.display().to_string());
+        let failed = |reason| ConfigError::File { path: path.display().to_string(), reason };
+        let file = file::read(path).map_err(failed)?;
+        if !file.is_properties {
+            return file.pairs.into_iter().try_for_each(|(name, value)| self.set(&name, value, source.clone()));
         }
-        let table: toml::Table = text
-            .parse()
-            .map_err(|e: toml::de::Error| ConfigError::File { path: shown.clone(), reason: e.to_string() })?;
-        self.take_table("", &table, &shown)
-    }
-
-    fn take_table(&mut self, prefix: &str, table: &toml::Table, path: &str) -> Result<(), ConfigError> {
-        for (key, value) in table {
-            let name = if prefix.is_empty() { key.clone() } else { format!("{prefix}.{key}") };
-            let text = match value {
-                toml::Value::Table(inner) => {
-                    self.take_table(&name, inner, path)?;
-                    continue;
-                }
-                toml::Value::Array(items) => items.iter().map(scalar).collect::<Vec<_>>().join(","),
-                other => scalar(other),
-            };
-            self.set(&name, text, Source::File(path.to_owned()))?;
+        // Any text parses as properties, so only the names show that this is the wrong file.
+        let mut is_config = file.pairs.is_empty();
+        for (name, value) in file.pairs {
+            is_config |= self.set_from_kafka(&name, value, source.clone());
+        }
+        if !is_config {
+            let example = self.unknown.iter().find_map(|name| describe_unknown(name));
+            let example = example.map(|name| format!(", but {name}")).unwrap_or_default();
+            return Err(failed(format!("it has no broker setting{example}; expected Java properties or TOML")));
         }
         Ok(())
     }
 
     /// Take `ROOKERY_NODE_ID` for `node.id`, and so on. Returns variables that begin like ours and name no setting:
     /// they are worth a warning and no more, as container platforms make such names up (`ROOKERY_SERVICE_HOST`).
+    /// `KAFKA_*` variables are read as Kafka's container images read them, with lower precedence.
     pub fn read_environment(&mut self, variables: impl Iterator<Item = (String, String)>) -> Vec<String> {
         let mut strange = Vec::new();
+        let mut variables: Vec<(String, String)> = variables.collect();
+        variables.sort_by_key(|(variable, _)| (variable.starts_with("ROOKERY_"), variable.starts_with("KAFKA_CFG_")));
         for (variable, value) in variables {
+            if let Some(name) = environment::kafka_config_name(&variable) {
+                self.set_from_kafka(&name, value, Source::Environment(variable));
+                continue;
+            }
             if !variable.starts_with("ROOKERY_") {
                 continue;
             }
             match definitions::all().find(|d| variable_of(d.name) == variable) {
-                Some(d) => self.put(d, value, Source::Environment(variable)),
+                Some(d) => self.put(d, &value, Source::Environment(variable)),
                 None => strange.push(variable),
             }
         }
@@ -150,6 +224,37 @@ impl Settings {
     /// The text of a setting; empty is "not set".
     pub fn text(&self, name: &str) -> &str {
         &self.entry(name).0
+    }
+
+    /// The items of a comma-separated setting.
+    pub(super) fn list(&self, name: &str) -> impl Iterator<Item = &str> + use<'_> {
+        self.text(name).split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+
+    pub(super) fn address(&self, name: &str) -> Result<HostPort, ConfigError> {
+        HostPort::parse(self.text(name)).ok_or_else(|| self.invalid(name, "HOST:PORT"))
+    }
+
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.values.get(name).is_some_and(|(_, source)| *source != Source::Default)
+    }
+
+    /// Whether the value came from a properties file or a `KAFKA_*` variable.
+    pub(super) fn is_from_kafka(&self, name: &str) -> bool {
+        self.from_kafka.contains(name)
+    }
+
+    pub(super) fn has_kafka_source(&self) -> bool {
+        !self.from_kafka.is_empty()
+    }
+
+    /// The names that have a value, belong to Kafka and are no settings here.
+    pub(super) fn foreign_names(&self) -> impl Iterator<Item = &str> {
+        self.foreign.keys().map(String::as_str)
+    }
+
+    pub(super) fn provider_option(&self, name: &str) -> Option<&str> {
+        self.provider_options.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
     /// Where the text came from.
@@ -204,11 +309,18 @@ pub fn variable_of(name: &str) -> String {
     format!("ROOKERY_{}", name.replace(['.', '-'], "_").to_uppercase())
 }
 
-fn scalar(value: &toml::Value) -> String {
-    match value {
-        toml::Value::String(text) => text.clone(),
-        other => other.to_string(),
+/// An unknown name with a suggestion. `None` if it is not shaped like a setting: a line that lost
+/// its continuation mark may be part of a password or a private key.
+fn describe_unknown(name: &str) -> Option<String> {
+    if name.len() > 100 {
+        return None;
     }
+    let of_topic = topic_config(name).map(|config| config.broker_name).filter(|name| !name.is_empty());
+    if let Some(meant) = of_topic.or_else(|| definitions::nearest(&name.to_lowercase())) {
+        return Some(format!("{name} (did you mean `{meant}`?)"));
+    }
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    ((is_plain && name.contains('.')) || name == "port").then(|| name.to_owned())
 }
 
 #[cfg(test)]

@@ -101,9 +101,15 @@ pub async fn listen(address: (&str, u16)) -> Result<TcpListener, ListenerError> 
 
 async fn bind(address: (&str, u16)) -> io::Result<socket2::Socket> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-    for address in lookup_host(address).await? {
+    let mut addresses: Vec<SocketAddr> = lookup_host(address).await?.collect();
+    // Like Kafka, prefer the IPv4 address of a name that has both kinds, such as `localhost`.
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    for address in addresses {
         let bind = |reuse: bool| {
             let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+            if address.is_ipv6() {
+                socket.set_only_v6(false)?;
+            }
             socket.set_reuse_address(reuse)?;
             socket.set_nonblocking(true)?;
             socket.bind(&address.into())?;
@@ -117,6 +123,8 @@ async fn bind(address: (&str, u16)) -> io::Result<socket2::Socket> {
         });
         match bound {
             Ok(socket) => return Ok(socket),
+            // On its other address, this node would share the name with another process.
+            Err(e) if e.kind() == io::ErrorKind::AddrInUse => return Err(e),
             Err(e) => last = e,
         }
     }
@@ -160,6 +168,8 @@ async fn accept_all(
                 continue;
             }
         };
+        // A dual-stack socket reports an IPv4 client as ::ffff:a.b.c.d.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let mut place = config.admission.place();
         if !place.take(peer.ip()) {
             tracing::debug!(%peer, "this address has as many connections as it may have");

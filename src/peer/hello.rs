@@ -23,6 +23,9 @@ pub const VERSION_MIN: u16 = 1;
 /// Newest version of the inter-broker protocol this build speaks.
 pub const VERSION_MAX: u16 = 1;
 
+/// The target of a hello that only requests the responder's identity, which every refusal carries.
+pub(super) const ANY_NODE: NodeId = NodeId(-1);
+
 const MAGIC: &[u8; 8] = b"ROOKPEER";
 const PAYLOAD_MAX: usize = 2048;
 

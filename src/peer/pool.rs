@@ -166,6 +166,14 @@ impl PeerPool {
         probe::probe(node, &entry, &self.0.identity.current(), &self.0.config, timeout).await
     }
 
+    /// The identity of whichever node listens at `address`; `None` if none responds in time.
+    pub async fn identify(&self, address: &str, timeout: Duration) -> Option<super::PeerIdentity> {
+        match self.probe_at(super::hello::ANY_NODE, address, timeout).await {
+            ProbeOutcome::Rejected { identity, .. } if identity.node_id.0 >= 0 => Some(identity),
+            _ => None,
+        }
+    }
+
     /// The addresses it dials.
     pub fn book(&self) -> &AddressBook {
         &self.0.book

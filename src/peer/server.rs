@@ -142,7 +142,8 @@ async fn serve(shared: Arc<ServerShared>, mut stream: TcpStream, remote: SocketA
     drop(handshake);
     let (peer, lane, connection) = match shaken {
         Ok(Ok(Ok(shaken))) => shaken,
-        Ok(Ok(Err((peer, refusal)))) => {
+        Ok(Ok(Err((hello, _)))) if hello.target_node == hello::ANY_NODE => return,
+        Ok(Ok(Err((Hello { identity: peer, .. }, refusal)))) => {
             metrics::handshake_failed("server");
             return tracing::warn!(%remote, node = peer.node_id.0, reason = %refusal, "peer connection refused");
         }
@@ -179,7 +180,7 @@ async fn session(shared: Arc<ServerShared>, stream: TcpStream, remote: SocketAdd
 }
 
 type Taken = (PeerIdentity, Lane, OwnedSemaphorePermit);
-type Shaken = Result<Taken, (PeerIdentity, Refusal)>;
+type Shaken = Result<Taken, (Hello, Refusal)>;
 
 async fn shake_hands(shared: &ServerShared, stream: &mut TcpStream) -> Result<Shaken, HelloError> {
     socket::tune(stream, &shared.config)?;
@@ -194,5 +195,5 @@ async fn shake_hands(shared: &ServerShared, stream: &mut TcpStream) -> Result<Sh
     });
     let outcome = judged.as_ref().map(|(version, ..)| *version).map_err(|refusal| *refusal);
     hello::answer(stream, &HelloReply { outcome, identity: local }).await?;
-    Ok(judged.map(|(_, lane, permit)| (hello.identity, lane, permit)).map_err(|refusal| (hello.identity, refusal)))
+    Ok(judged.map(|(_, lane, permit)| (hello.identity, lane, permit)).map_err(|refusal| (hello, refusal)))
 }

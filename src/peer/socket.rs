@@ -24,6 +24,9 @@ pub(super) fn tune(stream: &TcpStream, config: &PeerConfig) -> io::Result<()> {
 /// Listens with SO_REUSEADDR: a restarted node gets its port back while old connections linger in TIME_WAIT.
 pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;

@@ -415,7 +415,8 @@ impl ReplicaManager {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             ticks
         };
-        let mut lag = every(self.config.replica.lag_max / LAG_CHECKS);
+        // Store checks and retries share this tick, so a long `lag_max` must not slow it down.
+        let mut lag = every(self.config.replica.lag_max.min(Duration::from_secs(10)) / LAG_CHECKS);
         let mut checkpoint = every(CHECKPOINT_INTERVAL);
         let mut retention = every(self.config.retention_interval);
         // Retention, or giving space back: one of them at a time.

@@ -2,8 +2,10 @@
 //!
 //! # Start
 //!
-//! 1. Ports are bound; the data directory is locked and identified. What is wrong here ends the process with one line.
+//! 1. The node's own names are resolved and its ports bound (`sockets`); the data directory is
+//!    locked and identified. An error here ends the process with one line.
 //! 2. The HTTP API answers (`live`, not `ready`, and why). The peer listener answers other nodes.
+//!    If the settings name bootstrap servers, the node finds the voters there (`discovery`).
 //! 3. The metadata log opens: as a voter, which forms the cluster with the others if none is formed, or as an observer. The listed
 //!    voters are asked whether this node can be who it says (`identity_check`).
 //! 4. The cluster is known: the directory is bound to it and the store opens. Replicas and groups begin to follow the
@@ -39,6 +41,10 @@ mod clock;
 mod connection_bounds;
 #[cfg(feature = "rocksdb")]
 mod controller_watch;
+#[cfg(feature = "rocksdb")]
+mod discovery;
+#[cfg(feature = "rocksdb")]
+mod error;
 mod hooks;
 #[cfg(feature = "rocksdb")]
 mod identity_check;
@@ -56,6 +62,8 @@ mod quorum_keeper;
 mod quorum_membership;
 mod room;
 #[cfg(feature = "rocksdb")]
+mod sockets;
+#[cfg(feature = "rocksdb")]
 mod space_watch;
 mod store_keeper;
 #[cfg(feature = "rocksdb")]
@@ -65,7 +73,9 @@ mod vital;
 
 pub use clock::NodeClock;
 #[cfg(feature = "rocksdb")]
-pub use node::{Node, StartError};
+pub use error::StartError;
+#[cfg(feature = "rocksdb")]
+pub use node::Node;
 pub use publishers::LatePublishers;
 
 /// What a simulated node is wired from.

@@ -1,6 +1,8 @@
 //! [`Node`]: everything that runs, from the first port to the last goodbye.
 
 use super::connection_bounds::{FollowedBounds, peer_defaults};
+use super::discovery::Discovery;
+use super::error::StartError;
 use super::hooks::{DirectoryReports, Hooks};
 use super::identity_check::IdentityCheck;
 use super::peer_services::peer_services;
@@ -9,6 +11,7 @@ use super::pulse::while_it_beats;
 use super::quorum_keeper::QuorumKeeper;
 use super::quorum_membership::{Rejoin, keep_voters_recorded, rebuild_advice};
 use super::room::{Room, Steps, until_there_is_room};
+use super::sockets::{self, EarlyPorts, GossipSocket, Sockets};
 use super::space_watch::SpaceWatch;
 use super::store_keeper::StoreKeeper;
 use super::view::View;
@@ -26,7 +29,7 @@ use crate::coordinator::group::{GroupConfig, GroupCoordinator};
 use crate::coordinator::{GroupElections, ReplicaLog};
 use crate::gossip::{Gossip, GossipConfig, GossipEvent, GossipIdentity, GossipProfile};
 use crate::handlers::Handlers;
-use crate::net::{Admission, Backlog, BoundListener, ConnectionBounds, ListenerError, NetConfig, RequestBudget};
+use crate::net::{Admission, Backlog, ConnectionBounds, ListenerError, NetConfig, RequestBudget};
 use crate::peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerServer, Runtimes};
 use crate::replica::fetcher::FetcherConfig;
 use crate::replica::{
@@ -45,58 +48,22 @@ use rookery_raft::delta::MetadataPublisher;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNodeId};
 use rookery_raft::image::{MetadataImage, config_def, supported_features};
 use rookery_raft::quorum::{
-    ObserverConfig, QuorumConfig, QuorumError, QuorumNode, QuorumParts, QuorumStorageError, SnapshotFiles,
+    ObserverConfig, QuorumConfig, QuorumError, QuorumNode, QuorumParts, QuorumStorage, QuorumStorageError,
+    SnapshotFiles,
 };
 use rookery_raft::record::{Address, ConfigResourceType, Listener, SecurityProtocol};
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::net::lookup_host;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::context::TokioContext;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-/// Why a node does not start, or cannot go on: one line each.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum StartError {
-    /// A port.
-    #[error(transparent)]
-    Listener(#[from] ListenerError),
-    /// The data directory.
-    #[error("{0}")]
-    Directory(String),
-    /// An address that means nothing.
-    #[error("{setting}: {address} cannot be resolved: {reason}")]
-    Address {
-        /// Which setting.
-        setting: &'static str,
-        /// As set.
-        address: String,
-        /// As the resolver says.
-        reason: String,
-    },
-    /// The metadata log.
-    #[error("{0}")]
-    Metadata(String),
-    /// Something that has to run as long as the node does has ended.
-    #[error("{task}: {why}; the node cannot go on without it")]
-    Vital {
-        /// What.
-        task: &'static str,
-        /// In words.
-        why: String,
-    },
-    /// The cluster does not take this process as this node.
-    #[error("{0}")]
-    Refused(String),
-}
 
 /// How often the mark of the metadata log follows its commits.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
@@ -150,24 +117,26 @@ impl Node {
     /// Run a node until `stop` resolves; returns when it has left in order, or with what ended it. Records go through the caller's runtime; `control` is
     /// another one, for gossip and the metadata quorum.
     pub async fn run(
-        config: ServerConfig,
+        mut config: ServerConfig,
         control: Handle,
         prometheus: PrometheusHandle,
         stop: impl Future<Output = ()>,
     ) -> Result<(), StartError> {
-        let config = Arc::new(config);
-        let doors = Doors::bind(&config).await?;
+        tokio::pin!(stop);
+        let (ports, sockets) = tokio::select! {
+            bound = sockets::bind(&mut config) => bound?,
+            () = &mut stop => return Ok(()),
+        };
         let path = config.data_dir.clone();
         let node_id = config.node_id;
         let directory = blocking(move || DataDirectory::open(&path, node_id)).await?;
-        let directory = directory.map_err(|e| StartError::Directory(e.to_string()))?;
+        let directory = directory.map_err(|e| unusable_directory(&config.data_dir, &e))?;
         let is_broker = config.is_broker;
         let mut directory =
             blocking(move || if is_broker { with_complete_logs(directory) } else { Ok(directory) }).await??;
-        tokio::pin!(stop);
         let node = tokio::select! {
-            started = Node::start(config.clone(), control, &mut directory, prometheus) => started?,
-            // It waits for room on the disk.
+            started = Node::start(config, ports, control, &mut directory, prometheus) => started?,
+            // It may wait for disk space, or for the bootstrap servers.
             () = &mut stop => return Ok(()),
         };
         let mut gossip = None;
@@ -175,7 +144,7 @@ impl Node {
         let ended = tokio::select! {
             () = &mut stop => Ok(()),
             ended = node.vital.ended() => Err(ended),
-            started = node.start_broker(directory, doors, &mut gossip, &mut broker) => match started {
+            started = node.start_broker(directory, sockets, &mut gossip, &mut broker) => match started {
                 Err(error) => Err(error),
                 Ok(()) => tokio::select! {
                     () = &mut stop => Ok(()),
@@ -192,7 +161,8 @@ impl Node {
 
     /// Everything that is there before the cluster is known.
     async fn start(
-        config: Arc<ServerConfig>,
+        mut config: ServerConfig,
+        ports: EarlyPorts,
         control: Handle,
         directory: &mut DataDirectory,
         prometheus: PrometheusHandle,
@@ -219,7 +189,7 @@ impl Node {
         let admin = QuorumAdmin::new(me.node_id, listed_voters(&config), metadata.clone(), pool.clone());
         let replica_lane = ReplicaLane::default();
         let services = peer_services(&metadata, &admin, &replica_lane);
-        let peer_address = resolve("peer.listener", &config.peer_bind).await?;
+        let peer_address = ports.peer;
         let connections = events.subscribe();
         let departures = Departures::new();
         let followed = events.subscribe();
@@ -230,6 +200,7 @@ impl Node {
             };
             ListenerError { address: peer_address.to_string(), reason }
         })?;
+        tracing::info!(address = %peer_address, advertised = %config.peer_advertised, "peer listener");
         tokio::spawn(vital.task("the peer listener", server.ended()));
 
         let limits = &config.limits;
@@ -257,10 +228,9 @@ impl Node {
         });
         let (stop, stop_http, tracker) = (CancellationToken::new(), CancellationToken::new(), TaskTracker::new());
         let unpackers = Unpackers::new(config.limits.memory.unpacking);
-        let http = match &config.http {
+        let http = match config.http.as_ref().zip(ports.http) {
             None => None,
-            Some(address) => {
-                let listener = crate::net::listen(address.bind_address()).await?;
+            Some((address, listener)) => {
                 tracing::info!(%address, "HTTP admin API");
                 let admin = AdminConfig {
                     node_id: me.node_id,
@@ -281,12 +251,26 @@ impl Node {
         let following = departures.clone().follow(followed, stop.clone());
         tracker.spawn_on(vital.task("the watch over departures", following), &control);
         let publishers = Arc::new(LatePublishers::default());
+        let mut log =
+            if config.is_controller { Some(open_quorum_log(directory, &space, &obstacle).await?) } else { None };
+        if config.voters.is_empty() {
+            let saved = tokio::task::block_in_place(|| log.as_mut().map(QuorumStorage::load).transpose());
+            let saved = saved.map_err(|error| cannot_open(directory, &error.into()))?;
+            let discovery = Discovery {
+                me: *identity.current(),
+                is_controller: config.is_controller,
+                is_voter: saved.is_some_and(|saved| saved.is_of_voter()),
+                servers: config.bootstrap_servers(),
+            };
+            config.voters = discovery.run(&pool, &obstacle).await.map_err(StartError::Refused)?;
+            view.admin.set_listed(listed_voters(&config));
+        }
+        let config = Arc::new(config);
         let others = config.voters.iter().filter(|v| v.node_id != me.node_id);
         let voters = others.map(|v| (v.node_id, v.address.to_string())).collect();
         let addresses = Arc::new(Addresses::new(me.node_id, voters, book));
         let seeds = addresses.seeds();
         let (gossip_events, gossip_receiver) = mpsc::channel(GOSSIP_EVENTS);
-        let log = if config.is_controller { Some(open_quorum_log(directory, &space, &obstacle).await?) } else { None };
         let early: Vec<Arc<dyn MetadataPublisher>> = vec![addresses, departures.clone()];
         let opening = OpenMetadata { config: &config, me, directory, pool: &pool, early, publishers: &publishers };
         let candidates = ControllerCandidates::new(me.node_id, config.voters.iter().map(|v| v.node_id).collect());
@@ -377,7 +361,7 @@ impl Node {
     async fn start_broker(
         &self,
         mut directory: DataDirectory,
-        doors: Doors,
+        sockets: Sockets,
         gossip: &mut Option<Gossip>,
         broker: &mut Option<BrokerHalf>,
     ) -> Result<(), StartError> {
@@ -386,7 +370,7 @@ impl Node {
         directory.bind_cluster(cluster_id).map_err(|e| StartError::Directory(e.to_string()))?;
         if !self.config.is_broker {
             self.held.get_or_init(|| directory);
-            *gossip = self.start_gossip(doors.gossip, cluster_id)?;
+            *gossip = self.start_gossip(sockets.gossip, cluster_id).await?;
             return Ok(());
         }
         let clock: Arc<dyn Clock> = Arc::new(self.clock);
@@ -499,14 +483,14 @@ impl Node {
         self.wait_until_registered(registration.subscribe()).await;
         self.warn_of_settings_that_the_cluster_decides();
         // Not before: what clients are told is at least as new as this registration.
-        for listener in doors.listeners {
+        for listener in sockets.listeners {
             tracing::info!(address = %listener.address(), "Kafka listener");
             let serving = listener.serve(net.clone(), handlers.clone(), tracker.clone(), stop.clone())?;
             tracker.spawn(vital.task("a Kafka listener", serving));
         }
         self.view.is_listening.store(true, Ordering::Release);
         // Not before the registration either: a second process with this node id must not be heard of by anybody.
-        *gossip = self.start_gossip(doors.gossip, cluster_id)?;
+        *gossip = self.start_gossip(sockets.gossip, cluster_id).await?;
         Ok(())
     }
 
@@ -584,8 +568,14 @@ impl Node {
         }
     }
 
-    fn start_gossip(&self, door: Option<GossipDoor>, cluster_id: ClusterId) -> Result<Option<Gossip>, StartError> {
-        let Some(GossipDoor { socket, address }) = door else { return Ok(None) };
+    async fn start_gossip(
+        &self,
+        socket: Option<GossipSocket>,
+        cluster_id: ClusterId,
+    ) -> Result<Option<Gossip>, StartError> {
+        let Some(socket) = socket else { return Ok(None) };
+        let peers: Vec<String> = self.seeds.borrow().values().cloned().collect();
+        let GossipSocket { socket, address } = socket.reachable_from(peers).await;
         let profile = if self.config.timing.gossip_fast { GossipProfile::FAST } else { GossipProfile::LAN };
         let identity = GossipIdentity {
             node_id: self.config.node_id,
@@ -858,6 +848,17 @@ fn with_complete_logs(directory: DataDirectory) -> Result<DataDirectory, StartEr
     }
 }
 
+fn unusable_directory(path: &Path, error: &dyn std::error::Error) -> StartError {
+    let hint = match path.join("meta.properties").exists() {
+        true => {
+            ". It holds Kafka's meta.properties: Rookery does not read Kafka's files and needs no format step, \
+                 so set log.dirs to an empty directory"
+        }
+        false => "",
+    };
+    StartError::Directory(format!("{error}{hint}"))
+}
+
 fn damaged_logs(path: &Path, error: &StorageError) -> StartError {
     StartError::Directory(format!(
         "{path}: {error}; restore the disk, or, where other replicas have everything, move {path} away: all is copied again",
@@ -879,53 +880,6 @@ async fn wait_for_room(
     obstacle.send_replace(Some(waits));
     space.clone().met_the_end().await;
     until_there_is_room(&**space, steps).await;
-}
-
-/// What clients and gossip come by: bound before anything is touched or promised, opened when the node is registered.
-struct Doors {
-    listeners: Vec<BoundListener>,
-    /// Nothing where gossip is off.
-    gossip: Option<GossipDoor>,
-}
-
-struct GossipDoor {
-    socket: UdpSocket,
-    /// What others are told.
-    address: SocketAddr,
-}
-
-impl Doors {
-    async fn bind(config: &ServerConfig) -> Result<Doors, StartError> {
-        let mut listeners = Vec::new();
-        if config.is_broker {
-            for listener in &config.listeners {
-                listeners.push(BoundListener::bind(&listener.name, listener.bind.bind_address()).await?);
-            }
-        }
-        let gossip = if config.timing.gossip { Some(GossipDoor::bind(config).await?) } else { None };
-        Ok(Doors { listeners, gossip })
-    }
-}
-
-impl GossipDoor {
-    async fn bind(config: &ServerConfig) -> Result<GossipDoor, StartError> {
-        let place = resolve("peer.listener", &config.peer_bind).await?;
-        let address = resolve("advertised.peer.listener", &config.peer_advertised).await?;
-        let socket = UdpSocket::bind(place).map_err(|e| {
-            let reason = match e.kind() {
-                io::ErrorKind::AddrInUse => "the UDP port (gossip) is in use by another process".to_owned(),
-                _ => e.to_string(),
-            };
-            ListenerError { address: place.to_string(), reason }
-        })?;
-        Ok(GossipDoor { socket, address })
-    }
-}
-
-async fn resolve(setting: &'static str, address: &HostPort) -> Result<SocketAddr, StartError> {
-    let failed = |reason: String| StartError::Address { setting, address: address.to_string(), reason };
-    let mut found = lookup_host(address.bind_address()).await.map_err(|e| failed(e.to_string()))?;
-    found.next().ok_or_else(|| failed("the name has no address".to_owned()))
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {

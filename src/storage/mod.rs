@@ -59,9 +59,9 @@ pub mod tail_cache;
 pub mod time_index;
 
 #[cfg(feature = "rocksdb")]
-pub(crate) use self::rocksdb::quorum_rebuild;
-#[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbConfig, RocksDbStore, SyncedCommit};
+#[cfg(feature = "rocksdb")]
+pub(crate) use self::rocksdb::{exit::exit_process, quorum_rebuild};
 pub(crate) use blocking::blocking;
 #[cfg(test)]
 pub(crate) use blocking::inline;

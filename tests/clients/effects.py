@@ -297,11 +297,14 @@ def check_file():
     inside, outside, controllers = (int(os.environ["KAFKA_PORT"]) + n for n in (30, 31, 32))
     folder = SCRATCH / "effects-3/7"
     folder.mkdir(parents=True)
+    (folder / "rack").write_text("r7")
     settings = {
-        "process.roles": "broker,controller", "broker.id": 7, "broker.rack": "r7", "log.dir": folder / "data",
+        "process.roles": "broker,controller", "broker.id": 7, "log.dir": folder / "data",
+        "broker.rack": f"${{dir:{folder}:rack}}", "config.providers": "dir", "inter.broker.listener.name": "INSIDE",
+        "config.providers.dir.class": "org.apache.kafka.common.config.provider.DirectoryConfigProvider",
         "listeners": f"INSIDE://127.0.0.1:{inside},OUTSIDE://127.0.0.1:{outside},CONTROLLER://127.0.0.1:{controllers}",
-        "advertised.listeners": f"OUTSIDE://localhost:{outside}", "listener.security.protocol.map": "CONTROLLER:SSL,OUTSIDE:PLAINTEXT",
-        "controller.listener.names": "CONTROLLER", "controller.quorum.bootstrap.servers": "localhost:9093",
+        "advertised.listeners": f"OUTSIDE://localhost:{outside}", "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,OUTSIDE:PLAINTEXT",
+        "controller.listener.names": "CONTROLLER", "controller.quorum.bootstrap.servers": f"localhost:{controllers}",
         "peer.listener": f"127.0.0.1:{inside + 100}", "http.listener": "",
         "connections.max.idle.ms": 10_000, "queued.max.request.bytes": 4 << 20, "socket.request.max.bytes": 4 << 20,
         "log.retention.hours": 2, "log.retention.minutes": 1, "log.retention.check.interval.ms": 200,
@@ -314,7 +317,7 @@ def check_file():
             return subprocess.Popen([os.environ["ROOKERY"], "server", "--config", file], stdout=log, stderr=log)
 
     def refused():
-        for more in {"controller.quorum.bootstrap.servers": "a:9093,b:9093"}, {"listener.security.protocol.map": "INSIDE:SSL"}:
+        for more in {"controller.quorum.bootstrap.servers": "localhost"}, *({"listener.security.protocol.map": f"{name}:SSL"} for name in ("INSIDE", "CONTROLLER")):
             with start(**more) as process:
                 expect(process.wait(10), f"it ran with {more}")
 

@@ -122,8 +122,14 @@ impl Cluster {
         let mut args =
             server_args(i + 1, node.role, &self.data_dir(i), [node.kafka, node.peer, node.http], &self.voters());
         args.extend(more.iter().map(|arg| (*arg).to_owned()));
+        command.args(&args);
+        self.spawn(i, command);
+    }
+
+    /// Launches a node with a complete command.
+    pub fn spawn(&mut self, i: usize, mut command: Command) {
         let log = std::fs::File::options().create(true).append(true).open(self.log(i)).unwrap();
-        let process = command.args(&args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+        let process = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
         self.nodes[i].process = Some(Server(process));
     }
 

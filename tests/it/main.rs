@@ -12,6 +12,7 @@
 //! | `quorum_rebuild` | a voter with a damaged metadata log rebuilds it and keeps its partition data |
 //! | `roles` | brokers and controllers in processes of their own |
 //! | `kafka_requests` | large groups, text that is not UTF-8, misrouted connections, broker loggers |
+//! | `kafka_settings` | starts from Kafka's settings: bootstrap servers, IPv6, late names, SIGTERM |
 //! | `listeners` | several named listeners, and what they advertise |
 //! | `settings` | settings of nodes that are defaults of topics' configs, and changes of configs while the cluster runs |
 //! | `shutdown` | SIGTERM hands over what the node leads; a rolling restart |
@@ -61,6 +62,8 @@ mod health;
 mod http;
 #[cfg(feature = "rocksdb")]
 mod kafka_requests;
+#[cfg(feature = "rocksdb")]
+mod kafka_settings;
 #[cfg(feature = "rocksdb")]
 mod listeners;
 #[cfg(feature = "rocksdb")]

@@ -93,14 +93,15 @@ impl TopicConfigs {
     }
 
     /// The same of a config that is a whole number. Values are validated before they count; one that is no number all
-    /// the same counts as not set.
+    /// the same counts as not set. `max.message.bytes` is capped at [`config_def::MESSAGE_BYTES_MAX`].
     ///
     /// # Panics
     /// If the table of topic configs has no whole number of that name.
     pub fn number(&self, image: &MetadataImage, topic: &str, name: &str) -> i64 {
         let def = config_def::topic_config(name).expect("callers name constants of the table");
         let parsed = self.values(image, topic, def).find_map(|found| found.value.trim().parse().ok());
-        parsed.expect("the default of a whole number is one")
+        let number: i64 = parsed.expect("the default of a whole number is one");
+        if name == "max.message.bytes" { number.min(config_def::MESSAGE_BYTES_MAX.into()) } else { number }
     }
 }
 
@@ -124,6 +125,12 @@ mod tests {
             delta.replay(MetadataOffset(1), &config).expect("a config");
         }
         delta.apply()
+    }
+
+    #[test]
+    fn no_batch_limit_exceeds_what_can_be_replicated() {
+        let configs = TopicConfigs::new(NodeId(1), [("message.max.bytes", i32::MAX.to_string())]);
+        assert_eq!(configs.number(&MetadataImage::empty(), "t", "max.message.bytes"), 100 << 20);
     }
 
     #[test]

@@ -727,6 +727,13 @@ fn fail(leadership: &watch::Sender<Leadership>, why: &str) {
     });
 }
 
+impl SavedState {
+    /// Whether this is the log of a voter, which names the other voters.
+    pub fn is_of_voter(&self) -> bool {
+        matches!(standing(self), Ok(Standing::Formed(_)))
+    }
+}
+
 /// What the disk says this node is.
 fn standing(saved: &SavedState) -> Result<Standing, QuorumStorageError> {
     let kept: Standing = meta(saved, MetaKey::Formation)?.unwrap_or_default();

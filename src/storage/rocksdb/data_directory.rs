@@ -248,11 +248,12 @@ fn to_json(properties: &Properties) -> Vec<u8> {
     serde_json::to_vec_pretty(properties).expect("numbers and ids have a JSON form")
 }
 
-/// Whether there is anything but what a file system or an earlier attempt leaves.
+/// Whether there is anything but hidden files and what a file system or an earlier start leaves.
 fn holds_something(path: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name();
-        if name != LOCK && name != "lost+found" && name != "directory.json.tmp" {
+        let strays = [LOCK, "directory.json.tmp", "lost+found", "Thumbs.db", "desktop.ini", "@eaDir"];
+        if !name.as_encoded_bytes().starts_with(b".") && strays.iter().all(|stray| name != *stray) {
             return Ok(true);
         }
     }

@@ -70,6 +70,7 @@ mod commit;
 mod damage_tests;
 mod data_directory;
 mod delete_pace;
+pub(crate) mod exit;
 mod flush_pace;
 #[cfg(test)]
 mod incomplete_tests;

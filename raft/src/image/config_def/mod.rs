@@ -51,8 +51,8 @@ pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 /// `log.cleanup.policy`.
 const LOG_CLEANUP_POLICY: &str = "log.cleanup.policy";
 
-/// The most that `max.message.bytes` may be: a larger batch would be taken and never replicated, since followers get it whole, in one
-/// frame between brokers, and frames have a bound. It is also what `socket.request.max.bytes` lets a client send unless raised.
+/// The largest batch, even if `max.message.bytes` is higher: followers receive a batch in one
+/// frame, and frames have a bound. It is also the default of `socket.request.max.bytes`.
 pub const MESSAGE_BYTES_MAX: i32 = 100 << 20;
 
 /// Defaults of topic configs that every replica and the controller must see alike: who counts towards a commit, who may
@@ -296,7 +296,7 @@ mod tests {
             ("min.cleanable.dirty.ratio", "NaN"),
             ("leader.replication.throttled.replicas", "1-2"),
             ("remote.storage.enable", "true"),
-            ("max.message.bytes", "104857601"),
+            ("max.message.bytes", "2147483648"),
             ("no.such.config", "1"),
         ] {
             assert!(matches!(validate(&topic, name, bad), Err(ConfigRefusal::Config(_))), "{name}={bad}");
@@ -305,7 +305,7 @@ mod tests {
             ("cleanup.policy", "compact, delete"),
             ("retention.ms", "-1"),
             ("retention.bytes", "-5"),
-            ("max.message.bytes", "104857600"),
+            ("max.message.bytes", "2147483647"),
         ] {
             assert_eq!(validate(&topic, name, good), Ok(()), "{name}={good}");
         }
@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(validate(&ConfigResource::cluster(), MIN_INSYNC_REPLICAS, "1"), Ok(()));
         for brokers in [one, ConfigResource::cluster()] {
             for (name, bad) in
-                [("message.max.bytes", "104857601"), ("num.partitions", "3"), ("num.io.threads", "0"), ("foo", "1")]
+                [("message.max.bytes", "2147483648"), ("num.partitions", "3"), ("num.io.threads", "0"), ("foo", "1")]
             {
                 assert!(matches!(validate(&brokers, name, bad), Err(ConfigRefusal::Request(_))), "{name}={bad}");
             }

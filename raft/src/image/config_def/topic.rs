@@ -5,7 +5,7 @@ use super::Effect::{self, *};
 use super::broker::{COMPACTION, SEGMENTS, SHARE_GROUPS, SYNCED, THROTTLE, TIERED};
 use super::{
     ConfigDef, DURABILITY, DURABILITY_FSYNC, DURABILITY_OS, FOLLOWER_THROTTLED_REPLICAS, INT, LOG_CLEANUP_POLICY, LONG,
-    MESSAGE_BYTES_MAX, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
+    MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
 };
 
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
@@ -42,7 +42,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("local.retention.ms", "log.local.retention.ms", Long(-2, LONG), "-2", Nothing(TIERED)),
     def("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1, LONG), NEVER, Nothing(COMPACTION)),
     def("max.decompressed.message.bytes", "max.decompressed.message.bytes", Int(1, 2_147_483_639), "2147483639", Does("largest record that is accepted in a compressed batch, in bytes after decompression; all records of a batch may have 1 GiB")),
-    def("max.message.bytes", "message.max.bytes", Int(0, MESSAGE_BYTES_MAX), "1048588", Does("largest record batch that is accepted, in bytes; at most 104857600")),
+    def("max.message.bytes", "message.max.bytes", Int(0, INT), "1048588", Does("largest record batch that is accepted, in bytes; a value above 104857600 acts as 104857600")),
     def("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", Long(0, LONG), "3600000", Does("how far a record's time may lie after the broker's, in milliseconds")),
     def("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", Long(0, LONG), NEVER, Does("how far a record's time may lie before the broker's, in milliseconds")),
     def("message.timestamp.type", "log.message.timestamp.type", OneOf(&["CreateTime", "LogAppendTime"]), "CreateTime", Does("whose time a record has: its producer's, or the broker's when it takes it")),

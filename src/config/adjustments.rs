@@ -1,0 +1,68 @@
+//! Values that Kafka accepts and that this node cannot use as they are.
+//!
+//! A tuning value outside the usable range is replaced by the nearest usable one, with a warning.
+//! Nothing that decides durability, retention or placement is adjusted.
+
+use super::{ConfigError, Settings, Source, host};
+use rookery_raft::image::config_def::{MESSAGE_BYTES_MAX, address_counts};
+use std::ops::RangeInclusive;
+
+const USABLE: &[(&str, RangeInclusive<i64>)] = &[
+    ("broker.session.timeout.ms", 100..=i64::MAX),
+    ("log.retention.check.interval.ms", 100..=i64::MAX),
+    ("max.incremental.fetch.session.cache.slots", 0..=1_000_000),
+    ("message.max.bytes", 0..=MESSAGE_BYTES_MAX as i64),
+    ("offset.metadata.max.bytes", 0..=1 << 20),
+    ("queued.max.request.bytes", 1 << 20..=1 << 40),
+    ("replica.fetch.max.bytes", 1024..=i64::MAX),
+    ("replica.fetch.response.max.bytes", 1024..=MESSAGE_BYTES_MAX as i64),
+    ("replica.fetch.wait.max.ms", 1..=60_000),
+    ("replica.lag.time.max.ms", 100..=i64::MAX),
+    ("socket.request.max.bytes", 1024..=i64::MAX),
+    ("group.initial.rebalance.delay.ms", 0..=i64::MAX),
+    ("group.min.session.timeout.ms", 1..=i64::MAX),
+];
+
+pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
+    // To Kafka this means "no limit of its own". `memory.budget` still applies.
+    if s.number::<i64>("queued.max.request.bytes")? <= 0 {
+        s.reset("queued.max.request.bytes");
+    }
+    for (name, range) in USABLE {
+        clamp(s, name, range)?;
+    }
+    if s.number::<i64>("connections.max.idle.ms")? >= 0 {
+        clamp(s, "connections.max.idle.ms", &(1_000..=i64::MAX))?;
+    }
+    resolve_connection_overrides(s)?;
+    // A session must survive two lost heartbeats.
+    let session: i64 = s.number("broker.session.timeout.ms")?;
+    clamp(s, "broker.heartbeat.interval.ms", &(10..=session / 3))
+}
+
+/// Replaces host names by their addresses. Kafka also resolves them once.
+fn resolve_connection_overrides(s: &mut Settings) -> Result<(), ConfigError> {
+    const NAME: &str = "max.connections.per.ip.overrides";
+    let mut resolved = Vec::new();
+    for item in s.list(NAME) {
+        match item.rsplit_once(':').filter(|_| address_counts(item).any(|parsed| parsed.is_none())) {
+            None => resolved.push(item.to_owned()),
+            Some((name, count)) => match &host::addresses(name.trim())[..] {
+                [] => return Err(s.invalid(NAME, format!("HOST:COUNT, comma-separated; `{name}` does not resolve"))),
+                addresses => resolved.extend(addresses.iter().map(|address| format!("{address}:{}", count.trim()))),
+            },
+        }
+    }
+    s.replace(NAME, &resolved.join(","));
+    Ok(())
+}
+
+fn clamp(s: &mut Settings, name: &str, range: &RangeInclusive<i64>) -> Result<(), ConfigError> {
+    let given: i64 = s.number(name)?;
+    let used = given.clamp(*range.start(), *range.end());
+    if used != given && *s.source(name) != Source::Default {
+        s.warn(format!("{name} = {given} is outside the range that this node can use; it uses {used}"));
+    }
+    s.replace(name, &used.to_string());
+    Ok(())
+}

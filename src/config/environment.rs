@@ -1,0 +1,23 @@
+//! Maps the `KAFKA_*` variables of Kafka's container images to config names.
+
+use super::definitions;
+use rookery_raft::image::config_def;
+use rookery_raft::record::ConfigResourceType;
+
+/// Words in variables that Kubernetes sets for a service, or that configure the JVM or the image.
+const OTHER_PURPOSES: &[&str] = &["PORT", "SERVICE", "OPTS", "HEAP", "JMX", "LOG4J", "HOME", "VERSION"];
+
+/// The config that a variable names, which may be unknown; `None` if it has another purpose.
+///
+/// `_` stands for a dot, `__` for an underscore and `___` for a hyphen. Bitnami's images use the
+/// prefix `KAFKA_CFG_`. Rookery's own settings have no such variable: `KAFKA_LOG_LEVEL` was not
+/// written for `log.level`.
+pub(super) fn kafka_config_name(variable: &str) -> Option<String> {
+    let rest = variable.strip_prefix("KAFKA_CFG_").or_else(|| variable.strip_prefix("KAFKA_"))?;
+    let name = rest.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_");
+    if config_def::definition(ConfigResourceType::Broker, &name).is_some() {
+        return Some(name);
+    }
+    let is_other = rest.split('_').any(|word| OTHER_PURPOSES.contains(&word)) || definitions::find(&name).is_some();
+    (!is_other).then_some(name)
+}
