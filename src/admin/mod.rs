@@ -50,6 +50,7 @@ pub use cluster::{
 pub use guard::HostNames;
 #[cfg(feature = "rocksdb")]
 pub(crate) use health::{ClusterHealth, HealthCheck, HealthStatus};
+#[cfg(feature = "rocksdb")]
 pub(crate) use moves::PartitionToMove;
 pub use problem::Problem;
 pub use segment::segment;

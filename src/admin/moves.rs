@@ -12,6 +12,7 @@ mod copies;
 mod requests;
 mod throttle;
 
+#[cfg(feature = "rocksdb")]
 pub(crate) use requests::PartitionToMove;
 
 use super::kafka::Kafka;
@@ -22,7 +23,7 @@ use crate::client::{ClientError, check, configs};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use copies::Sizes;
 use requests::{MovesToBegin, ReplicationFactorChange};
 use rookery_protocol::codec::SmolStr;
@@ -36,6 +37,7 @@ use rookery_raft::image::config_def::CORDONED_LOG_DIRS;
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration};
 use rookery_raft::record::ConfigResource;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -220,10 +222,13 @@ async fn list_moves(
 async fn begin_moves(
     State(api): State<Api>,
     query: RawQuery,
-    body: Result<Json<MovesToBegin>, JsonRejection>,
+    headers: HeaderMap,
+    body: Result<Json<Box<RawValue>>, JsonRejection>,
 ) -> Result<Json<Moves>, Problem> {
     refuse_query(query)?;
-    let Json(request) = body?;
+    let Json(body) = body?;
+    let request =
+        MovesToBegin::parse(body.get(), headers.get(header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()))?;
     let image = api.view.image();
     let (request, planned) = plan_blocking(&image, request, MovesToBegin::plan).await?;
     request.check_log_dirs(&api.kafka).await?;
@@ -621,6 +626,15 @@ mod tests {
         let path = format!("/admin/v1/reassignments{suffix}");
         let request = post_of(&path, "content-type: application/json\r\n", &request.to_string());
         body(&ask_of(fake(scenario), &request).await)
+    }
+
+    #[test]
+    fn only_the_released_command_line_may_balance_with_null_partitions() {
+        let released = r#"{"bytes_per_second": 7, "dry_run": true, "partitions": null}"#;
+        let request = MovesToBegin::parse(released, b"ureq/3.1.0").unwrap();
+        assert!(request.partitions.is_none() && request.dry_run && request.bytes_per_second == Some(7));
+        assert!(MovesToBegin::parse(released, b"Go-http-client/1.1").is_err());
+        assert!(MovesToBegin::parse(r#"{"partitions": null}"#, b"ureq/3.1.0").is_err());
     }
 
     #[tokio::test]
