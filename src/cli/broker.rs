@@ -190,6 +190,7 @@ pub fn state(broker: &Value) -> &'static str {
     let is = |what: &str| broker[what] == true;
     match () {
         () if is("fenced") => "fenced",
+        () if is("unreachable") => "unreachable",
         () if is("shutting_down") => "leaving",
         () if is("cordoned") && broker["replicas"] == 0 => "drained",
         () if is("cordoned") => "draining",

@@ -93,6 +93,8 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let cluster = http.as_ref().map(|http| http.get("/admin/v1/cluster"));
     let is_running = matches!(cluster, Some(Ok(_)));
     let mut findings = vec![open_files(storage::open_files::most()), free_space(&config), syncs(&config.data_dir)];
+    let warning = |found| Finding { what: "settings".to_owned(), verdict: Verdict::Warning, found };
+    findings.extend(config.settings.warnings().into_iter().map(warning));
     if is_running {
         let found = "a node answers on this machine's HTTP address".to_owned();
         findings.push(Finding { what: "ports".to_owned(), verdict: Verdict::Ok, found });
