@@ -74,7 +74,7 @@ SyncGroup gets UNKNOWN_SERVER_ERROR and the broker logs the group's size.
 | difference | reason |
 |---|---|
 | A group may always use 1,023 KiB. | A low `message.max.bytes` that is meant for producers does not stop groups. |
-| `cleanup.policy`, `retention.ms` and `retention.bytes` have no effect. | They would delete current offsets. \
+| `cleanup.policy` stays `compact`; retention configs have no effect. | They would delete current offsets. \
 The coordinator compacts the topic itself, and `offsets.retention.minutes` expires offsets. |
 | `compression.type` has no effect. | The coordinator's compaction keeps the topic small. |
 | CreatePartitions is refused. | Groups are hashed to partitions, so most groups would lose their offsets. |

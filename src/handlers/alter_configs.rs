@@ -1,7 +1,9 @@
 //! AlterConfigs (key 33): the configs that a resource shall have, and no others. IncrementalAlterConfigs has taken its place; old tools still send it.
 
 use super::Handlers;
-use super::config_changes::{Refusal, Wanted, change, invalid, no_value};
+use super::config_changes::{
+    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, invalid, is_offsets_topic, no_value,
+};
 use rookery_protocol::messages::alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use rookery_raft::controller::{AlterConfigsRequest as Alter, ControllerRequest};
@@ -32,6 +34,10 @@ fn configs(resource: &AlterConfigsResource) -> Result<BTreeMap<String, String>, 
         if configs.insert(config.name.to_string(), value.to_string()).is_some() {
             return invalid("Error due to duplicate config keys");
         }
+    }
+    if is_offsets_topic(resource.resource_type, &resource.resource_name) {
+        let policy = configs.entry(OFFSETS_POLICY.0.to_owned()).or_insert_with(|| OFFSETS_POLICY.1.to_owned());
+        check_offsets_policy(Some(policy)).map_err(|(code, why)| (code, why.to_owned()))?;
     }
     Ok(configs)
 }

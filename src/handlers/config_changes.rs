@@ -7,7 +7,7 @@ use super::create_topics::bounded_timeout;
 use super::errors::{channel_code, controller_code};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::topics::is_legal_topic_name;
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_legal_topic_name};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::BTreeMap;
@@ -16,6 +16,23 @@ use std::collections::BTreeMap;
 const TIMEOUT_MS: i32 = 15_000;
 
 pub type Refusal = (ErrorCode, String);
+
+/// The offsets topic always has this policy. Under another one, a broker of version 0.1.0 deletes
+/// current offsets by retention. The handlers enforce it, because the controller may be that old.
+pub const OFFSETS_POLICY: (&str, &str) = ("cleanup.policy", "compact");
+
+pub fn is_offsets_topic(resource_type: i8, name: &str) -> bool {
+    let kind = u8::try_from(resource_type).ok().and_then(ConfigResourceType::from_id);
+    kind == Some(ConfigResourceType::Topic) && name == GROUP_METADATA_TOPIC
+}
+
+/// Refuses a value that contradicts [`OFFSETS_POLICY`].
+pub fn check_offsets_policy(value: Option<&str>) -> Result<(), (ErrorCode, &'static str)> {
+    match value.map(str::trim) == Some(OFFSETS_POLICY.1) {
+        true => Ok(()),
+        false => Err((ErrorCode::InvalidConfig, "cleanup.policy of __consumer_offsets must stay `compact`")),
+    }
+}
 
 /// One resource of a request.
 pub struct Wanted<'r, C> {

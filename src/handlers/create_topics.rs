@@ -1,6 +1,7 @@
 //! CreateTopics (key 19).
 
 use super::Handlers;
+use super::config_changes::{OFFSETS_POLICY, check_offsets_policy};
 use super::describe_configs::source_number;
 use super::errors::{channel_code, controller_code};
 use rookery_protocol::codec::SmolStr;
@@ -90,16 +91,18 @@ fn wanted(topic: &CreatableTopic) -> Result<NewTopic, (ErrorCode, &'static str)>
     if topic.configs.iter().any(|config| config.value.is_none()) {
         return Err((ErrorCode::InvalidConfig, "one of configs has no value: leave it out for its default"));
     }
+    let mut configs: BTreeMap<String, Option<String>> =
+        topic.configs.iter().map(|c| (c.name.to_string(), c.value.as_ref().map(ToString::to_string))).collect();
+    if topic.name == GROUP_METADATA_TOPIC {
+        let policy = configs.entry(OFFSETS_POLICY.0.to_owned()).or_insert_with(|| Some(OFFSETS_POLICY.1.to_owned()));
+        check_offsets_policy(policy.as_deref())?;
+    }
     Ok(NewTopic {
         name: topic.name.to_string(),
         partitions: topic.num_partitions,
         replication_factor: topic.replication_factor,
         assignments,
-        configs: topic
-            .configs
-            .iter()
-            .map(|c| (c.name.to_string(), c.value.as_ref().map(ToString::to_string)))
-            .collect(),
+        configs,
     })
 }
 

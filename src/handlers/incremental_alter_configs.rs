@@ -2,7 +2,10 @@
 
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
-use super::config_changes::{Refusal, Wanted, change, code_and_message, invalid, no_value, repeated};
+use super::config_changes::{
+    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, code_and_message, invalid, is_offsets_topic,
+    no_value, repeated,
+};
 use super::create_topics::named_twice;
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
@@ -47,6 +50,10 @@ fn changes(resource: &AlterConfigsResource) -> Result<Vec<ConfigChange>, Refusal
             3 => ConfigOp::Subtract(value()?),
             other => return invalid(&format!("Unknown operations type {other}")),
         };
+        if config.name == OFFSETS_POLICY.0 && is_offsets_topic(resource.resource_type, &resource.resource_name) {
+            let added = config.value.as_deref().filter(|_| matches!(op, ConfigOp::Set(_) | ConfigOp::Append(_)));
+            check_offsets_policy(added).map_err(|(code, why)| (code, why.to_owned()))?;
+        }
         Ok(ConfigChange { name: config.name.to_string(), op })
     });
     changes.collect()

@@ -81,7 +81,7 @@ impl Memory {
 /// replacement of invalid UTF-8.
 pub fn cost(key: ApiKey, entries: usize, frame_bytes: usize, text_growth: usize) -> usize {
     match key {
-        ApiKey::Produce => (entries * WAITING_BYTES + text_growth).saturating_sub(frame_bytes),
+        ApiKey::Produce => (entries * WAITING_BYTES).saturating_sub(frame_bytes) + text_growth,
         ApiKey::JoinGroup | ApiKey::SyncGroup => 0,
         // Its texts are copied.
         _ => entries * ENTRY_BYTES + frame_bytes + text_growth,

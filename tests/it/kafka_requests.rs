@@ -1,6 +1,7 @@
 //! Less common requests that Kafka accepts, sent to a real node.
 
 use crate::harness::{Cluster, PATIENCE, Role, ask, metadata};
+use crate::settings::described;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResource;
@@ -9,6 +10,7 @@ use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource
 use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use rookery_protocol::messages::sync_group::SyncGroupRequestAssignment;
+use rookery_protocol::messages::{AlterConfigsRequest, alter_configs};
 use rookery_protocol::messages::{
     ApiVersionsRequest, CreateTopicsRequest, DescribeConfigsRequest, DescribeGroupsRequest,
     IncrementalAlterConfigsRequest, JoinGroupRequest, OffsetCommitRequest, SyncGroupRequest, request_frame,
@@ -77,6 +79,28 @@ fn assign(port: u16, group: &str, bytes: usize) -> ErrorCode {
         ..Default::default()
     };
     error(ask(port, 3, &sync).error_code)
+}
+
+#[test]
+fn no_request_gives_the_offsets_topic_a_policy_that_deletes() {
+    let cluster = coordinator("log.cleanup.policy=delete");
+    let port = cluster.nodes[0].kafka;
+    cluster.until("the broker knows the topic", || metadata(port).topics.pop());
+    let policy = || described(port, (TOPIC, GROUP_METADATA_TOPIC), "cleanup.policy").0;
+    assert_eq!(policy(), "compact");
+    // Set, delete, append and subtract.
+    for (operation, value) in [(0, "delete"), (1, "compact"), (2, "delete"), (3, "compact")] {
+        let mut request = set_config(TOPIC, GROUP_METADATA_TOPIC, "cleanup.policy", value);
+        request.resources[0].configs[0].config_operation = operation;
+        assert_eq!(error(ask(port, 1, &request).responses[0].error_code), ErrorCode::InvalidConfig);
+    }
+    let resource = alter_configs::AlterConfigsResource {
+        resource_type: TOPIC,
+        resource_name: GROUP_METADATA_TOPIC.into(),
+        configs: Vec::new(),
+    };
+    let replaced = ask(port, 2, &AlterConfigsRequest { resources: vec![resource], validate_only: false });
+    assert_eq!((error(replaced.responses[0].error_code), policy().as_str()), (ErrorCode::None, "compact"));
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub fn alter(port: u16, resource: (i8, &str), name: &str, value: &str) -> (i16, 
 }
 
 /// The value and the source of one config.
-fn described(port: u16, resource: (i8, &str), name: &str) -> (String, i8) {
+pub fn described(port: u16, resource: (i8, &str), name: &str) -> (String, i8) {
     let resource = DescribeConfigsResource {
         resource_type: resource.0,
         resource_name: resource.1.into(),

@@ -1,6 +1,7 @@
 //! Dynamic configs: validated here, so that whoever reads one from an image need not doubt it.
 
 use super::cluster_control::ClusterControl;
+use super::internal_growth::SUSPENDED;
 use super::partition_control::PartitionControl;
 use super::{
     AlterConfigsRequest, Batch, ConfigChange, ConfigOp, ControllerError, ControllerResponse,
@@ -76,7 +77,7 @@ impl ConfigControl<'_> {
             config_def::validate(resource, name, value)?;
             set(name, Some(value));
         }
-        for name in present.keys().filter(|name| !wanted.contains_key(*name)) {
+        for name in present.keys().filter(|name| !wanted.contains_key(*name) && *name != SUSPENDED) {
             set(name, None);
         }
         config_def::validate_together(|name| wanted.get(name).cloned())?;

@@ -34,7 +34,7 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Present among a topic's configs while its growth is suspended. It has no config definition, so
 /// clients can neither describe nor set it.
-const SUSPENDED: &str = "replication.growth.suspended";
+pub(super) const SUSPENDED: &str = "replication.growth.suspended";
 
 /// The replication factor to which an internal topic may grow now.
 #[derive(Clone, Copy, Debug)]
