@@ -1,8 +1,8 @@
 //! Confirmation of destructive commands.
 //!
-//! A command always prints what will be lost to standard error. It prompts only if standard input
-//! and standard error are both terminals and `--yes` is absent. Otherwise it proceeds and leaves
-//! standard input unread.
+//! A command always prints what will be lost to standard error. It prompts only in the foreground
+//! of a terminal, with no standard stream redirected and without `--yes`. Otherwise it proceeds and
+//! leaves standard input unread.
 
 use super::output::say;
 use crate::text::escape;
@@ -41,7 +41,11 @@ impl Confirm {
 
     /// Whether the user will be prompted.
     pub fn prompts(self) -> bool {
-        !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+        !self.yes
+            && io::stdin().is_terminal()
+            && io::stdout().is_terminal()
+            && io::stderr().is_terminal()
+            && !is_in_background()
     }
 
     fn prompt(self, prompt: &str, accepts: impl Fn(&str) -> bool) -> Result<()> {
@@ -58,6 +62,14 @@ impl Confirm {
         ensure!(accepts(reply.trim()), "not confirmed; nothing was changed");
         Ok(())
     }
+}
+
+/// A process in the background, such as one under `timeout` in a script, stops if it reads a reply.
+fn is_in_background() -> bool {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    // After the name: state, parent, process group, session, terminal, its foreground group.
+    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    matches!(fields[..], [_, _, group, _, _, foreground, ..] if foreground != "-1" && foreground != group)
 }
 
 /// The first losses of a list that may not fit on a screen, and the number of the others.

@@ -121,7 +121,8 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
             findings.push(finding);
         }
     }
-    arguments.output.show(&findings, || {
+    // A failed check takes precedence over a closed standard output.
+    let shown = arguments.output.show(&findings, || {
         let mut table = table(["", "what", "found"]);
         for finding in &findings {
             let mark = match finding.verdict {
@@ -132,9 +133,9 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
             table.add_row([mark, &finding.what, &finding.found].map(|cell| escape(cell).to_string()));
         }
         table.to_string()
-    })?;
+    });
     match findings.iter().filter(|finding| finding.verdict == Verdict::Failed).count() {
-        0 => Ok(()),
+        0 => shown,
         failed => bail!("{failed} of {} checks failed", findings.len()),
     }
 }

@@ -3,7 +3,7 @@
 use crate::encoding::{bom_length, is_partial_bom};
 use anyhow::{Result, ensure};
 use bytes::{Buf, Bytes, BytesMut};
-use memchr::{memchr2, memmem};
+use memchr::{memchr, memchr2, memmem};
 use std::str::FromStr;
 
 /// The bytes that a separator flag stands for.
@@ -47,8 +47,9 @@ fn resolve(escape: &str) -> Option<(Vec<u8>, usize)> {
 
 /// Takes input in pieces of any size and yields its lines without their terminators.
 ///
-/// By default LF, CRLF and CR each end a line, as in Kafka's console producer, and a byte-order
-/// mark at the start is interpreted. With a separator, no other byte has a meaning.
+/// By default LF and CRLF end a line, and a byte-order mark at the start is interpreted. A lone CR
+/// is data, unless no LF comes before the end of the input or the bound on a line. With a
+/// separator, no other byte has a meaning.
 pub struct Lines {
     separator: Option<Separator>,
     line_bytes_max: usize,
@@ -56,6 +57,8 @@ pub struct Lines {
     /// No terminator starts before this position of the buffer.
     searched: usize,
     expects_bom: bool,
+    /// Whether a lone CR ends a line; `None` until the input shows it.
+    splits_at_cr: Option<bool>,
     /// The previous line ended with CR, so an LF that follows belongs to it.
     after_cr: bool,
     ended: bool,
@@ -66,7 +69,16 @@ impl Lines {
     pub fn new(separator: Option<Separator>, line_bytes_max: usize) -> Self {
         let expects_bom = separator.is_none();
         let buffer = BytesMut::new();
-        Self { separator, line_bytes_max, buffer, searched: 0, expects_bom, after_cr: false, ended: false }
+        Self {
+            separator,
+            line_bytes_max,
+            buffer,
+            searched: 0,
+            expects_bom,
+            splits_at_cr: None,
+            after_cr: false,
+            ended: false,
+        }
     }
 
     /// Adds input. An empty piece marks its end.
@@ -87,19 +99,33 @@ impl Lines {
         if !self.buffer.is_empty() && std::mem::take(&mut self.after_cr) && self.buffer[0] == b'\n' {
             self.buffer.advance(1);
         }
+        if self.separator.is_none() && self.splits_at_cr.is_none() {
+            let end = self.buffer.len().min(self.line_bytes_max.saturating_add(2));
+            let has_lf = memchr(b'\n', &self.buffer[self.searched..end]).is_some();
+            if !has_lf && !self.ended && end == self.buffer.len() {
+                self.searched = end;
+                return Ok(None);
+            }
+            self.searched = 0;
+            self.splits_at_cr = Some(!has_lf);
+        }
         let unsearched = &self.buffer[self.searched..];
         let (found, terminator_bytes) = match &self.separator {
             Some(Separator(separator)) => (memmem::find(unsearched, separator), separator.len()),
-            None => (memchr2(b'\n', b'\r', unsearched), 1),
+            None if self.splits_at_cr == Some(true) => (memchr2(b'\n', b'\r', unsearched), 1),
+            None => (memchr(b'\n', unsearched), 1),
         };
         let searched = std::mem::take(&mut self.searched);
         if let Some(position) = found {
-            let line = self.buffer.split_to(searched + position).freeze();
+            let mut line = self.buffer.split_to(searched + position).freeze();
+            if self.separator.is_none() && line.ends_with(b"\r") {
+                line.truncate(line.len() - 1);
+            }
             self.after_cr = self.separator.is_none() && self.buffer[0] == b'\r';
             self.buffer.advance(terminator_bytes);
             return Ok(Some(line));
         }
-        if self.ended && !self.buffer.is_empty() {
+        if self.ended && (1..=self.line_bytes_max.saturating_add(terminator_bytes - 1)).contains(&self.buffer.len()) {
             return Ok(Some(self.buffer.split().freeze()));
         }
         self.searched = self.buffer.len().saturating_sub(terminator_bytes - 1);
@@ -135,8 +161,10 @@ mod tests {
     }
 
     #[test]
-    fn lf_crlf_and_cr_each_end_a_line() {
-        assert_eq!(split(b"a\nb\r\nc\r\r\n\nd", None).unwrap(), ["a", "b", "c", "", "", "d"]);
+    fn a_lone_cr_ends_a_line_only_in_input_without_lf() {
+        assert_eq!(split(b"a\rz\nb\r\nc\r\r\n\nd", None).unwrap(), ["a\rz", "b", "c\r", "", "d"]);
+        assert_eq!(split(b"a\r\rb\r", None).unwrap(), ["a", "", "b"]);
+        assert_eq!(split(&b"abc\r".repeat(9), None).unwrap(), ["abc"; 9]);
         assert_eq!(split(b"a\r\n", None).unwrap(), ["a"]);
         assert!(split(b"", None).unwrap().is_empty());
     }

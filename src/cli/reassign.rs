@@ -237,7 +237,12 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
         if dry_run {
             losses.iter().for_each(say);
         } else if !losses.is_empty() {
-            confirm.ask(losses, "Lower the replication factor?")?;
+            confirm.ask(&losses, "Lower the replication factor?")?;
+            if confirm.prompts() && losses::describe(&post(true)?["moves"]) != losses {
+                anyhow::bail!(
+                    "the cluster changed during the prompt, so other replicas would be lost; nothing was changed"
+                );
+            }
         }
     }
     let tell_throttle = || {
@@ -253,7 +258,16 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
         return Ok(());
     }
     if !no_wait {
-        return wait(http, all, throttle.is_some()).inspect_err(|_| tell_throttle());
+        if all == 0 && throttle.is_some() {
+            say("--throttle has no effect on running reassignments: use `rookery reassign throttle`");
+        }
+        wait(http, all, throttle.is_some()).inspect_err(|_| tell_throttle())?;
+        if always_waits && rows(&post(true)?["moves"]).next().is_some() {
+            anyhow::bail!(
+                "some partitions lack the replication factor: they are new, or their reassignment was cancelled"
+            );
+        }
+        return Ok(());
     }
     tell_throttle();
     Ok(())

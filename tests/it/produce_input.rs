@@ -27,7 +27,7 @@ fn any_bytes_are_written_and_are_escaped_only_on_a_terminal() {
     assert_eq!(produce(&cluster, &["t", "--key-separator", r"\n"], b"x").0, 2);
     assert_eq!(produce(&cluster, &["t", "--line-separator", ""], b"x").0, 2);
 
-    let input = b"\xef\xbb\xbfk\xfc\tgr\xfcn\r\nno key\r\t\x1b[2J\tz";
+    let input = b"\xef\xbb\xbfk\xfc\tgr\xfcn\r\nno key\n\t\x1b[2J\tz";
     let (code, _, errors) = produce(&cluster, &["t", "--key-separator", r"\t"], input);
     assert!(code == 0 && errors.contains("line 2 has no key separator"), "{errors}");
     let piped = cluster.rookery(&["consume", "t", "--from-beginning", "--exit-at-end", "--details"], "").stdout;

@@ -90,7 +90,10 @@ fn min_isr(image: &MetadataImage, mut topics: Vec<TopicReplicas<'_>>) -> HealthC
 
 fn raise_replication_factor(image: &MetadataImage, topics: &[&str]) -> String {
     let mut command = format!("rookery reassign replication-factor {SAFE_COUNT}");
-    if topics.len() <= NAMED_MAX {
+    // Naming a topic would also lower those of its partitions that have more replicas.
+    let mut named = topics.iter().filter_map(|name| image.topics.by_name(name));
+    let would_lower = named.any(|topic| topic.iter().any(|(_, partition)| partition.target().len() > SAFE_COUNT));
+    if topics.len() <= NAMED_MAX && !would_lower {
         command.extend(topics.iter().flat_map(|topic| [" --topic ", topic]));
     }
     let usable = image.cluster.brokers().filter(|broker| !broker.fenced && !image.is_cordoned(broker.id())).count();
