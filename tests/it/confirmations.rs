@@ -39,9 +39,12 @@ fn records_are_deleted_on_a_terminal_only_after_confirmation() {
     cluster.until("the topic is deleted", || (!has_topic(&cluster, "t")).then_some(()));
     expect(&cluster, "topic delete t", None, 3, "UNKNOWN_TOPIC_OR_PARTITION");
 
-    for (name, unattended, part) in
-        [("a", "--yes", "0 records"), ("b", "</dev/null", "0 records"), ("c", "2>/dev/null", "")]
-    {
+    for (name, unattended, part) in [
+        ("a", "--yes", "0 records"),
+        ("b", "</dev/null", "0 records"),
+        ("c", "2>/dev/null", ""),
+        ("d", ">/dev/null", "0 records"),
+    ] {
         cluster.rookery(&["topic", "create", name], "");
         cluster.consume(name); // waits for the leader
         expect(&cluster, &format!("topic delete {name} {unattended}"), None, 0, part);

@@ -93,7 +93,8 @@ impl TopicConfigs {
     }
 
     /// The same of a config that is a whole number. Values are validated before they count; one that is no number all
-    /// the same counts as not set. `max.message.bytes` is capped at [`config_def::MESSAGE_BYTES_MAX`].
+    /// the same counts as not set. `max.message.bytes` is capped at
+    /// [`config_def::MESSAGE_BYTES_MAX`].
     ///
     /// # Panics
     /// If the table of topic configs has no whole number of that name.

@@ -94,7 +94,7 @@ impl ConfigDef {
         Self { name, broker_name: "", kind, default, is_dynamic: false, effect: Effect::Does(does) }
     }
 
-    /// The form in which a value is checked and stored. As in Kafka, surrounding spaces and the case
+    /// The form that is checked and stored. As in Kafka, surrounding spaces and the case
     /// of a boolean do not matter. A size or duration with a unit becomes a plain number, which
     /// every client and every earlier version can parse. An invalid value is only trimmed.
     pub fn normalize(&self, value: &str) -> String {

@@ -153,7 +153,7 @@ impl Pass<'_> {
         }
         self.history.purged.insert(family, purged);
         if !candidates.is_empty() {
-            // The counts include deletions since the last checkpoint, and only flushed ones are purged.
+            // The counts include deletions since the last checkpoint; a purge needs them flushed.
             self.checkpoint()?;
         }
         candidates.sort_by(|one, other| other.0.total_cmp(&one.0));
