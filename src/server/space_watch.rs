@@ -90,6 +90,8 @@ impl SpaceWatch {
                     making = Some(tokio::spawn(self.clone().make_reserve()));
                 }
                 Ok(_) => {}
+                // The runtime is shutting down.
+                Err(error) if error.is_cancelled() => return,
                 Err(error) => tracing::error!(%error, "the measurement of the disk's space panicked"),
             }
         }
@@ -103,6 +105,7 @@ impl SpaceWatch {
                 tracing::warn!(%error, bytes = self.reserve.size(), "the reserve of the disk cannot be made; trying again");
                 tokio::time::sleep(MAKE_AGAIN).await;
             }
+            Err(error) if error.is_cancelled() => {}
             Err(error) => tracing::error!(%error, "making the reserve panicked"),
         }
     }
@@ -173,6 +176,7 @@ impl Room for SpaceWatch {
             match released.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::error!(%error, "the reserve of the disk was not given free"),
+                Err(error) if error.is_cancelled() => {}
                 Err(error) => tracing::error!(%error, "giving the reserve free panicked"),
             }
             self.reading.borrow().level
