@@ -256,7 +256,8 @@ answers for one group at once.
         sources(&root().join("src"), &mut code);
         let is_name =
             |text: &&str| text.starts_with("rookery_") && text.bytes().all(|b| b == b'_' || b.is_ascii_lowercase());
-        let counted: BTreeSet<String> = code.split('"').filter(is_name).map(str::to_owned).collect();
+        let mut counted: BTreeSet<String> = code.split('"').filter(is_name).map(str::to_owned).collect();
+        assert!(counted.remove("rookery_raft"), "the name of a crate and its logger, not of a metric");
         assert_eq!(counted, known, "the code and the tables");
         for file in ["docs/grafana.json", "docs/alerts.yml"] {
             let text = read_to_string(root().join(file)).unwrap();
