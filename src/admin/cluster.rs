@@ -113,7 +113,11 @@ impl BrokerSummary {
                 fenced: broker.fenced,
                 shutting_down: broker.shutting_down,
                 cordoned: image.is_cordoned(broker.id()),
-                listeners: record.listeners.iter().map(|l| format!("{}://{}:{}", l.name, l.host, l.port)).collect(),
+                listeners: record
+                    .listeners
+                    .iter()
+                    .map(|l| format!("{}://{}", l.name, crate::client::address(&l.host, l.port)))
+                    .collect(),
                 peer_address: record.peer_address.to_string(),
                 rack: record.rack.clone(),
                 leads,

@@ -269,10 +269,17 @@ pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Re
 /// The topic is there, with as many partitions as were asked for: how many.
 async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &LoadArguments) -> Result<usize> {
     let name = &common.topic;
+    let replication_factor = match load.replication_factor {
+        Some(factor) => factor,
+        None => {
+            let metadata = client.patiently(async |client| Ok(client.metadata(Some(&[])).await?)).await?;
+            if metadata.brokers.len() == 1 { 1 } else { 3 }
+        }
+    };
     let wanted = CreatableTopic {
         name: SmolStr::new(name),
         num_partitions: load.partitions.unwrap_or(PARTITIONS_DEFAULT),
-        replication_factor: load.replication_factor,
+        replication_factor,
         configs: load.configs.iter().map(|c| topic::config(c)).collect::<Result<_>>()?,
         ..Default::default()
     };
@@ -284,7 +291,7 @@ async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &Load
     {
         bail!("topic {name} has {partitions} partitions, not {asked}: name another one (--topic), or delete it");
     }
-    if !is_new && (!load.configs.is_empty() || usize::try_from(load.replication_factor) != Ok(replicas)) {
+    if !is_new && (!load.configs.is_empty() || usize::try_from(replication_factor) != Ok(replicas)) {
         say(format_args!(
             "topic {name} is there already, and is measured as it is: with {replicas} replicas and its own configs"
         ));
