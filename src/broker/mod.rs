@@ -18,6 +18,7 @@ mod departures;
 mod failure_watch;
 mod lifecycle;
 mod metadata;
+#[cfg(feature = "rocksdb")]
 mod offsets_growth;
 mod producer_ids;
 mod quorum_admin;
