@@ -217,6 +217,15 @@ async fn losses(
         (Kind::Group, _) => return Ok(Vec::new()),
     };
     let current = described(client, owner).await?;
+    let policy = match changes.iter().find(|(name, _)| name == "cleanup.policy") {
+        Some((_, new)) => new.as_deref(),
+        None => {
+            current.iter().find(|config| config.name == "cleanup.policy").and_then(|config| config.value.as_deref())
+        }
+    };
+    if policy.is_some_and(|policy| !retention::deletes(policy)) {
+        return Ok(Vec::new());
+    }
     let loss = |(name, value): &(SmolStr, Option<SmolStr>)| {
         let config = current.iter().find(|config| config.name == *name);
         let new = match value {

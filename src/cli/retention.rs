@@ -14,7 +14,6 @@ pub fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> 
         };
         new.map_or(Some(0), limit).is_some_and(|new| new < old.and_then(limit).unwrap_or(u128::MAX))
     };
-    let deletes = |policy: &str| policy.split(',').any(|item| item.trim().eq_ignore_ascii_case("delete"));
     let lost = match name.strip_prefix("log.").unwrap_or(name) {
         "retention.ms" if lowers(|text| Some(units::duration(text)?.as_millis())) => "records older than that",
         "retention.bytes" if lowers(|text| units::bytes(text).map(u128::from)) => {
@@ -28,6 +27,11 @@ pub fn loss(name: &str, old: Option<&str>, new: Option<&str>) -> Option<String> 
     let verb = if old.is_some() && new.is_some() { "deletes" } else { "may delete" };
     let [old, new] = [old, new].map(|value| value.unwrap_or("the default"));
     Some(format!("changing {name} from {old} to {new} {verb} {lost}"))
+}
+
+/// Whether retention applies under a `cleanup.policy`.
+pub fn deletes(policy: &str) -> bool {
+    policy.split(',').any(|item| item.trim().eq_ignore_ascii_case("delete"))
 }
 
 /// The value that applies once the config's current value is unset, in the config's own unit.

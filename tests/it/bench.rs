@@ -4,12 +4,9 @@ use crate::harness::{Cluster, rookery};
 use serde_json::Value;
 use std::process::{Child, Command, Output, Stdio};
 
-/// One replica, as there is one node, and JSON.
+/// JSON output. With one node, the replication factor defaults to 1.
 fn arguments<'a>(command: &'a str, topic: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     let mut all = vec!["bench", command, "--topic", topic, "--output", "json"];
-    if command != "consume" {
-        all.extend(["--replication-factor", "1"]);
-    }
     all.extend(more);
     all
 }

@@ -30,6 +30,10 @@ fn records_are_deleted_on_a_terminal_only_after_confirmation() {
     expect(&cluster, "config unset topic t retention.ms", None, 0, "");
     expect(&cluster, "config set topic t retention.ms=-1", None, 0, "");
     expect(&cluster, "config unset topic t retention.ms", Some("y\n"), 0, "from -1 to 604800000 deletes records");
+    // Retention does not apply to a topic that is only compacted.
+    expect(&cluster, "config set topic t cleanup.policy=compact retention.ms=2h", None, 0, "");
+    expect(&cluster, "config set topic t retention.ms=1h", None, 0, "");
+    expect(&cluster, "config set topic t cleanup.policy=delete", Some("y\n"), 0, "beyond the retention limits");
 
     const CTRL_D: &str = "\x04";
     for reply in ["n\n", "\n", "yesterday\n", CTRL_D] {

@@ -49,7 +49,7 @@ pub struct LoadArguments {
     /// Partitions of the topic if it has to be created [default: 12]; it is an error if it has others
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
-    /// Replicas of each partition if the topic has to be created [default: 3, or 1 with a single broker]
+    /// Replication factor if the topic has to be created [default: 3, or 1 with a single broker]
     #[arg(long, value_name = "N")]
     pub replication_factor: Option<i16>,
     /// Kafka's topic configs if the topic has to be created, any number of times
