@@ -24,6 +24,7 @@
 //! | 1 | [`peer`] | connections between nodes |
 //! | 1 | [`client`] | a small Kafka client, for the command line and the admin API |
 //! | 0 | [`telemetry`], [`config`], [`memory`] | the process's own log and metrics; settings; bytes counted against a budget |
+//! | 0 | [`principal`] | the identity on whose behalf a request runs |
 //! | 0 | [`state_budget`] | limits on the memory of groups, offsets and producer ids |
 //! | 0 | [`text`], `encoding` | escapes text from clients for terminals and logs; byte-order marks |
 //! | 0 | `rookery-raft` | metadata: records, image, delta, controller, quorum |
@@ -60,6 +61,7 @@ pub mod memory;
 pub mod net;
 pub mod peer;
 mod planted;
+pub mod principal;
 pub mod replica;
 #[cfg(any(feature = "rocksdb", test))]
 pub mod server;
