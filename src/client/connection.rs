@@ -1,20 +1,19 @@
-//! One connection to one broker.
+//! One connection to one broker, over any stream type.
 
 use super::ClientError;
+use super::stream::{self, CONNECT_MAX, Stream};
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::messages::{ApiVersionsRequest, Request, request_frame};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
-use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-const RESOLVE_MAX: Duration = Duration::from_secs(5);
 const HELLO_VERSION: i16 = 3;
 
 /// A broker answers with what it was asked for; more is no Kafka broker.
@@ -33,25 +32,37 @@ impl Offered {
 }
 
 /// An open connection on which no request is under way.
-pub struct Connection {
+pub struct Connection<S = TcpStream> {
     address: String,
     client_id: &'static str,
-    stream: TcpStream,
+    stream: S,
     offered: Offered,
     correlation_id: i32,
 }
 
-impl Connection {
-    /// Connects and asks what the broker speaks.
-    pub async fn open(address: &str, client_id: &'static str) -> Result<Connection, ClientError> {
-        let found = resolve(address).await?;
-        let silent = || format!("no answer within {} s", CONNECT_MAX.as_secs());
-        let connected = match timeout(CONNECT_MAX, TcpStream::connect(found.as_slice())).await {
-            Ok(connected) => connected.and_then(|s| s.set_nodelay(true).map(|()| s)).map_err(|e| e.to_string()),
-            Err(_) => Err(silent()),
-        };
-        let stream =
-            connected.map_err(|why| ClientError::Unreachable(format!("cannot connect to {address}: {why}")))?;
+impl Connection<TcpStream> {
+    /// Connects over plain TCP and requests the broker's API versions.
+    pub async fn open(address: &str, client_id: &'static str) -> Result<Self, ClientError> {
+        Self::handshake(stream::socket(address).await?, address, client_id).await
+    }
+
+    /// Whether the broker has neither closed the connection nor sent unrequested bytes.
+    pub fn is_open(&self) -> bool {
+        self.stream.try_read(&mut [0]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock)
+    }
+}
+
+impl Connection<Stream> {
+    /// Connects and requests the broker's API versions. The command line, the load tool and the
+    /// HTTP API make all their connections here.
+    pub(crate) async fn connect(address: &str, client_id: &'static str) -> Result<Self, ClientError> {
+        Self::handshake(stream::connect(address).await?, address, client_id).await
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    /// Requests the broker's API versions on a new stream. `address` names the broker in errors.
+    async fn handshake(stream: S, address: &str, client_id: &'static str) -> Result<Self, ClientError> {
         let offered = Offered(BTreeMap::new());
         let mut connection = Connection { address: address.to_owned(), client_id, stream, offered, correlation_id: 0 };
         let hello = ApiVersionsRequest {
@@ -63,7 +74,7 @@ impl Connection {
         // A node that hangs still accepts connections: another one may answer now.
         let answer = timeout(CONNECT_MAX, connection.exchange::<ApiVersionsRequest>(frame, HELLO_VERSION))
             .await
-            .map_err(|_| ClientError::Unreachable(format!("{address}: {}", silent())))?
+            .map_err(|_| ClientError::Unreachable(format!("{address}: {}", stream::timed_out())))?
             .map_err(|why| ClientError::Unreachable(format!("{address} does not speak Kafka: {why}")))?;
         connection.offered = Offered(answer.api_keys.iter().map(|row| (row.api_key, row.max_version)).collect());
         Ok(connection)
@@ -77,13 +88,15 @@ impl Connection {
         answered.map_err(|why| ClientError::Interrupted(format!("asked {}: {why}", self.address)))
     }
 
-    /// Whether the broker has neither closed it nor said anything unasked.
-    pub fn is_open(&self) -> bool {
-        self.stream.try_read(&mut [0]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock)
+    /// Whether the broker has neither closed the connection nor sent unrequested bytes. After
+    /// `false` the connection must be dropped.
+    pub(super) fn is_reusable(&mut self) -> bool {
+        // A task that has spent its scheduling budget would find even a closed stream pending.
+        unconstrained(self.stream.read(&mut [0])).now_or_never().is_none()
     }
 
-    /// The socket, for who has several requests under way.
-    pub fn into_parts(self) -> (TcpStream, Offered) {
+    /// Returns the stream, for a caller that pipelines requests.
+    pub fn into_parts(self) -> (S, Offered) {
         (self.stream, self.offered)
     }
 
@@ -101,6 +114,7 @@ impl Connection {
         for piece in frame.parts() {
             self.stream.write_all(piece).await?;
         }
+        self.stream.flush().await?;
         let length = self.stream.read_i32().await.map_err(closed)?;
         let length = usize::try_from(length).ok().filter(|l| *l <= FRAME_BYTES_MAX);
         let mut body = BytesMut::zeroed(length.ok_or_else(|| io::Error::other("that is no Kafka answer"))?);
@@ -113,16 +127,50 @@ impl Connection {
     }
 }
 
-async fn resolve(address: &str) -> Result<Vec<SocketAddr>, ClientError> {
-    let found = timeout(RESOLVE_MAX, lookup_host(address)).await.map_err(|_| {
-        let waited = RESOLVE_MAX.as_secs();
-        ClientError::Unreachable(format!("cannot resolve {address}: the name service did not answer within {waited} s"))
-    })?;
-    let why = match found.map(Vec::from_iter) {
-        Ok(found) if !found.is_empty() => return Ok(found),
-        Ok(_) => "the name has no address".to_owned(),
-        Err(error) => error.to_string(),
-    };
-    let why = why.strip_prefix("failed to lookup address information: ").unwrap_or(&why).to_owned();
-    Err(ClientError::NoAddress { address: address.to_owned(), why })
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::mock::{buffered_stream, respond};
+    use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
+    use tokio::io::DuplexStream;
+    use tokio::task::coop::{consume_budget, has_budget_remaining};
+
+    /// A connection after its handshake, and the broker's end of it.
+    async fn connected() -> (Connection<Stream>, DuplexStream) {
+        let (stream, mut broker) = buffered_stream();
+        let (connection, _) = tokio::join!(
+            Connection::handshake(stream, "mock", "test"),
+            respond(&mut broker, |key| panic!("{key:?} before ApiVersions")),
+        );
+        (connection.unwrap(), broker)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_pass_through_a_stream_that_buffers_writes() {
+        let (mut connection, mut broker) = connected().await;
+        let response = |_| InitProducerIdResponse { producer_id: 7, ..Default::default() }.into();
+        tokio::spawn(async move { while respond(&mut broker, response).await.is_ok() {} });
+        for _ in 0..2 {
+            assert!(connection.is_reusable());
+            let response = timeout(CONNECT_MAX, connection.ask(&InitProducerIdRequest::default(), i16::MAX)).await;
+            assert_eq!(response.expect("the request was flushed").unwrap().producer_id, 7);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_with_unrequested_bytes_is_not_reused() {
+        let (mut connection, mut broker) = connected().await;
+        broker.write_all(b"?").await.unwrap();
+        assert!(!connection.is_reusable());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_closed_connection_is_not_reused_even_by_a_busy_task() {
+        let (mut connection, broker) = connected().await;
+        drop(broker);
+        while has_budget_remaining() {
+            consume_budget().await;
+        }
+        assert!(!connection.is_reusable());
+    }
 }

@@ -3,7 +3,7 @@
 //! A request has a connection for itself, so that one that takes long holds up no other. To each broker there are at most
 //! [`ClientConfig::connections_max`]; whoever comes then waits for a place, within the time that its answer may take.
 
-use super::{ClientError, Connection};
+use super::{ClientError, Connection, Stream};
 use parking_lot::Mutex;
 use rookery_protocol::messages::{ApiKey, Request};
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ pub struct Connections {
 /// Connections to one broker.
 struct Places {
     free: Semaphore,
-    idle: Mutex<Vec<Connection>>,
+    idle: Mutex<Vec<Connection<Stream>>>,
 }
 
 impl Connections {
@@ -62,7 +62,7 @@ impl Connections {
             let _place = places.free.acquire().await.expect("it is never closed");
             let mut connection = match places.take() {
                 Some(kept) => kept,
-                None => Connection::open(address, self.config.client_id).await?,
+                None => Connection::connect(address, self.config.client_id).await?,
             };
             let answer = connection.ask(request, version_max).await?;
             // One that failed is not kept.
@@ -118,14 +118,14 @@ impl Connections {
 
 impl Places {
     /// One that the broker has not closed meanwhile.
-    fn take(&self) -> Option<Connection> {
+    fn take(&self) -> Option<Connection<Stream>> {
         let mut idle = self.idle.lock();
-        std::iter::from_fn(|| idle.pop()).find(Connection::is_open)
+        std::iter::from_fn(|| idle.pop()).find_map(|mut connection| connection.is_reusable().then_some(connection))
     }
 
     fn has_open(&self) -> bool {
         let mut idle = self.idle.lock();
-        idle.retain(Connection::is_open);
+        idle.retain_mut(Connection::is_reusable);
         !idle.is_empty()
     }
 }

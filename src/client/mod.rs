@@ -1,10 +1,18 @@
-//! A small Kafka client, for rooms that ask brokers as any client does: the command line, its load tool, the HTTP admin API.
+//! A small Kafka client for the command line, the load tool and the HTTP API.
 //!
-//! In: requests of the protocol, and where to send them: an address ([`Connections`]), or a cluster of which some addresses
-//! are known ([`Cluster`]). Out: responses, or a [`ClientError`] that says what happened, whether trying again helps and
-//! whether something may have been changed. Each API is asked in the highest version that both sides know.
+//! The caller passes a request and its destination. It gets the response, or a [`ClientError`] that
+//! says what happened, whether a retry can help and whether the request may have taken effect.
+//! Each request uses the highest version that both sides support.
 //!
-//! Never here: a word to a person, or a second try. Whoever asks decides both.
+//! | part | job |
+//! |---|---|
+//! | `stream` | the stream type, and the one function that connects it |
+//! | [`Connection`] | version negotiation and one request at a time, over any stream type |
+//! | [`Connections`] | a pool of connections by broker address |
+//! | [`Cluster`] | requests to a cluster that is known by its bootstrap addresses |
+//! | [`configs`], `groups`, `partition` | common requests and their responses |
+//!
+//! The client never prints and never retries; the caller decides both.
 
 mod cluster;
 pub mod configs;
@@ -12,8 +20,11 @@ mod connection;
 mod connections;
 mod error;
 pub(crate) mod groups;
+#[cfg(test)]
+pub(crate) mod mock;
 mod partition;
 mod partitioner;
+mod stream;
 
 pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
@@ -21,6 +32,7 @@ pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, now_ms, unpack};
 pub use partitioner::partition_of_key;
+pub(crate) use stream::Stream;
 
 /// `HOST:PORT`; an IPv6 address gets its brackets.
 pub fn address(host: &str, port: impl std::fmt::Display) -> String {

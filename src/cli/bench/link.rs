@@ -2,13 +2,12 @@
 //! the requests. Which request an answer is for is the holder's to know.
 
 use super::super::client::CLIENT_ID;
-use crate::client::{Connection, FRAME_BYTES_MAX, Offered};
+use crate::client::{Connection, FRAME_BYTES_MAX, Offered, Stream};
 use crate::net::Outgoing;
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use rookery_protocol::codec::Segments;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 /// Answers to producers are small: many come in one read.
 const READ_BYTES: usize = 64 << 10;
@@ -16,24 +15,30 @@ const PREFIX_BYTES: usize = 4;
 
 /// Takes answers.
 pub struct Answers {
-    half: OwnedReadHalf,
+    half: ReadHalf<Stream>,
     buffer: BytesMut,
 }
 
 /// Sends requests.
-pub struct Requests(OwnedWriteHalf);
+pub struct Requests(WriteHalf<Stream>);
 
 /// Connects to a broker.
 pub async fn connect(address: &str) -> Result<(Requests, Answers, Offered)> {
-    let (stream, offered) = Connection::open(address, CLIENT_ID).await?.into_parts();
-    let (read, write) = stream.into_split();
-    Ok((Requests(write), Answers { half: read, buffer: BytesMut::new() }, offered))
+    let (stream, offered) = Connection::connect(address, CLIENT_ID).await?.into_parts();
+    let (requests, responses) = split(stream);
+    Ok((requests, responses, offered))
+}
+
+fn split(stream: Stream) -> (Requests, Answers) {
+    let (read, write) = tokio::io::split(stream);
+    (Requests(write), Answers { half: read, buffer: BytesMut::new() })
 }
 
 impl Requests {
-    /// Write a whole frame, its large pieces from where they lie.
+    /// Writes and flushes a frame without copying its segments.
     pub async fn send(&mut self, frame: Segments) -> Result<()> {
-        Ok(self.0.write_all_buf(&mut Outgoing::from(frame)).await?)
+        self.0.write_all_buf(&mut Outgoing::from(frame)).await?;
+        Ok(self.0.flush().await?)
     }
 }
 
@@ -61,6 +66,33 @@ impl Answers {
             if self.half.read_buf(&mut self.buffer).await.context("the connection broke")? == 0 {
                 bail!("the broker closed the connection");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::mock::{buffered_stream, respond};
+    use rookery_protocol::messages::{HeartbeatRequest, HeartbeatResponse, request_frame};
+    use std::time::Duration;
+    use tokio::time::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn pipelined_requests_pass_through_a_stream_that_buffers_writes() {
+        let (stream, mut broker) = buffered_stream();
+        tokio::spawn(
+            async move { while respond(&mut broker, |_| HeartbeatResponse::default().into()).await.is_ok() {} },
+        );
+        let (mut requests, mut responses) = split(stream);
+        tokio::spawn(async move {
+            for id in 0..3 {
+                requests.send(request_frame(&HeartbeatRequest::default(), 4, id, None).unwrap()).await.unwrap();
+            }
+        });
+        for id in 0..3 {
+            let frame = timeout(Duration::from_secs(1), responses.next()).await.expect("the request was flushed");
+            assert_eq!(frame.unwrap().get_i32(), id);
         }
     }
 }
