@@ -63,6 +63,8 @@ pub mod peer;
 mod planted;
 pub mod principal;
 pub mod replica;
+#[cfg(test)]
+mod scenario;
 #[cfg(any(feature = "rocksdb", test))]
 pub mod server;
 #[cfg(test)]

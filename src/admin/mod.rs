@@ -58,6 +58,8 @@ pub use time::parse_rfc3339;
 
 use crate::broker::VoterChange;
 use crate::replica::Unpackers;
+#[cfg(test)]
+use crate::scenario;
 use crate::storage::open_files::ListenerShares;
 use axum::http::StatusCode;
 use axum::{Router, middleware};
@@ -180,7 +182,5 @@ fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions:
         .with_state(api)
 }
 
-#[cfg(test)]
-mod scenario;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 use super::scenario::Scenario;
 use super::*;
+use crate::broker::VoterState;
+use crate::gossip::Liveness;
 use rookery_raft::ids::{DirectoryId, QuorumNodeId};
 use std::collections::BTreeSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -54,6 +56,19 @@ impl NodeActions for Fake {
 
     fn transfer_controller(&self) -> BoxFuture<'static, Result<i32, Problem>> {
         Box::pin(async { Ok(3) })
+    }
+}
+
+impl Scenario {
+    /// As node 1 sees it.
+    pub(super) fn scene(&self, liveness: &[(i32, Liveness)]) -> Scene {
+        Scene {
+            node: NodeId(1),
+            image: self.image.clone(),
+            controller: Some(NodeId(1)),
+            voters: self.epochs.keys().map(|id| (*id, VoterState::Votes)).collect(),
+            liveness: liveness.iter().map(|(id, liveness)| (NodeId(*id), *liveness)).collect(),
+        }
     }
 }
 

@@ -1,8 +1,5 @@
 //! A cluster for tests: a controller that decides alone, and what it leaves in the image. Its clock stands at the time of each request.
 
-use super::why::Scene;
-use crate::broker::VoterState;
-use crate::gossip::Liveness;
 use rookery_raft::controller::{
     AlterPartitionRequest, BrokerHeartbeatRequest, Controller, ControllerConfig, ControllerRequest, ControllerResponse,
     CreateTopicsRequest, DiskSpace, ElectLeadersRequest, ElectionRequest, FormRequest, IsrChange, NewTopic,
@@ -22,11 +19,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-pub(super) struct Scenario {
+pub(crate) struct Scenario {
     controller: Controller,
-    pub(super) image: Arc<MetadataImage>,
-    pub(super) now: Duration,
-    epochs: BTreeMap<NodeId, BrokerEpoch>,
+    pub(crate) image: Arc<MetadataImage>,
+    pub(crate) now: Duration,
+    pub(crate) epochs: BTreeMap<NodeId, BrokerEpoch>,
 }
 
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(42));
@@ -37,7 +34,7 @@ fn directory(id: i32, state: DirectoryState) -> Directory {
 
 impl Scenario {
     /// These brokers, from 1, in service. It is 12:00:00 on the first day of 1970 then.
-    pub(super) fn with_brokers(brokers: i32) -> Self {
+    pub(crate) fn with_brokers(brokers: i32) -> Self {
         let now = Duration::from_secs(12 * 3600);
         let mut scenario = Self {
             controller: Controller::new(ControllerConfig::default(), [7; 32]),
@@ -53,13 +50,13 @@ impl Scenario {
         scenario
     }
 
-    pub(super) fn ask(&mut self, request: ControllerRequest) -> ControllerResponse {
+    pub(crate) fn ask(&mut self, request: ControllerRequest) -> ControllerResponse {
         let decision = self.controller.decide(&self.image, &request, self.now);
         self.replay(&decision.records);
         decision.response.unwrap()
     }
 
-    pub(super) fn replay(&mut self, records: &[MetadataRecord]) {
+    pub(crate) fn replay(&mut self, records: &[MetadataRecord]) {
         if records.is_empty() {
             return;
         }
@@ -69,7 +66,7 @@ impl Scenario {
         self.image = Arc::new(delta.apply());
     }
 
-    pub(super) fn register(&mut self, id: i32, state: DirectoryState) {
+    pub(crate) fn register(&mut self, id: i32, state: DirectoryState) {
         if let Some(epoch) = self.epochs.get(&NodeId(id)) {
             self.controller.heartbeat_connection_closed(NodeId(id), *epoch);
         }
@@ -98,12 +95,12 @@ impl Scenario {
         self.epochs.insert(NodeId(id), epoch);
     }
 
-    pub(super) fn start(&mut self, id: i32) {
+    pub(crate) fn start(&mut self, id: i32) {
         self.register(id, DirectoryState::Online);
         self.beat(id, false);
     }
 
-    pub(super) fn beat(&mut self, id: i32, want_shutdown: bool) {
+    pub(crate) fn beat(&mut self, id: i32, want_shutdown: bool) {
         self.ask(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
             id: NodeId(id),
             epoch: self.epochs[&NodeId(id)],
@@ -115,14 +112,14 @@ impl Scenario {
         }));
     }
 
-    pub(super) fn kill(&mut self, id: i32) {
+    pub(crate) fn kill(&mut self, id: i32) {
         let (id, epoch) = (NodeId(id), self.epochs[&NodeId(id)]);
         let why = Conviction::ConnectionClosedAndRefused;
         self.ask(ControllerRequest::FenceBroker { id, epoch, why });
     }
 
     /// A topic of one partition on these brokers.
-    pub(super) fn create(&mut self, name: &str, replicas: &[i32]) {
+    pub(crate) fn create(&mut self, name: &str, replicas: &[i32]) {
         let assignment = replicas.iter().copied().map(NodeId).collect();
         let topic = NewTopic {
             name: name.into(),
@@ -135,7 +132,7 @@ impl Scenario {
     }
 
     /// The leader asks for this ISR.
-    pub(super) fn alter_isr(&mut self, topic: &str, isr: &[i32]) {
+    pub(crate) fn alter_isr(&mut self, topic: &str, isr: &[i32]) {
         let topic = self.image.topics.by_name(topic).unwrap();
         let p = topic.partitions[0].clone();
         let change = IsrChange {
@@ -149,19 +146,8 @@ impl Scenario {
         self.ask(ControllerRequest::AlterPartition(AlterPartitionRequest { broker, epoch, partitions: vec![change] }));
     }
 
-    pub(super) fn elect_uncleanly(&mut self) {
+    pub(crate) fn elect_uncleanly(&mut self) {
         let election = ElectionRequest::Unclean;
         self.ask(ControllerRequest::ElectLeaders(ElectLeadersRequest { election, partitions: None }));
-    }
-
-    /// As node 1 sees it.
-    pub(super) fn scene(&self, liveness: &[(i32, Liveness)]) -> Scene {
-        Scene {
-            node: NodeId(1),
-            image: self.image.clone(),
-            controller: Some(NodeId(1)),
-            voters: self.epochs.keys().map(|id| (*id, VoterState::Votes)).collect(),
-            liveness: liveness.iter().map(|(id, liveness)| (NodeId(*id), *liveness)).collect(),
-        }
     }
 }
