@@ -23,6 +23,8 @@ pub(crate) struct Scenario {
     controller: Controller,
     pub(crate) image: Arc<MetadataImage>,
     pub(crate) now: Duration,
+    /// The Kafka port that the next broker to register advertises.
+    pub(crate) port: u16,
     pub(crate) epochs: BTreeMap<NodeId, BrokerEpoch>,
 }
 
@@ -40,6 +42,7 @@ impl Scenario {
             controller: Controller::new(ControllerConfig::default(), [7; 32]),
             image: MetadataImage::empty(),
             now,
+            port: 9092,
             epochs: BTreeMap::new(),
         };
         scenario.controller.activate(1, &scenario.image, now);
@@ -78,7 +81,7 @@ impl Scenario {
             listeners: vec![Listener {
                 name: "PLAINTEXT".into(),
                 host: "localhost".into(),
-                port: 9092,
+                port: self.port,
                 security_protocol: SecurityProtocol::Plaintext,
             }],
             peer_address: Address { host: format!("node{id}"), port: 9192 },

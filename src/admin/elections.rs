@@ -4,10 +4,9 @@
 
 use super::kafka::Kafka;
 use super::named::{self, topic};
-use super::{Api, Problem};
+use super::{Api, Caller, Problem};
 use crate::client::check;
 use axum::Json;
-use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -132,17 +131,17 @@ impl ElectionOutcome {
     responses((status = 200, body = ElectionOutcome))
 )]
 async fn elect_leaders(
-    State(api): State<Api>,
+    caller: Caller,
     body: Result<Json<LeadersToElect>, JsonRejection>,
 ) -> Result<Json<ElectionOutcome>, Problem> {
     let Json(asked) = body?;
-    let before = api.view.image();
-    let answer = api.kafka.ask_any(&asked.request(&before)?).await?;
+    let before = caller.image();
+    let answer = caller.kafka().ask_any(&asked.request(&before)?).await?;
     // Why the whole request was refused stands with each partition that was named.
     let why = answer.replica_election_results.first().and_then(|t| t.partition_result.first()?.error_message.as_ref());
     check(answer.error_code, why)?;
     let mut outcome = ElectionOutcome::of(answer, asked.partition.is_some());
-    tell_leaders(&api.kafka, &before, &mut outcome.elected).await;
+    tell_leaders(caller.kafka(), &before, &mut outcome.elected).await;
     Ok(Json(outcome))
 }
 

@@ -1,16 +1,21 @@
-//! The cluster, asked as any Kafka client asks it: so each check and each error exists once, in the handlers of requests.
+//! The Kafka client of one principal. Routes get it from their [`Caller`](super::Caller).
 //!
-//! Where brokers are, who leads and who coordinates is read from this node's metadata. A broker is reached by the first of its
-//! advertised listeners that is neither encrypted nor authenticated: this client has no credentials.
+//! Routes send ordinary Kafka requests, so each check and each error exists once, in the handlers.
+//! They name a broker, a partition or a group; addresses and connections stay in this file. Leaders
+//! and coordinators come from this node's metadata. The client has no credentials: it connects to a
+//! broker's first advertised PLAINTEXT listener, where it is anonymous.
 
 use super::NodeView;
 use crate::client::{ClientConfig, ClientError, Connections, address, check};
 use crate::coordinator::group::partition_of;
+use crate::principal::Principal;
+use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_groups::DescribedGroup;
 use rookery_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
 use rookery_protocol::messages::describe_quorum::{RequestPartitionData, RequestTopicData, ResponsePartitionData};
+use rookery_protocol::messages::produce::PartitionProduceResponse;
 use rookery_protocol::messages::{DescribeGroupsRequest, DescribeLogDirsRequest, DescribeQuorumRequest, Request};
 use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, GROUP_METADATA_TOPIC};
 use rookery_raft::ids::NodeId;
@@ -32,21 +37,27 @@ const DISKS_MAX: Duration = Duration::from_secs(5);
 
 /// A client of the cluster that a node belongs to.
 pub struct Kafka {
+    principal: Principal,
     node: NodeId,
     view: Arc<dyn NodeView>,
     connections: Connections,
 }
 
 impl Kafka {
-    /// For the HTTP API of a node.
-    pub fn new(node: NodeId, view: Arc<dyn NodeView>) -> Self {
+    /// A client with its own connection pool, for the requests of `principal` on `node`.
+    pub fn new(principal: Principal, node: NodeId, view: Arc<dyn NodeView>) -> Self {
         let config = ClientConfig {
             client_id: "rookery-http",
             answer_max: ANSWER_MAX,
             connections_max: CONNECTIONS_MAX,
             silence: None,
         };
-        Self { node, view, connections: Connections::new(config) }
+        Self { principal, node, view, connections: Connections::new(config) }
+    }
+
+    /// The only principal that uses this client.
+    pub fn principal(&self) -> &Principal {
+        &self.principal
     }
 
     /// The metadata that this node has applied.
@@ -125,21 +136,23 @@ impl Kafka {
         Ok((coordinator, group))
     }
 
-    /// Ask the leader of a partition, and whoever leads it then if that does not help. `ask` gets the leader's address; what it asks
-    /// for must bear to be asked for twice.
-    pub async fn ask_leader<T, F: Future<Output = Result<T, ClientError>>>(
-        &self,
-        topic: &str,
+    /// Runs `attempt` on the leader of a partition, and after a retriable error again on the
+    /// current leader. `attempt` must be idempotent.
+    pub async fn ask_leader<'a, T, F: Future<Output = Result<T, ClientError>>>(
+        &'a self,
+        topic: &'a str,
         partition: i32,
-        ask: impl Fn(Arc<str>) -> F,
+        attempt: impl Fn(Leader<'a>) -> F,
     ) -> Result<T, ClientError> {
         let began = Instant::now();
         loop {
             let error = match leader(&self.view.image(), topic, partition) {
-                Ok(leader) => match ask(leader.into()).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(error) => error,
-                },
+                Ok(address) => {
+                    match attempt(Leader { connections: &self.connections, address, topic, partition }).await {
+                        Ok(answer) => return Ok(answer),
+                        Err(error) => error,
+                    }
+                }
                 Err(error) => error,
             };
             let is_gone = error.kafka() == Some(ErrorCode::UnknownTopicOrPartition);
@@ -149,10 +162,30 @@ impl Kafka {
             tokio::time::sleep(PAUSE).await;
         }
     }
+}
 
-    /// For requests to a leader's address.
-    pub fn connections(&self) -> &Connections {
-        &self.connections
+/// The leader of a partition, during one attempt of [`Kafka::ask_leader`].
+pub struct Leader<'a> {
+    connections: &'a Connections,
+    address: String,
+    topic: &'a str,
+    partition: i32,
+}
+
+impl Leader<'_> {
+    /// Sends a request in a version no higher than `version_max`.
+    pub async fn ask<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
+        self.connections.ask(&self.address, request, version_max).await
+    }
+
+    /// Appends one batch with `acks=all`.
+    pub async fn produce(&self, batch: Bytes) -> Result<PartitionProduceResponse, ClientError> {
+        self.connections.produce(&self.address, self.topic, self.partition, batch).await
+    }
+
+    /// Returns the partition's offset at a ListOffsets timestamp.
+    pub async fn list_offset(&self, timestamp: i64) -> Result<i64, ClientError> {
+        self.connections.list_offset(&self.address, self.topic, self.partition, timestamp).await
     }
 }
 

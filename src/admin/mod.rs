@@ -1,25 +1,33 @@
 //! The HTTP admin API.
 //!
-//! In: HTTP requests of operators and probes. Out: JSON; errors as problem documents (RFC 9457). This room renders what
-//! other rooms know ([`NodeView`]) and passes on what an operator asks for ([`NodeActions`]); it decides nothing.
+//! It serves JSON to operators and probes, with errors as problem documents (RFC 9457). It renders
+//! the node's state ([`NodeView`]) and forwards an operator's commands ([`NodeActions`]); it makes
+//! no decisions itself.
 //!
-//! | routes | what |
-//! |---|---|
-//! | `/v3` ([`v3`]) | the cluster in the resource model of Confluent's REST API: topics, configs, groups, records |
-//! | `/health`, `/metrics`, `/admin/v1` ([`v1`]) | this node, why something is as it is ([`why`], [`events`]), and what an operator does |
-//! | `/admin/v1/quorum` ([`quorum`]), `/admin/v1/storage` ([`storage`]) | how far each node has the metadata log, and how full the brokers' disks are |
-//! | `/admin/v1/health` ([`health`]) | what has failed, and what would not survive a failure |
-//! | `/admin/v1/leaders` ([`elections`]) | leaders elected by hand |
-//! | `/admin/v1/reassignments` and below `/admin/v1/brokers` ([`moves`]) | replicas that move, brokers that leave |
-//! | `/openapi.json` ([`openapi`]) | each of them, with what it takes and gives |
+//! | routes | module | subject |
+//! |---|---|---|
+//! | `/v3` | `v3` | topics, configs, groups and records, as in Confluent's REST API |
+//! | `/health`, `/metrics`, `/admin/v1` | `v1` | this node, [`why`], [`events`], voter changes |
+//! | `/admin/v1/quorum` | `quorum` | each node's position in the metadata log |
+//! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
+//! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
+//! | `/admin/v1/leaders` | `elections` | manual leader elections |
+//! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
+//! | `/openapi.json` | `openapi` | the description of every route |
 //!
-//! What a node has in its metadata it answers from there. For the rest this room is a Kafka client of the cluster ([`kafka`]): so any
-//! node answers any request, and what is checked is checked in one place, by the handlers of Kafka's requests.
+//! # The path of a request
 //!
-//! There are neither users nor encryption. What keeps web pages out is in [`guard`], what one client can take from others in [`bounds`] and [`memory`].
+//! 1. `guard` refuses requests from foreign web pages.
+//! 2. `caller` decides the principal and attaches a `Caller`. There is neither authentication nor
+//!    encryption, so every principal is `User:ANONYMOUS`.
+//! 3. `bounds` and `memory` limit what one client can take from the others.
+//! 4. The route acts through its `Caller`. It reads what it can from the node's metadata, and sends
+//!    Kafka requests for the rest (`kafka`, `producers`). So any node serves any request, and
+//!    validation exists once, in the Kafka handlers.
 
 mod backlog;
 mod bounds;
+mod caller;
 mod cluster;
 mod connections;
 mod elections;
@@ -64,10 +72,9 @@ use crate::storage::open_files::ListenerShares;
 use axum::http::StatusCode;
 use axum::{Router, middleware};
 use bounds::Bounds;
+use caller::{Caller, Callers};
 use futures_util::future::BoxFuture;
-use kafka::Kafka;
 use memory::Memory;
-use producers::Producers;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
@@ -127,12 +134,9 @@ pub struct AdminConfig {
     pub unpackers: Unpackers,
 }
 
+/// The router's state: the resource limits that all callers share.
 #[derive(Clone)]
 struct Api {
-    view: Arc<dyn NodeView>,
-    actions: Arc<dyn NodeActions>,
-    kafka: Arc<Kafka>,
-    producers: Arc<Producers>,
     /// Places for streams of records that are written.
     streams: Arc<Semaphore>,
     bounds: Bounds,
@@ -160,15 +164,12 @@ pub async fn serve(
 /// The routes.
 fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions: Arc<dyn NodeActions>) -> Router {
     let memory = Memory::new(config.memory_bytes);
+    let callers = Arc::new(Callers::new(config.node_id, view, actions));
     let api = Api {
-        kafka: Arc::new(Kafka::new(config.node_id, view.clone())),
-        producers: Arc::default(),
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         memory: memory.clone(),
         unpackers: config.unpackers,
         bounds,
-        view,
-        actions,
     };
     Router::from(openapi::routes())
         .fallback(|| async { Problem::not_found("no such resource: see /openapi.json") })
@@ -177,6 +178,7 @@ fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions:
         })
         .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))
+        .layer(middleware::map_request_with_state(callers, caller::identify))
         .layer(middleware::from_fn_with_state(config.names, guard::check))
         .layer(middleware::from_fn(problem::as_accepted))
         .with_state(api)

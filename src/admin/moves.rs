@@ -18,11 +18,11 @@ pub(crate) use requests::PartitionToMove;
 use super::kafka::Kafka;
 use super::named::number;
 use super::pages::{PageQuery, PartitionKey};
-use super::{Api, Problem};
+use super::{Api, Caller, Problem};
 use crate::client::{ClientError, check, configs};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{Path, Query, RawQuery, State};
+use axum::extract::{Path, Query, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
 use copies::Sizes;
 use requests::{MovesToBegin, ReplicationFactorChange};
@@ -197,13 +197,13 @@ fn page<'i>(image: &'i MetadataImage, query: &PageQuery) -> Result<(Vec<Moving<'
     responses((status = 200, body = MovePage))
 )]
 async fn list_moves(
-    State(api): State<Api>,
+    caller: Caller,
     query: Result<Query<PageQuery>, QueryRejection>,
 ) -> Result<Json<MovePage>, Problem> {
     let Query(query) = query?;
-    let image = api.view.image();
+    let image = caller.image();
     let (page, next) = page(&image, &query)?;
-    let sizes = Sizes::of(&api.kafka, &page).await;
+    let sizes = Sizes::of(caller.kafka(), &page).await;
     let shown = |moving: Moving<'_>| {
         let (copied_bytes, total_bytes) = sizes.copied(moving).unzip();
         Move { copied_bytes, total_bytes, ..Move::under_way(moving) }
@@ -220,7 +220,7 @@ async fn list_moves(
     responses((status = 200, body = Moves))
 )]
 async fn begin_moves(
-    State(api): State<Api>,
+    caller: Caller,
     query: RawQuery,
     headers: HeaderMap,
     body: Result<Json<Box<RawValue>>, JsonRejection>,
@@ -229,11 +229,11 @@ async fn begin_moves(
     let Json(body) = body?;
     let request =
         MovesToBegin::parse(body.get(), headers.get(header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()))?;
-    let image = api.view.image();
+    let image = caller.image();
     let (request, planned) = plan_blocking(&image, request, MovesToBegin::plan).await?;
-    request.check_log_dirs(&api.kafka).await?;
+    request.check_log_dirs(caller.kafka()).await?;
     let MovesToBegin { dry_run, bytes_per_second, partitions, .. } = request;
-    Execution { dry_run, bytes_per_second, is_whole: partitions.is_some() }.run(api, image, planned).await
+    Execution { dry_run, bytes_per_second, is_whole: partitions.is_some() }.run(caller, image, planned).await
 }
 
 /// Raise the replication factor of all topics, or raise or lower that of the named topics
@@ -244,16 +244,16 @@ async fn begin_moves(
     responses((status = 200, body = Moves))
 )]
 async fn change_replication_factor(
-    State(api): State<Api>,
+    caller: Caller,
     query: RawQuery,
     body: Result<Json<ReplicationFactorChange>, JsonRejection>,
 ) -> Result<Json<Moves>, Problem> {
     refuse_query(query)?;
     let Json(request) = body?;
-    let image = api.view.image();
+    let image = caller.image();
     let (request, planned) = plan_blocking(&image, request, ReplicationFactorChange::plan).await?;
     let ReplicationFactorChange { dry_run, bytes_per_second, .. } = request;
-    Execution { dry_run, bytes_per_second, is_whole: false }.run(api, image, planned).await
+    Execution { dry_run, bytes_per_second, is_whole: false }.run(caller, image, planned).await
 }
 
 /// Ignoring `?dry_run=true` or `?topic=t` would change more than the caller intends.
@@ -286,7 +286,7 @@ struct Execution {
 impl Execution {
     async fn run(
         self,
-        api: Api,
+        caller: Caller,
         image: Arc<MetadataImage>,
         planned: Vec<PartitionReassignment>,
     ) -> Result<Json<Moves>, Problem> {
@@ -294,7 +294,7 @@ impl Execution {
         let throttle = throttled(&image, &moves, self.bytes_per_second)?;
         if !self.dry_run {
             let begun =
-                tokio::spawn(async move { begin(&api.kafka, &image, &planned, &throttle, self.is_whole).await });
+                tokio::spawn(async move { begin(caller.kafka(), &image, &planned, &throttle, self.is_whole).await });
             begun.await.map_err(|error| interrupted(&error))??;
         }
         Ok(Json(Moves { moves }))
@@ -345,12 +345,9 @@ async fn begin(
     request_body = Rate,
     responses((status = 204, description = "They are copied at that rate"))
 )]
-async fn change_throttle(
-    State(api): State<Api>,
-    body: Result<Json<Rate>, JsonRejection>,
-) -> Result<StatusCode, Problem> {
+async fn change_throttle(caller: Caller, body: Result<Json<Rate>, JsonRejection>) -> Result<StatusCode, Problem> {
     let Json(Rate { bytes_per_second }) = body?;
-    let image = api.view.image();
+    let image = caller.image();
     let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
     throttled(&image, &[], Some(bytes_per_second))?;
     if moves.is_empty() {
@@ -358,10 +355,9 @@ async fn change_throttle(
         return Err(Problem::conflict(why).kafka(ErrorCode::NoReassignmentInProgress));
     }
     // As a whole, also if whoever asks goes away.
-    let changed =
-        tokio::spawn(
-            async move { throttle::set(&api.kafka, &throttle::change(&image, &moves, bytes_per_second)).await },
-        );
+    let changed = tokio::spawn(async move {
+        throttle::set(caller.kafka(), &throttle::change(&image, &moves, bytes_per_second)).await
+    });
     changed.await.map_err(|error| interrupted(&error))??;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -374,21 +370,21 @@ async fn change_throttle(
     path = "/admin/v1/reassignments/throttle",
     responses((status = 204, description = "There is no throttle"))
 )]
-async fn remove_throttle(State(api): State<Api>) -> Result<StatusCode, Problem> {
-    throttle::set(&api.kafka, &throttle::none(&api.view.image())).await?;
+async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
+    throttle::set(caller.kafka(), &throttle::none(&caller.image())).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Leave all replicas where they were before they began to move; tells which did
 #[utoipa::path(delete, path = "/admin/v1/reassignments", responses((status = 200, body = Moves)))]
-async fn cancel_moves(State(api): State<Api>, query: RawQuery) -> Result<Json<Moves>, Problem> {
+async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Problem> {
     refuse_query(query)?;
-    let image = api.view.image();
+    let image = caller.image();
     let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
     let partition = |m: &Move| TopicPartition { topic: m.topic.as_str().into(), partition: m.partition };
     if !moves.is_empty() {
-        cancel(&api.kafka, moves.iter().map(partition)).await?;
-        known_here(&api.kafka).await?;
+        cancel(caller.kafka(), moves.iter().map(partition)).await?;
+        known_here(caller.kafka()).await?;
     }
     Ok(Json(Moves { moves }))
 }
@@ -401,7 +397,7 @@ async fn cancel_moves(State(api): State<Api>, query: RawQuery) -> Result<Json<Mo
     responses((status = 200, body = Drain))
 )]
 async fn drain_broker(
-    State(api): State<Api>,
+    caller: Caller,
     id: Result<Path<String>, PathRejection>,
     query: RawQuery,
     body: Result<Json<DrainToBegin>, JsonRejection>,
@@ -409,8 +405,8 @@ async fn drain_broker(
     refuse_query(query)?;
     let Json(asked) = body?;
     // A rate that is wrong shows before anything is changed.
-    throttled(&api.view.image(), &[], asked.bytes_per_second)?;
-    let image = api.view.image();
+    throttled(&caller.image(), &[], asked.bytes_per_second)?;
+    let image = caller.image();
     let broker = broker(&image, &id?)?;
     let id = broker.id();
     let leaving = BTreeSet::from([id]);
@@ -419,31 +415,28 @@ async fn drain_broker(
     if !broker.fenced && !image.is_cordoned(id) {
         // Whether it is possible at all shows before anything is changed.
         planned(&image)?;
-        cordon(&api.kafka, id, Some("*")).await?;
+        cordon(caller.kafka(), id, Some("*")).await?;
     }
-    let image = api.view.image();
+    let image = caller.image();
     let planned = planned(&image)?;
     let moves: Vec<Move> = planned.iter().map(|planned| Move::planned(&image, planned)).collect();
     let throttle = throttled(&image, &moves, asked.bytes_per_second)?;
-    begin(&api.kafka, &image, &planned, &throttle, false).await?;
+    begin(caller.kafka(), &image, &planned, &throttle, false).await?;
     Ok(Json(Drain { broker_id: id.0, replicas: replicas_on(&image, id), begun: planned.len() }))
 }
 
 /// Give a broker new partitions again, after it was drained
 #[utoipa::path(post, path = "/admin/v1/brokers/{broker}/restore", responses((status = 204, description = "It takes them")))]
-async fn restore_broker(
-    State(api): State<Api>,
-    id: Result<Path<String>, PathRejection>,
-) -> Result<StatusCode, Problem> {
-    let id = broker(&api.view.image(), &id?)?.id();
-    cordon(&api.kafka, id, None).await?;
+async fn restore_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+    let id = broker(&caller.image(), &id?)?.id();
+    cordon(caller.kafka(), id, None).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Forget a broker that has stopped for good, and has no replicas any more
 #[utoipa::path(delete, path = "/admin/v1/brokers/{broker}", responses((status = 204, description = "It is forgotten")))]
-async fn remove_broker(State(api): State<Api>, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
-    let image = api.view.image();
+async fn remove_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+    let image = caller.image();
     let broker = broker(&image, &id?)?;
     let id = broker.id();
     let replicas = replicas_on(&image, id);
@@ -453,7 +446,7 @@ async fn remove_broker(State(api): State<Api>, id: Result<Path<String>, PathReje
     if !broker.fenced {
         return Err(Problem::conflict(format!("broker {id} serves: stop it first, or it registers again")));
     }
-    let answer = api.kafka.ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
+    let answer = caller.kafka().ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,8 +1,8 @@
-//! Who writes records for HTTP clients: idempotent producers, so that what has to be sent again is written once.
+//! The idempotent producers of one principal, so that a retried batch is written once.
 //!
-//! A producer belongs to one HTTP request at a time and has one batch under way in each partition. Afterwards the next request takes it
-//! over, so that brokers need not remember one for every request there ever was. If it is not known how far a producer got, nobody
-//! uses it any more.
+//! One HTTP request at a time leases a producer, which has one batch in flight per partition. The
+//! principal's next request reuses it, so that brokers need not keep a producer id per request.
+//! A producer is discarded when the outcome of one of its batches is unknown.
 
 use super::kafka::Kafka;
 use crate::client::{ClientError, check};
@@ -12,6 +12,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::InitProducerIdRequest;
 use rookery_raft::image::TopicImage;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Well within the time for which brokers remember what a producer wrote last.
@@ -38,12 +39,20 @@ pub struct Written {
     pub timestamp: i64,
 }
 
-/// Producers that nobody uses now.
-#[derive(Default)]
-pub struct Producers(Mutex<Vec<Producer>>);
+/// A pool of producers, all of which write through one principal's client.
+pub struct Producers {
+    kafka: Arc<Kafka>,
+    idle: Mutex<Vec<Producer>>,
+}
+
+/// Exclusive use of a producer, from the first write until the lease is dropped.
+pub struct ProducerLease {
+    pool: Arc<Producers>,
+    producer: Option<Producer>,
+}
 
 /// One producer.
-pub struct Producer {
+struct Producer {
     id: i64,
     /// The next sequence number in each partition, by topic id, because a topic can be made anew.
     next: BTreeMap<(rookery_raft::ids::TopicId, i32), i32>,
@@ -52,36 +61,70 @@ pub struct Producer {
 }
 
 impl Producers {
-    /// One that nobody else uses.
-    pub async fn take(&self, kafka: &Kafka) -> Result<Producer, ClientError> {
-        let kept = self.0.lock().pop().filter(|producer| producer.used.elapsed() < IDLE_MAX);
+    pub fn new(kafka: Arc<Kafka>) -> Self {
+        Self { kafka, idle: Mutex::default() }
+    }
+
+    pub fn lease(self: &Arc<Self>) -> ProducerLease {
+        ProducerLease { pool: self.clone(), producer: None }
+    }
+
+    /// Takes an idle producer, or requests a new producer id.
+    async fn take(&self) -> Result<Producer, ClientError> {
+        let kept = self.idle.lock().pop().filter(|producer| producer.used.elapsed() < IDLE_MAX);
         if let Some(kept) = kept {
             return Ok(kept);
         }
         let request =
             InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
-        let answer = kafka.ask_any(&request).await?;
+        let answer = self.kafka.ask_any(&request).await?;
         check(answer.error_code, None)?;
         Ok(Producer { id: answer.producer_id, next: BTreeMap::new(), is_sound: true, used: Instant::now() })
     }
 
-    /// For whoever comes next.
-    pub fn give_back(&self, producer: Producer) {
-        let mut kept = self.0.lock();
+    fn give_back(&self, producer: Producer) {
+        let mut kept = self.idle.lock();
         if producer.is_sound && producer.next.len() <= PARTITIONS_MAX && kept.len() < KEPT_MAX {
             kept.push(Producer { used: Instant::now(), ..producer });
         }
     }
 }
 
-impl Producer {
-    /// Whether it can write more.
-    pub fn is_sound(&self) -> bool {
-        self.is_sound
-    }
-
-    /// Write records to partitions of a topic, and say of each what became of it, in the order in which they came.
+impl ProducerLease {
+    /// Writes each record to its partition of `topic`. Returns one result per record, in order.
     pub async fn write(
+        &mut self,
+        topic: &TopicImage,
+        records: &[(i32, NewRecord)],
+    ) -> Vec<Result<Written, ClientError>> {
+        if records.is_empty() {
+            return Vec::new();
+        }
+        // The future owns the producer, so a write that is cancelled discards it.
+        let mut producer = match self.producer.take().filter(|producer| producer.is_sound) {
+            Some(producer) => producer,
+            None => match self.pool.take().await {
+                Ok(producer) => producer,
+                Err(error) => return vec![Err(error); records.len()],
+            },
+        };
+        let results = producer.write(&self.pool.kafka, topic, records).await;
+        self.producer = Some(producer);
+        results
+    }
+}
+
+impl Drop for ProducerLease {
+    fn drop(&mut self) {
+        if let Some(producer) = self.producer.take() {
+            self.pool.give_back(producer);
+        }
+    }
+}
+
+impl Producer {
+    /// Write records to partitions of a topic, and say of each what became of it, in the order in which they came.
+    async fn write(
         &mut self,
         kafka: &Kafka,
         topic: &TopicImage,
@@ -160,7 +203,7 @@ async fn append(
     let batch = batch.build().map_err(|error| ClientError::Unsayable(error.to_string()))?.into_bytes();
     let appended = kafka.ask_leader(topic, partition, |leader| {
         let batch = batch.clone();
-        async move { kafka.connections().produce(&leader, topic, partition, batch).await }
+        async move { leader.produce(batch).await }
     });
     let appended = appended.await?;
     let written = |(offset, record): (i64, &&NewRecord)| Written {

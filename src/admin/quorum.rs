@@ -5,10 +5,9 @@
 
 use super::events::set;
 use super::time::rfc3339;
-use super::{Api, Problem};
+use super::{Api, Caller, Problem};
 use crate::broker::VoterState;
 use axum::Json;
-use axum::extract::State;
 use rookery_protocol::messages::describe_quorum::{ReplicaState, ResponsePartitionData};
 use rookery_raft::ids::DirectoryId;
 use serde::Serialize;
@@ -87,7 +86,7 @@ impl QuorumInfo {
 
 /// Get who leads the metadata quorum, who votes, who follows, and how far each of them has the log
 #[utoipa::path(get, path = "/admin/v1/quorum", responses((status = 200, body = QuorumInfo)))]
-async fn describe_quorum(State(api): State<Api>) -> Result<Json<QuorumInfo>, Problem> {
+async fn describe_quorum(caller: Caller) -> Result<Json<QuorumInfo>, Problem> {
     let silent = |_| {
         let waited = CONTROLLER_MAX.as_secs();
         Problem::unavailable(format!(
@@ -95,16 +94,16 @@ async fn describe_quorum(State(api): State<Api>) -> Result<Json<QuorumInfo>, Pro
         ))
     };
     let log = tokio::select! {
-        log = timeout(CONTROLLER_MAX, api.kafka.metadata_log()) => log.map_err(silent)??,
-        Some(problem) = lost_majority(&api) => return Err(problem),
+        log = timeout(CONTROLLER_MAX, caller.kafka().metadata_log()) => log.map_err(silent)??,
+        Some(problem) = lost_majority(&caller) => return Err(problem),
     };
     Ok(Json(QuorumInfo::of(&log)))
 }
 
 /// Ends the wait for a controller if too few voters respond to elect one.
-async fn lost_majority(api: &Api) -> Option<Problem> {
+async fn lost_majority(caller: &Caller) -> Option<Problem> {
     sleep(PROBE_AFTER).await;
-    let scene = api.view.scene().await;
+    let scene = caller.view().scene().await;
     let missing = scene.voters.iter().filter(|(_, state)| **state != VoterState::Votes);
     let missing: Vec<_> = missing.map(|(id, _)| *id).collect();
     scene.has_lost_majority().then(|| {

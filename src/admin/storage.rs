@@ -8,11 +8,11 @@
 use super::kafka::Kafka;
 use super::named::{self, topic};
 use super::pages::{self, PartitionKey};
-use super::{Api, Problem};
+use super::{Api, Caller, Problem};
 use crate::client::{ClientError, check};
 use axum::Json;
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use futures_util::future::join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::DescribeLogDirsRequest;
@@ -217,13 +217,13 @@ impl FromStr for Place {
     responses((status = 200, body = StorageView))
 )]
 async fn describe_storage(
-    State(api): State<Api>,
+    caller: Caller,
     query: Result<Query<StorageQuery>, QueryRejection>,
 ) -> Result<Json<StorageView>, Problem> {
     let Query(query) = query?;
-    let (image, after, limit) = (api.view.image(), pages::after(query.after.as_deref())?, named::limit(query.limit)?);
+    let (image, after, limit) = (caller.image(), pages::after(query.after.as_deref())?, named::limit(query.limit)?);
     let (brokers, request) = (query.brokers(&image)?, query.request(&image)?);
-    let asked = brokers.into_iter().map(|broker| ask(&api.kafka, broker, &request, after.as_ref(), limit));
+    let asked = brokers.into_iter().map(|broker| ask(caller.kafka(), broker, &request, after.as_ref(), limit));
     let mut all = StorageView::default();
     join_all(asked).await.into_iter().for_each(|view| all.add(view));
     Ok(Json(all.cut(after.as_ref(), limit)))

@@ -7,15 +7,15 @@ use super::pages::PageQuery;
 use super::positions::positions;
 use super::why::{self, GroupState, Why};
 use super::{
-    Api, BrokerSummary, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections, health,
-    quorum, storage,
+    Api, BrokerSummary, Caller, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections,
+    health, quorum, storage,
 };
 use crate::broker::VoterChange;
 use crate::client::ClientError;
-use crate::telemetry::{self, TelemetryError};
+use crate::telemetry::TelemetryError;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
@@ -81,8 +81,8 @@ async fn live() -> Json<Health> {
     path = "/health/ready",
     responses((status = 200, body = Health), (status = 503, body = Health, description = "Not yet, or not any more"))
 )]
-async fn ready(State(api): State<Api>) -> Response {
-    let (reasons, warnings) = (api.view.not_ready(), api.view.warnings());
+async fn ready(caller: Caller) -> Response {
+    let (reasons, warnings) = (caller.view().not_ready(), caller.view().warnings());
     if reasons.is_empty() {
         Json(Health { status: "ready", reasons, warnings }).into_response()
     } else {
@@ -97,12 +97,9 @@ async fn ready(State(api): State<Api>) -> Response {
     params(MetricsQuery),
     responses((status = 200, body = String, content_type = "text/plain"))
 )]
-async fn metrics(
-    State(api): State<Api>,
-    query: Result<Query<MetricsQuery>, QueryRejection>,
-) -> Result<Response, Problem> {
+async fn metrics(caller: Caller, query: Result<Query<MetricsQuery>, QueryRejection>) -> Result<Response, Problem> {
     let Query(MetricsQuery { partitions }) = query?;
-    let text = api.view.metrics(partitions).await;
+    let text = caller.view().metrics(partitions).await;
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 
@@ -117,8 +114,8 @@ struct MetricsQuery {
 
 /// Get the cluster as this node sees it: nodes, controller, gossip, partitions in trouble
 #[utoipa::path(get, path = "/admin/v1/cluster", responses((status = 200, body = ClusterStatus)))]
-async fn cluster(State(api): State<Api>) -> Json<ClusterStatus> {
-    Json(api.view.cluster_status().await)
+async fn cluster(caller: Caller) -> Json<ClusterStatus> {
+    Json(caller.view().cluster_status().await)
 }
 
 /// A broker, and what is wrong with it.
@@ -148,12 +145,9 @@ struct BrokerPage {
     params(PageQuery),
     responses((status = 200, body = BrokerPage))
 )]
-async fn brokers(
-    State(api): State<Api>,
-    query: Result<Query<PageQuery>, QueryRejection>,
-) -> Result<Json<BrokerPage>, Problem> {
+async fn brokers(caller: Caller, query: Result<Query<PageQuery>, QueryRejection>) -> Result<Json<BrokerPage>, Problem> {
     let Query(query) = query?;
-    let scene = api.view.scene().await;
+    let scene = caller.view().scene().await;
     let (page, next) = query.cut(BrokerSummary::all(&scene.image), |broker| broker.node_id)?;
     let state = |broker: BrokerSummary| {
         let id = NodeId(broker.node_id);
@@ -165,45 +159,45 @@ async fn brokers(
 /// Get what happened lately, and why
 #[utoipa::path(get, path = "/admin/v1/events", params(EventQuery), responses((status = 200, body = EventPage)))]
 async fn event_page(
-    State(api): State<Api>,
+    caller: Caller,
     query: Result<Query<EventQuery>, QueryRejection>,
 ) -> Result<Json<EventPage>, Problem> {
     let Query(query) = query?;
-    events::page(&api.view.image().events, &query).map(Json)
+    events::page(&caller.image().events, &query).map(Json)
 }
 
 /// Tell why a partition is as it is
 #[utoipa::path(get, path = "/admin/v1/why/partitions/{topic}/{partition}", responses((status = 200, body = Why)))]
 async fn why_partition(
-    State(api): State<Api>,
+    caller: Caller,
     place: Result<Path<(String, String)>, PathRejection>,
 ) -> Result<Json<Why>, Problem> {
     let Path((topic, partition)) = place?;
     let partition = number("partition", &partition)?;
-    why::partition(&api.view.scene().await, &topic, partition).map(Json)
+    why::partition(&caller.view().scene().await, &topic, partition).map(Json)
 }
 
 /// Tell why a broker is as it is
 #[utoipa::path(get, path = "/admin/v1/why/brokers/{broker}", responses((status = 200, body = Why)))]
-async fn why_broker(State(api): State<Api>, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
+async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let id = NodeId(number("broker", &id?)?);
-    why::broker(&api.view.scene().await, id).map(Json)
+    why::broker(&caller.view().scene().await, id).map(Json)
 }
 
 /// Tell why a group is as it is
 #[utoipa::path(get, path = "/admin/v1/why/groups/{group}", responses((status = 200, body = Why)))]
-async fn why_group(State(api): State<Api>, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
+async fn why_group(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let Path(id) = id?;
-    let (scene, state) = tokio::join!(api.view.scene(), group_state(&api, &id));
+    let (scene, state) = tokio::join!(caller.view().scene(), group_state(&caller, &id));
     why::group_with_backlog(&scene, &id, state).map(Json)
 }
 
-async fn group_state(api: &Api, id: &str) -> Result<(GroupState, Backlog), ClientError> {
-    let (coordinator, described) = soon(api.kafka.describe_group(id)).await?;
+async fn group_state(caller: &Caller, id: &str) -> Result<(GroupState, Backlog), ClientError> {
+    let (coordinator, described) = soon(caller.kafka().describe_group(id)).await?;
     let mut backlog = Backlog::default();
     let positions = soon(async {
-        let positions = positions(&api.kafka, coordinator, id).await?;
-        backlog = Backlog::fetch(&api.kafka, &described, &positions).await?;
+        let positions = positions(caller.kafka(), coordinator, id).await?;
+        backlog = Backlog::fetch(caller.kafka(), &described, &positions).await?;
         Ok(positions)
     })
     .await;
@@ -222,12 +216,9 @@ async fn soon<T>(asked: impl Future<Output = Result<T, ClientError>>) -> Result<
     request_body = VoterToAdd,
     responses((status = 200, body = Health))
 )]
-async fn add_voter(
-    State(api): State<Api>,
-    body: Result<Json<VoterToAdd>, JsonRejection>,
-) -> Result<Json<Health>, Problem> {
+async fn add_voter(caller: Caller, body: Result<Json<VoterToAdd>, JsonRejection>) -> Result<Json<Health>, Problem> {
     let Json(VoterToAdd { node_id, peer_address }) = body?;
-    change_voters(&api, VoterChange::Add(whichever_directory(node_id), peer_address), "added").await
+    change_voters(&caller, VoterChange::Add(whichever_directory(node_id), peer_address), "added").await
 }
 
 /// Take a node's vote in the metadata quorum: it follows as an observer, if it is still there
@@ -238,38 +229,38 @@ async fn add_voter(
     responses((status = 200, body = Health))
 )]
 async fn remove_voter(
-    State(api): State<Api>,
+    caller: Caller,
     body: Result<Json<VoterToRemove>, JsonRejection>,
 ) -> Result<Json<Health>, Problem> {
     let Json(VoterToRemove { node_id }) = body?;
-    change_voters(&api, VoterChange::Remove(whichever_directory(node_id)), "removed").await
+    change_voters(&caller, VoterChange::Remove(whichever_directory(node_id)), "removed").await
 }
 
 fn whichever_directory(node_id: i32) -> QuorumNodeId {
     QuorumNodeId { node_id: NodeId(node_id), directory_id: DirectoryId::NONE }
 }
 
-async fn change_voters(api: &Api, change: VoterChange, done: &'static str) -> Result<Json<Health>, Problem> {
-    let changed = api.actions.change_voters(change).await?;
+async fn change_voters(caller: &Caller, change: VoterChange, done: &'static str) -> Result<Json<Health>, Problem> {
+    let changed = caller.actions().change_voters(change).await?;
     Ok(Json(Health::of(if changed { done } else { "nothing to do" })))
 }
 
 /// Make another voter the active controller
 #[utoipa::path(post, path = "/admin/v1/quorum/transfer", responses((status = 200, body = ControllerSummary)))]
-async fn transfer_controller(State(api): State<Api>) -> Result<Json<ControllerSummary>, Problem> {
-    Ok(Json(ControllerSummary { node_id: api.actions.transfer_controller().await? }))
+async fn transfer_controller(caller: Caller) -> Result<Json<ControllerSummary>, Problem> {
+    Ok(Json(ControllerSummary { node_id: caller.actions().transfer_controller().await? }))
 }
 
 /// Get how far the search for damaged records is on this node
 #[utoipa::path(get, path = "/admin/v1/scrub", responses((status = 200, body = serde_json::Value)))]
-async fn scrub(State(api): State<Api>) -> Result<Json<serde_json::Value>, Problem> {
-    api.view.scrub().map(Json).ok_or_else(|| Problem::not_found("this node has no partition logs (yet)"))
+async fn scrub(caller: Caller) -> Result<Json<serde_json::Value>, Problem> {
+    caller.view().scrub().map(Json).ok_or_else(|| Problem::not_found("this node has no partition logs (yet)"))
 }
 
 /// Begin the search for damaged records now
 #[utoipa::path(post, path = "/admin/v1/scrub", responses((status = 200, body = Health)))]
-async fn scrub_now(State(api): State<Api>) -> Result<Json<Health>, Problem> {
-    let begins = api.actions.scrub_now()?;
+async fn scrub_now(caller: Caller) -> Result<Json<Health>, Problem> {
+    let begins = caller.actions().scrub_now()?;
     Ok(Json(Health::of(if begins { "begun" } else { "under way" })))
 }
 
@@ -283,8 +274,8 @@ struct LogLevel {
 
 /// Get the level of this node's log
 #[utoipa::path(get, path = "/admin/v1/log/level", responses((status = 200, body = LogLevel)))]
-async fn log_level() -> Result<Json<LogLevel>, Problem> {
-    let level = telemetry::log_level();
+async fn log_level(caller: Caller) -> Result<Json<LogLevel>, Problem> {
+    let level = caller.log_level();
     level.map(|level| Json(LogLevel { level })).ok_or_else(|| Problem::not_found("this process has no log of its own"))
 }
 
@@ -295,9 +286,9 @@ async fn log_level() -> Result<Json<LogLevel>, Problem> {
     request_body = LogLevel,
     responses((status = 200, body = LogLevel))
 )]
-async fn set_log_level(body: Result<Json<LogLevel>, JsonRejection>) -> Result<Json<LogLevel>, Problem> {
+async fn set_log_level(caller: Caller, body: Result<Json<LogLevel>, JsonRejection>) -> Result<Json<LogLevel>, Problem> {
     let Json(asked) = body?;
-    telemetry::set_log_level(&asked.level).map_err(|error| match error {
+    caller.set_log_level(&asked.level).map_err(|error| match error {
         TelemetryError::Filter { reason, .. } => Problem::bad_request(format!("level: `{}`: {reason}", asked.level)),
         other => Problem::conflict(other.to_string()),
     })?;

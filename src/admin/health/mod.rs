@@ -6,10 +6,9 @@
 mod availability;
 mod tolerance;
 
-use super::Api;
 use super::why::Scene;
+use super::{Api, Caller};
 use axum::Json;
-use axum::extract::State;
 use rookery_raft::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
@@ -100,10 +99,10 @@ impl ClusterHealth {
 
 /// Get the health of the cluster: what has failed, and what would not survive a failure
 #[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
-async fn cluster_health(State(api): State<Api>) -> Json<ClusterHealth> {
-    let scene = api.view.scene().await;
-    let node = availability::node(scene.node, &api.view.not_ready(), &api.view.warnings());
-    Json(ClusterHealth::of(&scene, node, &api.view.lagging_voters()))
+async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
+    let scene = caller.view().scene().await;
+    let node = availability::node(scene.node, &caller.view().not_ready(), &caller.view().warnings());
+    Json(ClusterHealth::of(&scene, node, &caller.view().lagging_voters()))
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

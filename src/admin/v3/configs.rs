@@ -134,7 +134,7 @@ impl Owner {
     /// All configs, or the one that is named, as the broker tells them.
     async fn describe(&self, scope: &Scope, name: Option<&str>) -> Result<Vec<Config>, ClientError> {
         let request = configs::describe(&self.resource, name);
-        configs::described(scope.kafka.ask_owner(configs::broker_of(&self.resource), &request).await?)
+        configs::described(scope.caller.kafka().ask_owner(configs::broker_of(&self.resource), &request).await?)
     }
 
     async fn alter(
@@ -144,7 +144,7 @@ impl Owner {
         validate_only: bool,
     ) -> Result<StatusCode, Problem> {
         let request = configs::alter(&self.resource, changes, validate_only);
-        configs::altered(&scope.kafka.ask_owner(configs::broker_of(&self.resource), &request).await?)?;
+        configs::altered(&scope.caller.kafka().ask_owner(configs::broker_of(&self.resource), &request).await?)?;
         Ok(StatusCode::NO_CONTENT)
     }
 

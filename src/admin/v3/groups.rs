@@ -188,7 +188,7 @@ async fn describe(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientE
     }
     let asked = of.into_iter().map(|(coordinator, groups)| async move {
         let request = DescribeGroupsRequest { groups, ..Default::default() };
-        let described = scope.kafka.ask(coordinator, &request, i16::MAX).await?.groups;
+        let described = scope.caller.kafka().ask(coordinator, &request, i16::MAX).await?.groups;
         Ok::<_, ClientError>(described.into_iter().map(move |described| Group { coordinator, described }))
     });
     let mut found = BTreeMap::new();
@@ -223,7 +223,7 @@ fn screaming(state: &str) -> String {
 )]
 async fn list_groups(scope: Scope, page: Page) -> Result<Json<List<ConsumerGroupData>>, Problem> {
     let request = ListGroupsRequest::default();
-    let asked = scope.brokers().map(|broker| scope.kafka.ask(broker.id(), &request, i16::MAX));
+    let asked = scope.brokers().map(|broker| scope.caller.kafka().ask(broker.id(), &request, i16::MAX));
     let mut ids = BTreeSet::new();
     for answer in try_join_all(asked).await? {
         check(answer.error_code, None)?;

@@ -79,7 +79,7 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
         };
         (key, lag)
     };
-    let positions = positions(&scope.kafka, group.coordinator, id).await?;
+    let positions = positions(scope.caller.kafka(), group.coordinator, id).await?;
     let lags: BTreeMap<_, _> = positions.into_iter().map(lag).collect();
     match lags.is_empty() {
         true => Err(Problem::not_found(format!("group `{id}` has committed no offsets"))),

@@ -134,10 +134,10 @@ async fn get_partition(scope: Scope) -> Result<Json<PartitionData>, Problem> {
 )]
 async fn get_partition_offsets(scope: Scope) -> Result<Json<PartitionWithOffsetsData>, Problem> {
     let (topic, number, _) = scope.partition()?;
-    let (topic, connections) = (&topic.name, scope.kafka.connections());
-    let ends = scope.kafka.ask_leader(topic, number, |leader| async move {
-        let earliest = connections.list_offset(&leader, topic, number, EARLIEST).await?;
-        Ok((earliest, connections.list_offset(&leader, topic, number, LATEST).await?))
+    let topic = &topic.name;
+    let ends = scope.caller.kafka().ask_leader(topic, number, |leader| async move {
+        let earliest = leader.list_offset(EARLIEST).await?;
+        Ok((earliest, leader.list_offset(LATEST).await?))
     });
     let (earliest, latest) = ends.await?;
     let path = format_args!("topics/{topic}/partitions/{number}/offset");

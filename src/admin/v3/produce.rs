@@ -96,7 +96,7 @@ async fn produce_records(State(api): State<Api>, scope: Scope, body: Body) -> Re
         memory: api.memory.hold(),
         incoming: body.into_data_stream(),
         objects: Objects::new(RECORD_BYTES_MAX),
-        writer: Writer::new(&api, scope),
+        writer: Writer::new(scope),
         record_time: api.bounds.body_time,
         ended: false,
     };

@@ -4,7 +4,6 @@ use super::super::{Api, Problem};
 use super::scope::Scope;
 use super::writer::{ProduceRequest, ProduceRequestData, ProduceRequestHeader, Writer, WrittenRecord};
 use axum::Json;
-use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -76,7 +75,6 @@ struct ProduceBatchResponseFailureEntry {
     responses((status = 207, body = ProduceBatchResponse))
 )]
 async fn produce_records_batch(
-    State(api): State<Api>,
     scope: Scope,
     body: Result<Json<ProduceBatchRequest>, JsonRejection>,
 ) -> Result<(StatusCode, Json<ProduceBatchResponse>), Problem> {
@@ -89,7 +87,7 @@ async fn produce_records_batch(
     };
     let (ids, records): (Vec<_>, Vec<_>) = entries.into_iter().map(split).unzip();
     let mut response = ProduceBatchResponse::default();
-    for (id, result) in ids.into_iter().zip(Writer::new(&api, scope).write(records).await) {
+    for (id, result) in ids.into_iter().zip(Writer::new(scope).write(records).await) {
         match result {
             Ok(written) => response.successes.push(ProduceBatchResponseSuccessEntry { id, written }),
             Err(Problem { error_code, message, .. }) => {

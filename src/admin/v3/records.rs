@@ -143,11 +143,10 @@ async fn fetch(
     partition: i32,
     offset: Option<i64>,
 ) -> Result<(i64, PartitionData), ClientError> {
-    let connections = scope.kafka.connections();
-    let fetched = scope.kafka.ask_leader(topic, partition, |leader| async move {
+    let fetched = scope.caller.kafka().ask_leader(topic, partition, |leader| async move {
         let fetch_offset = match offset {
             Some(offset) => offset,
-            None => connections.list_offset(&leader, topic, partition, EARLIEST).await?,
+            None => leader.list_offset(EARLIEST).await?,
         };
         let wanted = FetchPartition { partition, fetch_offset, partition_max_bytes: FETCH_BYTES, ..Default::default() };
         let request = FetchRequest {
@@ -156,7 +155,7 @@ async fn fetch(
             topics: vec![FetchTopic { topic: SmolStr::new(topic), partitions: vec![wanted], ..Default::default() }],
             ..Default::default()
         };
-        let answer = connections.ask(&leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
+        let answer = leader.ask(&request, NAMED_TOPICS_VERSION_MAX).await?;
         check(answer.error_code, None)?;
         let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;

@@ -1,7 +1,7 @@
 //! [`Scope`]: what a request is about, out of its path: the cluster, and the topic, partition or broker in it.
 
-use super::super::kafka::{Kafka, listener};
-use super::super::{Api, Problem, named};
+use super::super::kafka::listener;
+use super::super::{Api, Caller, Problem, named};
 use super::resource::{Link, Metadata};
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Scope {
     pub image: Arc<MetadataImage>,
-    pub kafka: Arc<Kafka>,
+    pub caller: Caller,
     /// The node that clients may take for the controller.
     pub controller: Option<NodeId>,
     /// The cluster's id.
@@ -29,10 +29,11 @@ impl FromRequestParts<Api> for Scope {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Problem> {
+        let caller = Caller::from_request_parts(parts, api).await?;
         let given = RawPathParams::from_request_parts(parts, api).await;
         let given = given.map_err(|e| Problem::bad_request(e.to_string()))?;
         let parameters: Vec<_> = given.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let image = api.view.image();
+        let image = caller.image();
         let Some(cluster) = image.cluster.cluster_id().map(|id| id.to_string()) else {
             return Err(Problem::unavailable("this node does not know its cluster yet: see /health/ready"));
         };
@@ -41,14 +42,14 @@ impl FromRequestParts<Api> for Scope {
         }
         let host = parts.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
         let base = format!("http://{host}/v3/clusters/{cluster}");
-        Ok(Self { kafka: api.kafka.clone(), controller: api.view.controller(), image, cluster, base, parameters })
+        Ok(Self { controller: caller.view().controller(), caller, image, cluster, base, parameters })
     }
 }
 
 impl Scope {
     /// Go by what the metadata are now.
     pub fn refresh(&mut self) {
-        self.image = self.kafka.image();
+        self.image = self.caller.image();
     }
 
     /// A parameter of the path; empty if the path has none of this name.

@@ -181,7 +181,7 @@ async fn get_topic(scope: Scope, query: Result<Query<TopicQuery>, QueryRejection
     let Query(query) = query?;
     let mut found = known(&scope, scope.topic()?);
     if query.include_authorized_operations {
-        found.authorized_operations = Some(operations::on_topic(&scope.kafka, &found.topic_name).await?);
+        found.authorized_operations = Some(operations::on_topic(scope.caller.kafka(), &found.topic_name).await?);
     }
     Ok(Json(found))
 }
@@ -205,7 +205,7 @@ async fn create_topic(
     let durability = asked.configs.iter().flatten().rfind(|c| c.name == DURABILITY).and_then(|c| c.value.clone());
     let topics = vec![creatable(asked)?];
     let request = CreateTopicsRequest { topics, timeout_ms: CHANGE_MAX_MS, validate_only };
-    let answer = scope.kafka.ask_any(&request).await?.topics.into_iter().next();
+    let answer = scope.caller.kafka().ask_any(&request).await?.topics.into_iter().next();
     let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
     let CreatableTopicResult { name, error_code, error_message, num_partitions, replication_factor, .. } = answer;
     check(error_code, error_message.as_ref())?;
@@ -261,7 +261,7 @@ async fn grow_topic(
     let name = scope.topic()?.name.clone();
     let topic = CreatePartitionsTopic { name: SmolStr::new(&name), count: asked.partitions_count, assignments: None };
     let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
-    let answer = scope.kafka.ask_any(&request).await?.results.into_iter().next();
+    let answer = scope.caller.kafka().ask_any(&request).await?.results.into_iter().next();
     let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
     check(answer.error_code, answer.error_message.as_ref())?;
     scope.refresh();
@@ -281,7 +281,7 @@ async fn delete_topic(scope: Scope) -> Result<StatusCode, Problem> {
         topic_names: vec![name],
         timeout_ms: CHANGE_MAX_MS,
     };
-    let answer = scope.kafka.ask_any(&request).await?.responses.into_iter().next();
+    let answer = scope.caller.kafka().ask_any(&request).await?.responses.into_iter().next();
     let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
     check(answer.error_code, answer.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)

@@ -1,9 +1,8 @@
 //! A record from JSON into a topic: what of it can be meant, where it goes, and where it is then.
 
-use super::super::kafka::Kafka;
-use super::super::producers::{NewRecord, Producer, Producers, Written};
+use super::super::Problem;
+use super::super::producers::{NewRecord, ProducerLease, Written};
 use super::super::time::{parse_rfc3339, rfc3339};
-use super::super::{Api, Problem};
 use super::scope::Scope;
 use crate::client::{now_ms, partition_of_key};
 use base64::Engine;
@@ -11,7 +10,6 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use rookery_raft::image::TopicImage;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// A record to write.
@@ -80,14 +78,13 @@ struct ProduceResponseData {
 /// Writes records for one HTTP request.
 pub struct Writer {
     scope: Scope,
-    producers: Arc<Producers>,
-    producer: Option<Producer>,
+    producer: ProducerLease,
 }
 
 impl Writer {
     /// To the topic that the path names.
-    pub fn new(api: &Api, scope: Scope) -> Self {
-        Self { scope, producers: api.producers.clone(), producer: None }
+    pub fn new(scope: Scope) -> Self {
+        Self { producer: scope.caller.producer(), scope }
     }
 
     /// Write records, and say of each what became of it, in this order. Those that could not even be read stay what they are.
@@ -114,7 +111,7 @@ impl Writer {
                 Err(problem) => problems.push(Some(problem)),
             }
         }
-        let mut written = self.send(&topic, &new).await.into_iter().zip(new.iter().zip(sizes));
+        let mut written = self.producer.write(&topic, &new).await.into_iter().zip(new.iter().zip(sizes));
         let answer = |problem: Option<Problem>| {
             let (result, ((partition, _), (key, value))) = match problem {
                 Some(problem) => return Err(problem),
@@ -132,33 +129,6 @@ impl Writer {
             })
         };
         problems.into_iter().map(answer).collect()
-    }
-
-    async fn send(&mut self, topic: &TopicImage, records: &[(i32, NewRecord)]) -> Vec<Result<Written, Problem>> {
-        if records.is_empty() {
-            return Vec::new();
-        }
-        let kafka: &Kafka = &self.scope.kafka;
-        let producer = match self.producer.take().filter(Producer::is_sound) {
-            Some(producer) => Ok(producer),
-            None => self.producers.take(kafka).await,
-        };
-        match producer {
-            Err(error) => records.iter().map(|_| Err(error.clone().into())).collect(),
-            Ok(mut producer) => {
-                let results = producer.write(kafka, topic, records).await;
-                self.producer = Some(producer);
-                results.into_iter().map(|result| result.map_err(Problem::from)).collect()
-            }
-        }
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        if let Some(producer) = self.producer.take() {
-            self.producers.give_back(producer);
-        }
     }
 }
 
