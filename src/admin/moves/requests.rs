@@ -7,6 +7,7 @@ use crate::admin::Problem;
 use crate::admin::kafka::Kafka;
 use crate::admin::named::{self, topic};
 use crate::client::ClientError;
+use axum::extract::RawQuery;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DescribeLogDirsRequest;
 use rookery_raft::controller::PartitionReassignment;
@@ -76,6 +77,14 @@ pub(super) struct ReplicationFactorChange {
     /// The throttle for each receiving broker; it stays until
     /// `DELETE /admin/v1/reassignments/throttle`.
     pub bytes_per_second: Option<u64>,
+}
+
+/// Ignoring `?dry_run=true` or `?topic=t` would change more than the caller intends.
+pub(super) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
+    match query.filter(|query| !query.is_empty()) {
+        Some(query) => Err(Problem::bad_request(format!("this request takes no query parameters: `{query}`"))),
+        None => Ok(()),
+    }
 }
 
 fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {

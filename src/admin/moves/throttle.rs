@@ -7,7 +7,7 @@
 //! A topic's list gets the replicas of a plan, and loses them if the plan comes to nothing: what another plan puts there meanwhile stays.
 
 use super::super::kafka::Kafka;
-use super::Move;
+use super::responses::Move;
 use crate::client::configs::{self, Change};
 use crate::client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;

@@ -1,0 +1,134 @@
+//! The routes that drain, restore and unregister a broker.
+//!
+//! A drain first cordons the broker (`cordoned.log.dirs`, KIP-1066), so that it gets no new
+//! replicas while the others leave. Every step is safe to repeat.
+
+use super::executor::{begin, throttled};
+use super::requests::refuse_query;
+use super::responses::Move;
+use crate::admin::kafka::Kafka;
+use crate::admin::named::number;
+use crate::admin::{Api, Caller, Problem};
+use crate::client::{ClientError, check, configs};
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, PathRejection};
+use axum::extract::{Path, RawQuery};
+use axum::http::StatusCode;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::UnregisterBrokerRequest;
+use rookery_raft::controller::reassignment_plan::plan;
+use rookery_raft::ids::NodeId;
+use rookery_raft::image::config_def::CORDONED_LOG_DIRS;
+use rookery_raft::image::{BrokerRegistration, MetadataImage};
+use rookery_raft::record::ConfigResource;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(drain_broker))
+        .routes(routes!(restore_broker))
+        .routes(routes!(remove_broker))
+}
+
+/// How a broker is to be emptied.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct DrainToBegin {
+    /// The most that each broker copies a second of what it gets; it stays until `DELETE /admin/v1/reassignments/throttle`. Without it, as fast as can be.
+    bytes_per_second: Option<u64>,
+}
+
+/// A broker that is being emptied.
+#[derive(Serialize, ToSchema)]
+struct Drain {
+    broker_id: i32,
+    /// Replicas that it still has: it can leave when there are none.
+    replicas: usize,
+    /// Partitions that have begun to move with this request.
+    begun: usize,
+}
+
+/// Move everything away from a broker, and give it nothing new, so that it can leave; to be repeated for as long as `replicas` is not 0
+#[utoipa::path(
+    post,
+    path = "/admin/v1/brokers/{broker}/drain",
+    request_body = DrainToBegin,
+    responses((status = 200, body = Drain))
+)]
+async fn drain_broker(
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+    query: RawQuery,
+    body: Result<Json<DrainToBegin>, JsonRejection>,
+) -> Result<Json<Drain>, Problem> {
+    refuse_query(query)?;
+    let Json(asked) = body?;
+    // A rate that is wrong shows before anything is changed.
+    throttled(&caller.image(), &[], asked.bytes_per_second)?;
+    let image = caller.image();
+    let broker = broker(&image, &id?)?;
+    let id = broker.id();
+    let leaving = BTreeSet::from([id]);
+    let planned = |image: &MetadataImage| plan(image, &leaving, false).map_err(|e| Problem::conflict(e.to_string()));
+    // One that is gone can change no config of its own, and gets no partitions while others are there.
+    if !broker.fenced && !image.is_cordoned(id) {
+        // Whether it is possible at all shows before anything is changed.
+        planned(&image)?;
+        cordon(caller.kafka(), id, Some("*")).await?;
+    }
+    let image = caller.image();
+    let planned = planned(&image)?;
+    let moves: Vec<Move> = planned.iter().map(|planned| Move::planned(&image, planned)).collect();
+    let throttle = throttled(&image, &moves, asked.bytes_per_second)?;
+    begin(caller.kafka(), &image, &planned, &throttle, false).await?;
+    Ok(Json(Drain { broker_id: id.0, replicas: replicas_on(&image, id), begun: planned.len() }))
+}
+
+/// Give a broker new partitions again, after it was drained
+#[utoipa::path(post, path = "/admin/v1/brokers/{broker}/restore", responses((status = 204, description = "It takes them")))]
+async fn restore_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+    let id = broker(&caller.image(), &id?)?.id();
+    cordon(caller.kafka(), id, None).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Forget a broker that has stopped for good, and has no replicas any more
+#[utoipa::path(delete, path = "/admin/v1/brokers/{broker}", responses((status = 204, description = "It is forgotten")))]
+async fn remove_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+    let image = caller.image();
+    let broker = broker(&image, &id?)?;
+    let id = broker.id();
+    let replicas = replicas_on(&image, id);
+    if replicas > 0 {
+        return Err(Problem::conflict(format!("broker {id} has {replicas} replicas: drain it first")));
+    }
+    if !broker.fenced {
+        return Err(Problem::conflict(format!("broker {id} serves: stop it first, or it registers again")));
+    }
+    let answer = caller.kafka().ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
+    check(answer.error_code, answer.error_message.as_ref())?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn broker<'i>(image: &'i MetadataImage, id: &str) -> Result<&'i BrokerRegistration, Problem> {
+    let found = image.cluster.broker(NodeId(number("broker", id)?));
+    let unknown = || Problem::not_found(format!("broker {id} is not registered"));
+    found.map(AsRef::as_ref).ok_or_else(|| unknown().kafka(ErrorCode::BrokerIdNotRegistered))
+}
+
+fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {
+    image.topics.partitions().filter(|(_, partition)| partition.replicas.contains(&id)).count()
+}
+
+/// Sets `cordoned.log.dirs` of a broker, or takes it back.
+async fn cordon(kafka: &Kafka, id: NodeId, directories: Option<&str>) -> Result<(), ClientError> {
+    let resource = ConfigResource::broker(id);
+    let change = (CORDONED_LOG_DIRS.into(), directories.map(SmolStr::new));
+    let answer = kafka.ask(id, &configs::alter(&resource, [change], false), i16::MAX).await?;
+    configs::altered(&answer)
+}

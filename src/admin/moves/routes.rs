@@ -1,0 +1,205 @@
+//! The routes under `/admin/v1/reassignments`.
+
+use super::copies::Sizes;
+use super::executor::{begin, cancel, known_here, throttled};
+use super::requests::{MovesToBegin, ReplicationFactorChange, refuse_query};
+use super::responses::{Move, MovePage, Moves, Moving, moving};
+use super::throttle;
+use crate::admin::pages::{PageQuery, PartitionKey};
+use crate::admin::{Api, Caller, Problem};
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, RawQuery};
+use axum::http::{HeaderMap, StatusCode, header};
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::controller::PartitionReassignment;
+use rookery_raft::ids::TopicPartition;
+use rookery_raft::image::MetadataImage;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::sync::Arc;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(list_moves, begin_moves, cancel_moves))
+        .routes(routes!(change_replication_factor))
+        .routes(routes!(change_throttle, remove_throttle))
+}
+
+/// How fast replicas that move may be copied.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Rate {
+    /// The most that each broker copies a second of what it gets.
+    bytes_per_second: u64,
+}
+
+/// The partitions of that page, and where the next one begins.
+pub(super) fn page<'i>(
+    image: &'i MetadataImage,
+    query: &PageQuery,
+) -> Result<(Vec<Moving<'i>>, Option<String>), Problem> {
+    query.cut(moving(image), |(topic, number, _)| PartitionKey::new(topic, *number))
+}
+
+/// List the partitions whose replicas move now, and how many bytes of each are copied
+#[utoipa::path(
+    get,
+    path = "/admin/v1/reassignments",
+    params(PageQuery),
+    responses((status = 200, body = MovePage))
+)]
+async fn list_moves(
+    caller: Caller,
+    query: Result<Query<PageQuery>, QueryRejection>,
+) -> Result<Json<MovePage>, Problem> {
+    let Query(query) = query?;
+    let image = caller.image();
+    let (page, next) = page(&image, &query)?;
+    let sizes = Sizes::of(caller.kafka(), &page).await;
+    let shown = |moving: Moving<'_>| {
+        let (copied_bytes, total_bytes) = sizes.copied(moving).unzip();
+        Move { copied_bytes, total_bytes, ..Move::under_way(moving) }
+    };
+    let moves = page.into_iter().map(shown).collect();
+    Ok(Json(MovePage { moves, next, bytes_per_second: throttle::rate(&image) }))
+}
+
+/// Move replicas by a plan, or even them and preferred leaders out over the brokers, new ones included; tells what moves for it
+#[utoipa::path(
+    post,
+    path = "/admin/v1/reassignments",
+    request_body = MovesToBegin,
+    responses((status = 200, body = Moves))
+)]
+async fn begin_moves(
+    caller: Caller,
+    query: RawQuery,
+    headers: HeaderMap,
+    body: Result<Json<Box<RawValue>>, JsonRejection>,
+) -> Result<Json<Moves>, Problem> {
+    refuse_query(query)?;
+    let Json(body) = body?;
+    let request =
+        MovesToBegin::parse(body.get(), headers.get(header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()))?;
+    let image = caller.image();
+    let (request, planned) = plan_blocking(&image, request, MovesToBegin::plan).await?;
+    request.check_log_dirs(caller.kafka()).await?;
+    let MovesToBegin { dry_run, bytes_per_second, partitions, .. } = request;
+    Execution { dry_run, bytes_per_second, is_whole: partitions.is_some() }.run(caller, image, planned).await
+}
+
+/// Raise the replication factor of all topics, or raise or lower that of the named topics
+#[utoipa::path(
+    post,
+    path = "/admin/v1/reassignments/replication-factor",
+    request_body = ReplicationFactorChange,
+    responses((status = 200, body = Moves))
+)]
+async fn change_replication_factor(
+    caller: Caller,
+    query: RawQuery,
+    body: Result<Json<ReplicationFactorChange>, JsonRejection>,
+) -> Result<Json<Moves>, Problem> {
+    refuse_query(query)?;
+    let Json(request) = body?;
+    let image = caller.image();
+    let (request, planned) = plan_blocking(&image, request, ReplicationFactorChange::plan).await?;
+    let ReplicationFactorChange { dry_run, bytes_per_second, .. } = request;
+    Execution { dry_run, bytes_per_second, is_whole: false }.run(caller, image, planned).await
+}
+
+/// Plans on a blocking thread: a large plan must not delay heartbeats.
+async fn plan_blocking<R: Send + 'static>(
+    image: &Arc<MetadataImage>,
+    request: R,
+    plan: fn(&R, &MetadataImage) -> Result<Vec<PartitionReassignment>, Problem>,
+) -> Result<(R, Vec<PartitionReassignment>), Problem> {
+    let image = image.clone();
+    let planning = tokio::task::spawn_blocking(move || plan(&request, &image).map(|planned| (request, planned)));
+    planning.await.map_err(|error| interrupted(&error))?
+}
+
+/// How a plan is carried out.
+struct Execution {
+    dry_run: bool,
+    bytes_per_second: Option<u64>,
+    /// Whether a refused partition cancels the others.
+    is_whole: bool,
+}
+
+impl Execution {
+    async fn run(
+        self,
+        caller: Caller,
+        image: Arc<MetadataImage>,
+        planned: Vec<PartitionReassignment>,
+    ) -> Result<Json<Moves>, Problem> {
+        let moves: Vec<Move> = planned.iter().map(|planned| Move::planned(&image, planned)).collect();
+        let throttle = throttled(&image, &moves, self.bytes_per_second)?;
+        if !self.dry_run {
+            let begun =
+                tokio::spawn(async move { begin(caller.kafka(), &image, &planned, &throttle, self.is_whole).await });
+            begun.await.map_err(|error| interrupted(&error))??;
+        }
+        Ok(Json(Moves { moves }))
+    }
+}
+
+fn interrupted(error: &tokio::task::JoinError) -> Problem {
+    Problem::unavailable(format!("it was interrupted: {error}"))
+}
+
+/// Copy replicas that move already at another rate
+#[utoipa::path(
+    post,
+    path = "/admin/v1/reassignments/throttle",
+    request_body = Rate,
+    responses((status = 204, description = "They are copied at that rate"))
+)]
+async fn change_throttle(caller: Caller, body: Result<Json<Rate>, JsonRejection>) -> Result<StatusCode, Problem> {
+    let Json(Rate { bytes_per_second }) = body?;
+    let image = caller.image();
+    let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
+    throttled(&image, &[], Some(bytes_per_second))?;
+    if moves.is_empty() {
+        let why = "no replica moves: the rate is given together with what is to move";
+        return Err(Problem::conflict(why).kafka(ErrorCode::NoReassignmentInProgress));
+    }
+    // As a whole, also if whoever asks goes away.
+    let changed = tokio::spawn(async move {
+        throttle::set(caller.kafka(), &throttle::change(&image, &moves, bytes_per_second)).await
+    });
+    changed.await.map_err(|error| interrupted(&error))??;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Let replicas that move be copied as fast as can be
+///
+/// Takes `follower.replication.throttled.rate` from all brokers, and `follower.replication.throttled.replicas` from all topics, whoever set them.
+#[utoipa::path(
+    delete,
+    path = "/admin/v1/reassignments/throttle",
+    responses((status = 204, description = "There is no throttle"))
+)]
+async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
+    throttle::set(caller.kafka(), &throttle::none(&caller.image())).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Leave all replicas where they were before they began to move; tells which did
+#[utoipa::path(delete, path = "/admin/v1/reassignments", responses((status = 200, body = Moves)))]
+async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Problem> {
+    refuse_query(query)?;
+    let image = caller.image();
+    let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
+    let partition = |m: &Move| TopicPartition { topic: m.topic.as_str().into(), partition: m.partition };
+    if !moves.is_empty() {
+        cancel(caller.kafka(), moves.iter().map(partition)).await?;
+        known_here(caller.kafka()).await?;
+    }
+    Ok(Json(Moves { moves }))
+}

@@ -1,0 +1,171 @@
+use super::super::scenario::Scenario;
+use super::super::tests::{Fake, ask_of, get_of, post_of};
+use super::requests::MovesToBegin;
+use super::responses::Moving;
+use crate::admin::pages::PageQuery;
+use rookery_raft::controller::{AlterPartitionReassignmentsRequest as Alter, ControllerRequest, PartitionReassignment};
+use rookery_raft::ids::{NodeId, TopicPartition};
+use serde_json::{Value, json};
+
+fn fake(scenario: &Scenario) -> Fake {
+    Fake { image: scenario.image.clone(), ..Fake::default() }
+}
+
+fn body(answer: &str) -> Value {
+    serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
+}
+
+/// The replicas of partition 0 begin to move.
+pub(super) fn move_to(scenario: &mut Scenario, topic: &str, replicas: &[i32]) {
+    let partition = TopicPartition { topic: topic.into(), partition: 0 };
+    let replicas = Some(replicas.iter().copied().map(NodeId).collect());
+    let partitions = vec![PartitionReassignment { partition, replicas }];
+    let alter = Alter { partitions, allow_replication_factor_change: true };
+    scenario.ask(ControllerRequest::AlterPartitionReassignments(alter));
+}
+
+#[tokio::test]
+async fn what_would_move_is_told_before_it_does() {
+    let mut scenario = Scenario::with_brokers(3);
+    (0..4).for_each(|n| scenario.create(&format!("t{n}"), &[1, 2]));
+    let json = "content-type: application/json\r\n";
+    let answer = ask_of(fake(&scenario), &post_of("/admin/v1/reassignments", json, r#"{"dry_run":true}"#)).await;
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let moves = body(&answer);
+    let moves = moves["moves"].as_array().unwrap();
+    assert!(!moves.is_empty() && moves.iter().any(|m| m["adding"] == json!([3])), "{answer}");
+    let plan =
+        r#"{"dry_run":true,"bytes_per_second":1000,"partitions":[{"topic":"t1","partition":0,"replicas":[3,1]}]}"#;
+    let answer = ask_of(fake(&scenario), &post_of("/admin/v1/reassignments", json, plan)).await;
+    let planned = json!([{"topic": "t1", "partition": 0, "to": [3, 1], "adding": [3], "in_sync": [], "removing": [2]}]);
+    assert_eq!(body(&answer)["moves"], planned);
+    let answer = ask_of(fake(&scenario), &get_of("/admin/v1/reassignments")).await;
+    assert_eq!(body(&answer), json!({"moves": [], "next": null, "bytes_per_second": null}), "nothing has begun");
+}
+
+#[tokio::test]
+async fn a_plan_is_refused_by_the_name_of_what_is_wrong_before_anything_moves() {
+    let mut scenario = Scenario::with_brokers(3);
+    ["t", "u"].iter().for_each(|topic| scenario.create(topic, &[1, 2]));
+    move_to(&mut scenario, "u", &[3, 1]);
+    let one = |topic: &str, partition: i32, replicas: &[i32]| json!({ "topic": topic, "partition": partition, "replicas": replicas });
+    let good = one("t", 0, &[2, 3]);
+    for (partitions, status, kafka_error, part) in [
+        (json!([good, one("nothing", 0, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "no topic `nothing`"),
+        (json!([good, one("t", 1, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "none is 1"),
+        (json!([one("t", 0, &[1, 9])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 9 is not registered"),
+        (json!([one("t", 0, &[1, 1])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 1 is named twice"),
+        (json!([one("t", 0, &[])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: a partition needs a replica"),
+        (json!([good, good]), 400, "INVALID_REQUEST", "t-0 is named twice"),
+        (json!([good, one("u", 0, &[1, 2])]), 409, "REASSIGNMENT_IN_PROGRESS", "u-0 moves already"),
+    ] {
+        let plan = json!({ "partitions": partitions }).to_string();
+        let request = post_of("/admin/v1/reassignments", "content-type: application/json\r\n", &plan);
+        let problem = body(&ask_of(fake(&scenario), &request).await);
+        assert_eq!((&problem["status"], &problem["kafka_error"]), (&json!(status), &json!(kafka_error)), "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(part), "{problem}");
+    }
+}
+
+async fn post(scenario: &Scenario, suffix: &str, request: &Value) -> Value {
+    let path = format!("/admin/v1/reassignments{suffix}");
+    let request = post_of(&path, "content-type: application/json\r\n", &request.to_string());
+    body(&ask_of(fake(scenario), &request).await)
+}
+
+#[test]
+fn only_the_released_command_line_may_balance_with_null_partitions() {
+    let released = r#"{"bytes_per_second": 7, "dry_run": true, "partitions": null}"#;
+    let request = MovesToBegin::parse(released, b"ureq/3.1.0").unwrap();
+    assert!(request.partitions.is_none() && request.dry_run && request.bytes_per_second == Some(7));
+    assert!(MovesToBegin::parse(released, b"Go-http-client/1.1").is_err());
+    assert!(MovesToBegin::parse(r#"{"partitions": null}"#, b"ureq/3.1.0").is_err());
+}
+
+#[tokio::test]
+async fn a_malformed_request_never_selects_the_whole_cluster() {
+    let mut scenario = Scenario::with_brokers(3);
+    ["t", "u"].iter().for_each(|topic| scenario.create(topic, &[1]));
+    let factor = "/replication-factor";
+    let short = json!({ "topic": "t", "partition": 0, "replicas": [1, 2], "log_dirs": ["any"] });
+    for (suffix, request, status, part) in [
+        ("", json!({ "partitions": null }), 422, "partitions: invalid type: null"),
+        ("", json!({ "partition": [] }), 422, "unknown field `partition`"),
+        ("", json!([]), 422, "invalid"),
+        ("", json!(null), 422, "null"),
+        ("", json!({ "version": 1 }), 400, "partitions: missing"),
+        ("", json!({ "version": 2, "partitions": [] }), 400, "version 1, not 2"),
+        ("", json!({ "partitions": [short] }), 400, "t-0: 2 replicas, but 1 log_dirs"),
+        ("?dry_run=true", json!({}), 400, "no query parameters"),
+        (factor, json!({ "replication_factor": 3, "topics": null }), 422, "topics: invalid type: null"),
+        (factor, json!({ "replication_factor": 3, "topic": "t" }), 422, "unknown field `topic`"),
+        (factor, json!({ "replication_factor": 3, "topics": ["x"] }), 404, "no topic `x`"),
+        (factor, json!({ "replication_factor": 0 }), 400, "at least 1"),
+        (factor, json!({ "replication_factor": 4 }), 409, "t-0 cannot have 4 replicas"),
+    ] {
+        let problem = post(&scenario, suffix, &request).await;
+        assert_eq!(problem["status"], status, "{request}: {problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(part), "{request}: {problem}");
+    }
+    let nothing = json!({ "moves": [] });
+    assert_eq!(post(&scenario, "", &json!({ "partitions": [] })).await, nothing);
+    assert_eq!(post(&scenario, factor, &json!({ "replication_factor": 3, "topics": [] })).await, nothing);
+}
+
+#[tokio::test]
+async fn a_replication_factor_lowers_only_named_topics_and_replaces_no_reassignment() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("one", &[1]);
+    scenario.create("three", &[1, 2, 3]);
+    scenario.create("growing", &[1]);
+    move_to(&mut scenario, "growing", &[1, 2]);
+    let change = async |mut request: Value| {
+        request["dry_run"] = json!(true);
+        post(&scenario, "/replication-factor", &request).await
+    };
+    let targets = |response: Value| -> Value {
+        response["moves"].as_array().unwrap().iter().map(|m| json!([m["topic"], m["to"]])).collect()
+    };
+    assert_eq!(targets(change(json!({ "replication_factor": 2 })).await), json!([["one", [1, 3]]]));
+    let named = change(json!({ "replication_factor": 2, "topics": ["three"] })).await;
+    assert_eq!(targets(named), json!([["three", [1, 3]]]));
+    assert_eq!(change(json!({ "replication_factor": 3 })).await["kafka_error"], "REASSIGNMENT_IN_PROGRESS");
+}
+
+#[test]
+fn a_page_goes_on_behind_the_last_one_also_if_that_has_arrived() {
+    let mut scenario = Scenario::with_brokers(3);
+    ["a", "b", "c", "d"].iter().for_each(|topic| scenario.create(topic, &[1, 2]));
+    ["a", "c", "d"].iter().for_each(|topic| move_to(&mut scenario, topic, &[3, 1]));
+    let page = |after: Option<&str>, limit: usize| {
+        let query = PageQuery { after: after.map(str::to_owned), limit: Some(limit) };
+        let names = |page: Vec<Moving<'_>>| page.iter().map(|(topic, ..)| *topic).collect::<String>();
+        super::routes::page(&scenario.image, &query).map(|(page, next)| (names(page), next))
+    };
+    let next = |key: &str| Some(key.to_owned());
+    assert_eq!(page(None, 2), Ok(("ac".to_owned(), next("c:0"))));
+    assert_eq!(page(Some("c:0"), 2), Ok(("d".to_owned(), None)));
+    assert_eq!(page(Some("b:0"), 1), Ok(("c".to_owned(), next("c:0"))), "b does not move any more");
+    assert!([page(Some("c"), 1), page(None, 0)].iter().all(Result::is_err));
+}
+
+#[tokio::test]
+async fn a_broker_that_is_needed_or_serves_is_not_removed() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1, 2]);
+    let json = "content-type: application/json\r\n";
+    for (request, status, part) in [
+        (post_of("/admin/v1/brokers/9/drain", json, "{}"), 404, "broker 9 is not registered"),
+        (post_of("/admin/v1/brokers/x/drain", json, "{}"), 400, "`x`"),
+        (post_of("/admin/v1/reassignments", json, r#"{"dry":true}"#), 422, "dry"),
+        (post_of("/admin/v1/reassignments", json, r#"{"bytes_per_second":0}"#), 400, "bytes_per_second"),
+        (post_of("/admin/v1/reassignments/throttle", json, r#"{"bytes_per_second":0}"#), 400, "bytes_per_second"),
+        (post_of("/admin/v1/reassignments/throttle", json, r#"{"bytes_per_second":9}"#), 409, "no replica moves"),
+        (get_of("/admin/v1/reassignments?limit=0"), 400, "limit is from 1 to 10000, not 0"),
+        (get_of("/admin/v1/brokers/1").replacen("GET", "DELETE", 1), 409, "1 replicas: drain it first"),
+        (get_of("/admin/v1/brokers/3").replacen("GET", "DELETE", 1), 409, "broker 3 serves"),
+    ] {
+        let answer = ask_of(fake(&scenario), &request).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{request}\n{answer}");
+    }
+}
