@@ -19,6 +19,7 @@
 //! | 3 | [`coordinator`] | groups on `__consumer_offsets`, and the runtime that later coordinators share |
 //! | 3 | [`broker`] | registration, heartbeats, the way to the controller, the failure watch, who has just gone |
 //! | 2 | [`replica`] | leaders, followers, ISR, high watermarks, long poll |
+//! | 2 | `reassignment` | executes reassignment plans: throttle, start, rollback, cancel |
 //! | 2 | [`gossip`] | SWIM: who seems to be there |
 //! | 1 | [`storage`] | partition logs: logic over a disk trait, RocksDB and a memory twin below it |
 //! | 1 | [`peer`] | connections between nodes |
@@ -62,6 +63,7 @@ pub mod net;
 pub mod peer;
 mod planted;
 pub mod principal;
+mod reassignment;
 pub mod replica;
 #[cfg(test)]
 mod scenario;

@@ -3,13 +3,12 @@
 //! A drain first cordons the broker (`cordoned.log.dirs`, KIP-1066), so that it gets no new
 //! replicas while the others leave. Every step is safe to repeat.
 
-use super::executor::{begin, throttled};
-use super::requests::refuse_query;
-use super::responses::Move;
+use super::requests::{rate, refuse_query};
 use crate::admin::kafka::Kafka;
 use crate::admin::named::number;
 use crate::admin::{Api, Caller, Problem};
 use crate::client::{ClientError, check, configs};
+use crate::reassignment::{Executor, OnFailure};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, RawQuery};
@@ -68,8 +67,7 @@ async fn drain_broker(
 ) -> Result<Json<Drain>, Problem> {
     refuse_query(query)?;
     let Json(asked) = body?;
-    // A rate that is wrong shows before anything is changed.
-    throttled(&caller.image(), &[], asked.bytes_per_second)?;
+    let rate = asked.bytes_per_second.map(rate).transpose()?;
     let image = caller.image();
     let broker = broker(&image, &id?)?;
     let id = broker.id();
@@ -83,10 +81,9 @@ async fn drain_broker(
     }
     let image = caller.image();
     let planned = planned(&image)?;
-    let moves: Vec<Move> = planned.iter().map(|planned| Move::planned(&image, planned)).collect();
-    let throttle = throttled(&image, &moves, asked.bytes_per_second)?;
-    begin(caller.kafka(), &image, &planned, &throttle, false).await?;
-    Ok(Json(Drain { broker_id: id.0, replicas: replicas_on(&image, id), begun: planned.len() }))
+    let drain = Drain { broker_id: id.0, replicas: replicas_on(&image, id), begun: planned.len() };
+    Executor::new(caller.kafka()).start(image, planned, rate, OnFailure::KeepStarted).await?;
+    Ok(Json(drain))
 }
 
 /// Give a broker new partitions again, after it was drained

@@ -1,7 +1,7 @@
 //! How far the copies are that a move makes: what new replicas have of their leaders' bytes, as each broker tells it (DescribeLogDirs).
 
 use super::super::kafka::Kafka;
-use super::responses::Moving;
+use crate::reassignment::Moving;
 use futures_util::future::join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::DescribeLogDirsRequest;
@@ -55,8 +55,9 @@ impl Sizes {
 #[cfg(test)]
 mod tests {
     use super::super::super::scenario::Scenario;
-    use super::super::{responses::moving, tests::move_to};
+    use super::super::tests::move_to;
     use super::*;
+    use crate::reassignment::moving;
 
     #[test]
     fn new_replicas_are_measured_by_their_leader() {

@@ -1,22 +1,32 @@
-//! Replicas that move between brokers, and brokers that are emptied before they leave.
+//! The HTTP routes for partition reassignments and for brokers that leave.
 //!
-//! Where they should go is [`reassignment_plan`]'s to say, or that of who asks; here are the steps, each asked of a broker as any Kafka client asks it. A
-//! broker that is drained is cordoned first (`cordoned.log.dirs`, KIP-1066), so that nothing new comes while the old goes. Every step can be done again:
-//! what is done already stays so. Which replicas move stands in the metadata, so any node tells it, and they go on whoever asked for it.
+//! A route turns its request into a plan and passes it to the [`Executor`], which acts through the
+//! caller's Kafka client. Running reassignments are in the metadata, so any node lists them, and
+//! they continue after the caller disconnects.
 //!
-//! A plan of one's own ([`MovesToBegin::partitions`]) begins as a whole or not at all. What is wrong with it is found before anything is changed; if the
-//! cluster has changed meanwhile and refuses a part, the others are cancelled (but for what only gives replicas up, which is done at once). A rate
-//! ([`throttle`]) stays until somebody takes it away, as in Kafka. It goes on if whoever asked for it goes away in the middle.
+//! A plan that the caller supplies is validated before anything changes, and is rolled back if the
+//! controller still refuses a part. A computed plan (balance, replication factor, drain) keeps what
+//! has started: repeating the request does the rest.
+//!
+//! | file | job |
+//! |---|---|
+//! | `routes` | list, start, throttle and cancel reassignments |
+//! | `brokers` | drain, restore and unregister a broker |
+//! | `requests` | request bodies, their validation and their plans |
+//! | `responses` | response bodies, and the status of each executor error |
+//! | `copies` | the bytes that new replicas have copied |
+//! | `cluster_admin` | the executor's requests in Kafka's protocol |
+//!
+//! [`Executor`]: crate::reassignment::Executor
 
 mod brokers;
+mod cluster_admin;
 mod copies;
-mod executor;
 mod requests;
 mod responses;
 mod routes;
 #[cfg(test)]
 mod tests;
-mod throttle;
 
 #[cfg(feature = "rocksdb")]
 pub(crate) use requests::PartitionToMove;

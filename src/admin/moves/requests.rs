@@ -16,7 +16,7 @@ use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::Path;
 use utoipa::ToSchema;
 
@@ -85,6 +85,12 @@ pub(super) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
         Some(query) => Err(Problem::bad_request(format!("this request takes no query parameters: `{query}`"))),
         None => Ok(()),
     }
+}
+
+/// Validates the `bytes_per_second` of a request.
+pub(super) fn rate(bytes_per_second: u64) -> Result<NonZeroU64, Problem> {
+    NonZeroU64::new(bytes_per_second)
+        .ok_or_else(|| Problem::bad_request("bytes_per_second: at 0 nothing would ever arrive"))
 }
 
 fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {

@@ -1,13 +1,11 @@
-//! Reassignments as the HTTP API shows them.
+//! Reassignments and the executor's errors, as the HTTP API shows them.
 
-use rookery_raft::controller::PartitionReassignment;
+use crate::admin::Problem;
+use crate::reassignment::{ExecutionError, Moving, ReplicaChange};
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
-use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use serde::Serialize;
 use utoipa::ToSchema;
-
-/// A topic's name, a partition's number, and where its replicas are while they move.
-pub(super) type Moving<'i> = (&'i str, i32, &'i PartitionRegistration);
 
 /// A partition whose replicas move.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -49,43 +47,42 @@ pub(super) struct Moves {
 }
 
 impl Move {
-    pub(super) fn under_way((topic, partition, p): Moving<'_>) -> Self {
-        let ids =
-            |list: &[NodeId], keep: &dyn Fn(&NodeId) -> bool| list.iter().filter(|r| keep(r)).map(|r| r.0).collect();
-        Self {
-            topic: topic.to_owned(),
-            partition,
-            to: ids(&p.target(), &|_| true),
-            adding: ids(&p.adding, &|_| true),
-            in_sync: ids(&p.adding, &|r| p.isr.contains(r)),
-            removing: ids(&p.removing, &|_| true),
-            copied_bytes: None,
-            total_bytes: None,
-        }
+    pub(super) fn under_way(moving: Moving<'_>) -> Self {
+        let (_, _, state) = moving;
+        let in_sync = state.adding.iter().filter(|r| state.isr.contains(r)).map(|r| r.0).collect();
+        Self { in_sync, ..ReplicaChange::running(moving).into() }
     }
+}
 
-    pub(super) fn planned(image: &MetadataImage, planned: &PartitionReassignment) -> Self {
-        let (topic, partition) = (&planned.partition.topic, planned.partition.partition);
-        let to = planned.replicas.as_deref().unwrap_or_default();
-        let known = image.topics.by_name(topic).and_then(|topic| topic.partition(partition));
-        let before = known.map_or(&[][..], |p| &p.replicas);
-        let without = |all: &[NodeId], some: &[NodeId]| all.iter().filter(|r| !some.contains(r)).map(|r| r.0).collect();
+impl From<ReplicaChange> for Move {
+    fn from(change: ReplicaChange) -> Self {
+        let ids = |brokers: &[NodeId]| brokers.iter().map(|broker| broker.0).collect();
         Self {
-            topic: topic.to_string(),
-            partition,
-            to: to.iter().map(|r| r.0).collect(),
-            adding: without(to, before),
+            topic: change.partition.topic.to_string(),
+            partition: change.partition.partition,
+            to: ids(&change.target),
+            adding: ids(&change.adding),
             in_sync: Vec::new(),
-            removing: without(before, to),
+            removing: ids(&change.removing),
             copied_bytes: None,
             total_bytes: None,
         }
     }
 }
 
-/// Every partition whose replicas move, in the order of names and numbers.
-pub(super) fn moving(image: &MetadataImage) -> impl Iterator<Item = Moving<'_>> {
-    image.topics.iter_by_name().flat_map(|topic| {
-        topic.iter().filter(|(_, p)| p.is_reassigning()).map(move |(number, p)| (&*topic.name, number, &**p))
-    })
+impl From<ExecutionError> for Problem {
+    fn from(error: ExecutionError) -> Self {
+        use ExecutionError as E;
+        let detail = error.to_string();
+        match error {
+            E::Request(error) => error.into(),
+            E::Refused { error, .. } => match error.kafka() {
+                Some(code) => Self::conflict(detail).kafka(code),
+                None => Self::conflict(detail),
+            },
+            E::NoneInProgress => Self::conflict(detail).kafka(ErrorCode::NoReassignmentInProgress),
+            E::NotThrottled(_) | E::NotRolledBack { .. } | E::ThrottleLeft { .. } => Self::conflict(detail),
+            E::MetadataLags | E::Interrupted(_) => Self::unavailable(detail),
+        }
+    }
 }

@@ -1,17 +1,15 @@
 //! The routes under `/admin/v1/reassignments`.
 
 use super::copies::Sizes;
-use super::executor::{begin, cancel, known_here, throttled};
-use super::requests::{MovesToBegin, ReplicationFactorChange, refuse_query};
-use super::responses::{Move, MovePage, Moves, Moving, moving};
-use super::throttle;
+use super::requests::{MovesToBegin, ReplicationFactorChange, rate, refuse_query};
+use super::responses::{Move, MovePage, Moves};
 use crate::admin::pages::{PageQuery, PartitionKey};
 use crate::admin::{Api, Caller, Problem};
+use crate::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
-use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::MetadataImage;
@@ -65,7 +63,7 @@ async fn list_moves(
         Move { copied_bytes, total_bytes, ..Move::under_way(moving) }
     };
     let moves = page.into_iter().map(shown).collect();
-    Ok(Json(MovePage { moves, next, bytes_per_second: throttle::rate(&image) }))
+    Ok(Json(MovePage { moves, next, bytes_per_second: throttle_rate(&image) }))
 }
 
 /// Move replicas by a plan, or even them and preferred leaders out over the brokers, new ones included; tells what moves for it
@@ -89,7 +87,8 @@ async fn begin_moves(
     let (request, planned) = plan_blocking(&image, request, MovesToBegin::plan).await?;
     request.check_log_dirs(caller.kafka()).await?;
     let MovesToBegin { dry_run, bytes_per_second, partitions, .. } = request;
-    Execution { dry_run, bytes_per_second, is_whole: partitions.is_some() }.run(caller, image, planned).await
+    let on_failure = if partitions.is_some() { OnFailure::RollBack } else { OnFailure::KeepStarted };
+    start(&caller, image, planned, StartOptions { dry_run, bytes_per_second, on_failure }).await
 }
 
 /// Raise the replication factor of all topics, or raise or lower that of the named topics
@@ -109,7 +108,8 @@ async fn change_replication_factor(
     let image = caller.image();
     let (request, planned) = plan_blocking(&image, request, ReplicationFactorChange::plan).await?;
     let ReplicationFactorChange { dry_run, bytes_per_second, .. } = request;
-    Execution { dry_run, bytes_per_second, is_whole: false }.run(caller, image, planned).await
+    let options = StartOptions { dry_run, bytes_per_second, on_failure: OnFailure::KeepStarted };
+    start(&caller, image, planned, options).await
 }
 
 /// Plans on a blocking thread: a large plan must not delay heartbeats.
@@ -120,37 +120,29 @@ async fn plan_blocking<R: Send + 'static>(
 ) -> Result<(R, Vec<PartitionReassignment>), Problem> {
     let image = image.clone();
     let planning = tokio::task::spawn_blocking(move || plan(&request, &image).map(|planned| (request, planned)));
-    planning.await.map_err(|error| interrupted(&error))?
+    planning.await.map_err(ExecutionError::Interrupted)?
 }
 
-/// How a plan is carried out.
-struct Execution {
+/// The options of a request that starts a plan.
+struct StartOptions {
     dry_run: bool,
     bytes_per_second: Option<u64>,
-    /// Whether a refused partition cancels the others.
-    is_whole: bool,
+    on_failure: OnFailure,
 }
 
-impl Execution {
-    async fn run(
-        self,
-        caller: Caller,
-        image: Arc<MetadataImage>,
-        planned: Vec<PartitionReassignment>,
-    ) -> Result<Json<Moves>, Problem> {
-        let moves: Vec<Move> = planned.iter().map(|planned| Move::planned(&image, planned)).collect();
-        let throttle = throttled(&image, &moves, self.bytes_per_second)?;
-        if !self.dry_run {
-            let begun =
-                tokio::spawn(async move { begin(caller.kafka(), &image, &planned, &throttle, self.is_whole).await });
-            begun.await.map_err(|error| interrupted(&error))??;
-        }
-        Ok(Json(Moves { moves }))
+/// Starts the plan unless this is a dry run, and responds with it.
+async fn start(
+    caller: &Caller,
+    image: Arc<MetadataImage>,
+    plan: Vec<PartitionReassignment>,
+    options: StartOptions,
+) -> Result<Json<Moves>, Problem> {
+    let rate = options.bytes_per_second.map(rate).transpose()?;
+    let moves = plan.iter().map(|planned| ReplicaChange::planned(&image, planned).into()).collect();
+    if !options.dry_run {
+        Executor::new(caller.kafka()).start(image, plan, rate, options.on_failure).await?;
     }
-}
-
-fn interrupted(error: &tokio::task::JoinError) -> Problem {
-    Problem::unavailable(format!("it was interrupted: {error}"))
+    Ok(Json(Moves { moves }))
 }
 
 /// Copy replicas that move already at another rate
@@ -162,18 +154,7 @@ fn interrupted(error: &tokio::task::JoinError) -> Problem {
 )]
 async fn change_throttle(caller: Caller, body: Result<Json<Rate>, JsonRejection>) -> Result<StatusCode, Problem> {
     let Json(Rate { bytes_per_second }) = body?;
-    let image = caller.image();
-    let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
-    throttled(&image, &[], Some(bytes_per_second))?;
-    if moves.is_empty() {
-        let why = "no replica moves: the rate is given together with what is to move";
-        return Err(Problem::conflict(why).kafka(ErrorCode::NoReassignmentInProgress));
-    }
-    // As a whole, also if whoever asks goes away.
-    let changed = tokio::spawn(async move {
-        throttle::set(caller.kafka(), &throttle::change(&image, &moves, bytes_per_second)).await
-    });
-    changed.await.map_err(|error| interrupted(&error))??;
+    Executor::new(caller.kafka()).change_throttle(&caller.image(), rate(bytes_per_second)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -186,7 +167,7 @@ async fn change_throttle(caller: Caller, body: Result<Json<Rate>, JsonRejection>
     responses((status = 204, description = "There is no throttle"))
 )]
 async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
-    throttle::set(caller.kafka(), &throttle::none(&caller.image())).await?;
+    Executor::new(caller.kafka()).remove_throttle(&caller.image()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -197,9 +178,6 @@ async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Pr
     let image = caller.image();
     let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
     let partition = |m: &Move| TopicPartition { topic: m.topic.as_str().into(), partition: m.partition };
-    if !moves.is_empty() {
-        cancel(caller.kafka(), moves.iter().map(partition)).await?;
-        known_here(caller.kafka()).await?;
-    }
+    Executor::new(caller.kafka()).cancel(moves.iter().map(partition).collect()).await?;
     Ok(Json(Moves { moves }))
 }

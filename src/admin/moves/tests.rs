@@ -1,8 +1,13 @@
+//! The reassignment routes, up to the point where they change the cluster.
+
 use super::super::scenario::Scenario;
 use super::super::tests::{Fake, ask_of, get_of, post_of};
 use super::requests::MovesToBegin;
-use super::responses::Moving;
+use crate::admin::Problem;
 use crate::admin::pages::PageQuery;
+use crate::client::check;
+use crate::reassignment::{ExecutionError, Moving};
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::{AlterPartitionReassignmentsRequest as Alter, ControllerRequest, PartitionReassignment};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use serde_json::{Value, json};
@@ -167,5 +172,26 @@ async fn a_broker_that_is_needed_or_serves_is_not_removed() {
     ] {
         let answer = ask_of(fake(&scenario), &request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{request}\n{answer}");
+    }
+}
+
+#[test]
+fn execution_errors_have_their_http_status_and_kafka_error() {
+    use ExecutionError as E;
+    let error = || check(ErrorCode::NotController.code(), None).unwrap_err();
+    let cause = || Box::new(E::Request(error()));
+    let partition = TopicPartition { topic: "t".into(), partition: 0 };
+    for (failure, status, kafka_error) in [
+        (E::Request(error()), 503, Some("NOT_CONTROLLER")),
+        (E::Refused { partition, error: error(), others: 0 }, 409, Some("NOT_CONTROLLER")),
+        (E::NotThrottled(error()), 409, None),
+        (E::NotRolledBack { cause: cause(), error: cause() }, 409, None),
+        (E::ThrottleLeft { cause: cause(), error: error() }, 409, None),
+        (E::NoneInProgress, 409, Some("NO_REASSIGNMENT_IN_PROGRESS")),
+        (E::MetadataLags, 503, None),
+    ] {
+        let detail = failure.to_string();
+        let problem = Problem::from(failure);
+        assert_eq!((problem.status, problem.kafka_error, problem.detail), (status, kafka_error, detail));
     }
 }

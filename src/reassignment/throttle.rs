@@ -1,17 +1,16 @@
-//! How fast replicas that move are copied: the configs that Kafka's `kafka-reassign-partitions --throttle` sets too, and takes away with `--verify`.
+//! Computes the config changes of a replication throttle, as `kafka-reassign-partitions` makes them
+//! with `--throttle` and removes them with `--verify`.
 //!
-//! The rate is a config of each broker that gets replicas; which replicas it holds for is one of their topics. Only the followers' configs are set, as
-//! those of leaders have no effect here. Internal topics are not throttled, because older brokers
-//! refuse changes to their configs.
+//! The rate is a config of each receiving broker; the list of throttled replicas is a topic config.
+//! Only the follower configs are set, because the leader configs have no effect here. Internal
+//! topics are not throttled, because older brokers refuse changes to their configs.
 //!
-//! A topic's list gets the replicas of a plan, and loses them if the plan comes to nothing: what another plan puts there meanwhile stays.
+//! A plan appends its replicas to a topic's list and a rollback subtracts them, so the entries of a
+//! concurrent plan stay.
 
-use super::super::kafka::Kafka;
-use super::responses::Move;
+use super::replica_change::ReplicaChange;
 use crate::client::configs::{self, Change};
-use crate::client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
-use rookery_protocol::messages::IncrementalAlterConfigsRequest;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
@@ -19,8 +18,6 @@ use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLE
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Topics in one request to a broker.
-const TOPICS_PER_REQUEST: usize = 1_000;
 /// The longest list that is kept as one; the metadata log takes no value above 64 KiB.
 const LIST_BYTES_MAX: usize = 60_000;
 /// Stands for all replicas of a topic; those in sync are never throttled.
@@ -30,14 +27,14 @@ const ALL: &str = "*";
 pub(super) type Throttle = BTreeMap<ConfigResource, Change>;
 
 /// Lets each broker that gets replicas by these moves copy them at no more than this rate.
-pub(super) fn limit(image: &MetadataImage, moves: &[Move], bytes_per_second: u64) -> Throttle {
+pub(super) fn limit(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_second: u64) -> Throttle {
     let mut throttle = Throttle::new();
     let mut replicas: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for m in moves {
         for broker in &m.adding {
             let rate = Change::Set(SmolStr::new(bytes_per_second.to_string()));
-            throttle.insert(ConfigResource::broker(NodeId(*broker)), rate);
-            replicas.entry(&m.topic).or_default().insert(format!("{}:{broker}", m.partition));
+            throttle.insert(ConfigResource::broker(*broker), rate);
+            replicas.entry(&m.partition.topic).or_default().insert(format!("{}:{broker}", m.partition.partition));
         }
     }
     for (topic, mut arriving) in replicas.into_iter().filter(|(topic, _)| !is_internal(topic)) {
@@ -58,7 +55,7 @@ pub(super) fn limit(image: &MetadataImage, moves: &[Move], bytes_per_second: u64
 
 /// Another rate for what moves already. Brokers that have copied their part and still have the old one get it too: there is one rate to be told. Those that
 /// are gone copy nothing, and cannot change their configs.
-pub(super) fn change(image: &MetadataImage, moves: &[Move], bytes_per_second: u64) -> Throttle {
+pub(super) fn change(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_second: u64) -> Throttle {
     let mut throttle = limit(image, moves, bytes_per_second);
     let had = image.cluster.brokers().map(|b| ConfigResource::broker(b.id())).filter(|b| value(image, b).is_some());
     let rate = Change::Set(SmolStr::new(bytes_per_second.to_string()));
@@ -96,36 +93,13 @@ pub(super) fn undo(image: &MetadataImage, throttle: &Throttle) -> Throttle {
 }
 
 /// The lowest rate that a broker has, in bytes a second. One that is gone cannot give its own up, and copies nothing.
-pub(super) fn rate(image: &MetadataImage) -> Option<u64> {
+pub fn rate(image: &MetadataImage) -> Option<u64> {
     let of = |id: NodeId| value(image, &ConfigResource::broker(id))?.trim().parse::<u64>().ok();
     image.cluster.brokers().filter(|broker| !broker.fenced).filter_map(|broker| of(broker.id())).min()
 }
 
-/// Sets all of these configs, and fails with the first that is refused; the others are set.
-pub(super) async fn set(kafka: &Kafka, throttle: &Throttle) -> Result<(), ClientError> {
-    let (brokers, topics): (Vec<_>, Vec<_>) =
-        throttle.iter().partition(|(resource, _)| resource.kind == ConfigResourceType::Broker);
-    let mut done = Ok(());
-    // A broker changes its own configs only, and any broker those of topics.
-    for some in brokers.chunks(1).chain(topics.chunks(TOPICS_PER_REQUEST)) {
-        done = done.and(set_some(kafka, some).await);
-    }
-    done
-}
-
-async fn set_some(kafka: &Kafka, some: &[(&ConfigResource, &Change)]) -> Result<(), ClientError> {
-    let mut request = IncrementalAlterConfigsRequest { resources: Vec::new(), validate_only: false };
-    for (resource, change) in some {
-        let change = (SmolStr::new(name(resource)), (*change).clone());
-        request.resources.extend(configs::alter(resource, [change], false).resources);
-    }
-    let owner = some.first().and_then(|(resource, _)| configs::broker_of(resource));
-    let answer = kafka.ask_owner(owner, &request).await?;
-    answer.responses.iter().try_for_each(|resource| check(resource.error_code, resource.error_message.as_ref()))
-}
-
 /// The config that a throttle changes there.
-fn name(resource: &ConfigResource) -> &'static str {
+pub(super) fn name(resource: &ConfigResource) -> &'static str {
     match resource.kind {
         ConfigResourceType::Topic => FOLLOWER_THROTTLED_REPLICAS,
         _ => FOLLOWER_THROTTLED_RATE,
@@ -138,8 +112,9 @@ fn value<'i>(image: &'i MetadataImage, resource: &ConfigResource) -> Option<&'i 
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::scenario::Scenario;
     use super::*;
+    use crate::scenario::Scenario;
+    use rookery_raft::ids::TopicPartition;
     use rookery_raft::record::MetadataRecord;
 
     fn config(resource: &ConfigResource, value: Option<&str>) -> MetadataRecord {
@@ -150,17 +125,9 @@ mod tests {
         }
     }
 
-    fn arriving(partition: i32, broker: i32) -> Move {
-        Move {
-            topic: "t".to_owned(),
-            partition,
-            to: vec![broker],
-            adding: vec![broker],
-            in_sync: Vec::new(),
-            removing: Vec::new(),
-            copied_bytes: None,
-            total_bytes: None,
-        }
+    fn arriving(partition: i32, broker: i32) -> ReplicaChange {
+        let partition = TopicPartition { topic: "t".into(), partition };
+        ReplicaChange { partition, target: vec![NodeId(broker)], adding: vec![NodeId(broker)], removing: Vec::new() }
     }
 
     #[test]
@@ -196,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_list_that_no_config_could_hold_names_all_replicas() {
-        let moves: Vec<Move> = (0..10_000).map(|partition| arriving(partition, 1)).collect();
+        let moves: Vec<_> = (0..10_000).map(|partition| arriving(partition, 1)).collect();
         let throttle = limit(&MetadataImage::empty(), &moves, 1000);
         assert_eq!(throttle[&ConfigResource::topic("t")], Change::Set("*".into()));
     }
