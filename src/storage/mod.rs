@@ -42,8 +42,13 @@ mod checksum;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;
+#[cfg(feature = "rocksdb")]
+mod fs;
+#[cfg(feature = "rocksdb")]
+mod journal;
 pub mod leader_epoch_cache;
 pub mod log_class;
+mod log_config;
 pub mod log_directory;
 pub mod log_store;
 pub mod memory_store;
@@ -61,7 +66,7 @@ pub mod time_index;
 #[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbConfig, RocksDbStore, SyncedCommit};
 #[cfg(feature = "rocksdb")]
-pub(crate) use self::rocksdb::{exit::exit_process, quorum_rebuild};
+pub(crate) use self::rocksdb::{exit_process, quorum_rebuild};
 pub(crate) use blocking::blocking;
 #[cfg(test)]
 pub(crate) use blocking::inline;

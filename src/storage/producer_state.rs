@@ -13,12 +13,20 @@
 //! into the store now and then, so that a start replays a bounded tail of the log and not all of it.
 
 use super::error::AppendError;
-use super::partition_log::AppendOrigin;
 use crate::planted::planted;
 use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_protocol::batch::RecordBatchHeader;
 use std::collections::{BTreeMap, VecDeque};
+
+/// Who made the batches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AppendOrigin {
+    /// A client: producer epochs and sequences are checked.
+    Client,
+    /// A coordinator of ours: epochs are checked, sequences are not.
+    Coordinator,
+}
 
 /// A client has at most this many in flight on one connection.
 pub const BATCHES_IN_FLIGHT: usize = 5;

@@ -4,7 +4,7 @@ use super::super::batch_header::{checked, stamped};
 use super::super::error::{AppendError, StorageError};
 use super::super::leader_epoch_cache::OffsetAndEpoch;
 use super::super::log_store::StoreOp;
-use super::super::producer_state::ChangedProducers;
+use super::super::producer_state::{AppendOrigin, ChangedProducers};
 use super::super::tail_cache::{EvictTail, TailBatch};
 use super::{LogState, PartitionLog};
 use bytes::Bytes;
@@ -12,15 +12,6 @@ use rookery_protocol::batch::{BatchError, RecordBatchHeader, TimestampType};
 use rookery_raft::ids::LeaderEpoch;
 use smallvec::SmallVec;
 use std::sync::{Arc, Weak};
-
-/// Who made the batches.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AppendOrigin {
-    /// A client: producer epochs and sequences are checked.
-    Client,
-    /// A coordinator of ours: epochs are checked, sequences are not.
-    Coordinator,
-}
 
 /// How a leader appends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -63,7 +63,7 @@ mod truncate;
 use super::error::{AppendError, StorageError};
 use super::leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 use super::log_class::LogClass;
-use super::log_directory::LogConfig;
+use super::log_config::LogConfig;
 use super::log_store::{
     Durability, LocalPartitionId, LogStore, StoreGeneration, StoreHealth, StoreOp, StoreWrite, WriteCompletion,
 };
@@ -79,7 +79,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-pub use append::{AppendInfo, AppendOrigin, LeaderAppend};
+pub use super::producer_state::AppendOrigin;
+pub use append::{AppendInfo, LeaderAppend};
 pub use damage::{Damage, RepairError, Scrubbed};
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;

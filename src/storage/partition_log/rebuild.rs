@@ -2,7 +2,7 @@
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
-use super::super::log_directory::LogConfig;
+use super::super::log_config::LogConfig;
 use super::super::log_store::{LocalPartitionId, LogStore, StoredPartition};
 use super::super::partition_meta::{Extent, PartitionMeta};
 use super::super::producer_state::ProducerState;

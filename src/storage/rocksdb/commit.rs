@@ -18,7 +18,6 @@ use super::super::error::StorageError;
 use super::super::log_store::{StoreWrite, WriteCompletion};
 use super::open_mark::OpenMark;
 use super::writer::Writer;
-use ::rocksdb::ErrorKind;
 use metrics::{Counter, Histogram};
 use parking_lot::{Condvar, Mutex};
 use rookery_raft::image::config_def::{DURABILITY_FSYNC, DURABILITY_OS};
@@ -305,15 +304,5 @@ impl Drop for FailOnPanic {
             // Completing what was queued could meet the same broken invariant; its logs learn of it from the store's health.
             self.0.fail(&StorageError::Offline("the commit thread panicked".into()));
         }
-    }
-}
-
-/// What an error of RocksDB means for the store.
-pub fn store_error(error: rocksdb::Error) -> StorageError {
-    let text = error.to_string();
-    match error.kind() {
-        ErrorKind::IOError if text.contains("No space left") => StorageError::DiskFull(text.into()),
-        ErrorKind::Corruption => StorageError::Corrupt(text.into()),
-        _ => StorageError::Offline(text.into()),
     }
 }

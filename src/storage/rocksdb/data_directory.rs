@@ -3,11 +3,12 @@
 //! It also names the parts that the directory has had. A directory whose part is gone has lost what it promised under its id (votes, or
 //! records), which an empty part alone could not tell from a new one.
 
+use crate::storage::fs::{sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The newest layout this version reads and the one it writes. 1 had batches in RocksDB's blob files, and no journal: they are read where they are,
@@ -258,23 +259,6 @@ fn holds_something(path: &Path) -> io::Result<bool> {
         }
     }
     Ok(false)
-}
-
-/// Replaces a file so that a crash leaves the old one or the new one: temp, fsync, rename, fsync the directory.
-pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    let temp = PathBuf::from(name);
-    let mut file = File::create(&temp)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&temp, path)?;
-    sync_parent(path)
-}
-
-/// Makes the creation, renaming or removal of a file durable.
-pub fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().expect("a file lies in a directory"))?.sync_all()
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@
 //! putting the missing file back is a full recovery.
 
 use super::super::error::StorageError;
-use super::commit::store_error;
+use super::database::{Database, family_names};
+use super::errors::{damaged, store_error};
 use super::options;
 use super::wal_scan;
-use super::witness::{damaged, io_error};
-use super::write_batch::{Database, family_names};
+use crate::storage::fs::io_error;
 use ::rocksdb::{ColumnFamilyDescriptor, Options};
 use std::fs;
 use std::io;

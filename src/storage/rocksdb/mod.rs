@@ -69,13 +69,16 @@ mod commit;
 #[cfg(test)]
 mod damage_tests;
 mod data_directory;
-mod delete_pace;
-pub(crate) mod exit;
-mod flush_pace;
+mod database;
+mod errors;
+mod ffi;
 #[cfg(test)]
 mod incomplete_tests;
 mod inspection;
-mod journal;
+#[cfg(test)]
+mod journal_damage_tests;
+#[cfg(test)]
+mod journal_tests;
 mod keys;
 mod open_mark;
 mod options;
@@ -87,12 +90,12 @@ mod store;
 mod sync_mark;
 #[cfg(test)]
 mod tests;
-mod unwrapped;
 mod wal_scan;
 mod witness;
 mod write_batch;
 mod writer;
 
 pub use data_directory::{DataDirectory, DirectoryError};
+pub(crate) use ffi::exit::exit_process;
 pub use quorum_log::{QuorumLog, SyncedCommit};
 pub use store::{OpenError, RocksDbConfig, RocksDbStore};

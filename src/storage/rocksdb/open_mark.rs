@@ -6,7 +6,7 @@
 //!
 //! Where the system does not tell (Linux before 6.8 reuses the ids of mounts), every end without a close counts as the former.
 
-use super::data_directory::{sync_parent, write_durably};
+use crate::storage::fs::{sync_parent, write_durably};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! RocksDB's options. The figures were measured; a change needs a measurement.
 
-use super::flush_pace::FlushPace;
-use super::journal::takes_direct_io;
+use super::ffi::flush_pace::FlushPace;
+use super::ffi::{delete_pace, tables, unwrapped};
+use crate::storage::journal::takes_direct_io;
 use ::rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager};
 use std::path::Path;
 
@@ -33,9 +34,9 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     options.set_max_background_jobs(2);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(4);
-    super::delete_pace::delete_in_pieces(&mut options);
+    delete_pace::delete_in_pieces(&mut options);
     // The store is closed and reopened by us, under a new generation.
-    super::unwrapped::switch_off_automatic_resume(&mut options);
+    unwrapped::switch_off_automatic_resume(&mut options);
     options
 }
 
@@ -45,7 +46,7 @@ pub fn index(path: &Path, pace: &FlushPace) -> Options {
     pace.hold(&mut options);
     // A compaction waits for its pace only when this is full: with the usual MiB it computes for 20 ms on end, while appends wait for a processor.
     options.set_writable_file_max_buffer_size(128 << 10);
-    super::unwrapped::switch_off_flush_at_close(&mut options);
+    unwrapped::switch_off_flush_at_close(&mut options);
     options
 }
 
@@ -59,7 +60,7 @@ pub fn index_family(cache: &Cache) -> Options {
     let mut options = column_family(cache);
     // Never reached.
     options.set_write_buffer_size(1024 * MIB);
-    super::reclaim::install_compaction_filter(&mut options);
+    tables::install_compaction_filter(&mut options);
     options
 }
 

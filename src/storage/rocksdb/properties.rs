@@ -2,7 +2,7 @@
 //!
 //! The thread that keeps a store's mark asks, once in its interval. The one that commits could not tell: it stands still when there is something to tell.
 
-use super::write_batch::{Database, families};
+use super::database::{Database, families};
 use ::rocksdb::AsColumnFamilyRef;
 use std::sync::Weak;
 

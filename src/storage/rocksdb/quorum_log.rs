@@ -12,14 +12,15 @@
 //! that file belongs to the directory's first id. A log opens only under the id it belongs to.
 
 use super::super::error::StorageError;
-use super::commit::store_error;
 use super::data_directory::{DataDirectory, Part};
+use super::database::Database;
+use super::errors::{directory_error, store_error};
 use super::keys::COMMIT;
 use super::sync_mark::{SyncMarkHandle, SyncMarkWriter};
-use super::wal_scan::CommitNumbers;
-use super::witness::{self, Evidence, Witnessed};
-use super::write_batch::Database;
+use super::witness::{Evidence, Witnessed};
 use super::{options, properties};
+use crate::storage::fs::io_error;
+use crate::storage::journal::CommitNumbers;
 use ::rocksdb::{
     ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, ReadOptions, WriteBatch, WriteBufferManager, WriteOptions,
 };
@@ -93,7 +94,7 @@ impl QuorumLog {
         }
         expect_own_log(&path, directory)?;
         let log = Self::open_at(&path, mark_interval, SyncedCommit::default())?;
-        directory.keep_part(Part::MetadataLog).map_err(|error| quorum_error(witness::directory_error(error)))?;
+        directory.keep_part(Part::MetadataLog).map_err(|error| quorum_error(directory_error(error)))?;
         Ok(log)
     }
 
@@ -119,7 +120,7 @@ impl QuorumLog {
         mark_interval: Duration,
         known: SyncedCommit,
     ) -> Result<Self, QuorumStorageError> {
-        let io = |error| quorum_error(witness::io_error(error));
+        let io = |error| quorum_error(io_error(error));
         std::fs::create_dir_all(directory).map_err(io)?;
         let database = directory.join("log");
         let synced_here = known.0.load(Ordering::Acquire);

@@ -32,8 +32,9 @@
 //! `DIR/voters.json`. The file only lets the command refuse a rebuild that could never finish;
 //! safety does not depend on it.
 
-use super::data_directory::{DataDirectory, DirectoryError, PROPERTIES, Part, sync_parent, write_durably};
+use super::data_directory::{DataDirectory, DirectoryError, PROPERTIES, Part};
 use super::quorum_log::{QuorumLog, SyncedCommit, VOTER_ID};
+use crate::storage::fs::{sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::quorum::{Durability, QuorumStorage, QuorumStorageError, Standing};
 use std::collections::BTreeSet;

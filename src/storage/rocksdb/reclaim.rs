@@ -27,23 +27,20 @@
 //! bound, and all nodes begin one when a leader cuts its logs, so it [pauses](Pauses) for appends.
 
 mod damaged_block;
-mod ffi;
 mod illegible;
 mod relocation;
 mod selection;
 mod tables;
 mod walk;
 
-pub use ffi::install_compaction_filter;
-
 use super::super::disk_space::{FileSystemSpace, SpacePressure};
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::commit::CommitQueue;
-use super::journal::{Location, SegmentId};
-use super::witness::io_error;
 use super::writer::{Engine, Writer};
 use super::{keys, properties};
+use crate::storage::fs::io_error;
+use crate::storage::journal::{Location, SegmentId};
 use ::rocksdb::BoundColumnFamily;
 use parking_lot::Mutex;
 use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE};

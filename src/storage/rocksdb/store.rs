@@ -20,18 +20,21 @@ use super::super::log_store::{
     StoredPartition, TableDamage, WriteCompletion,
 };
 use super::super::time_index::TimeIndexEntry;
-use super::commit::{CommitQueue, CommitThread, store_error};
-use super::data_directory::{DataDirectory, DirectoryError, Part, sync_parent, write_durably};
-use super::flush_pace::FlushPace;
-use super::journal::{Location, Segments};
+use super::commit::{CommitQueue, CommitThread};
+use super::data_directory::{DataDirectory, DirectoryError, Part};
+use super::database::{Database, class_family, families, family_names, time_index};
+use super::errors::{damaged, directory_error, store_error};
+use super::ffi::flush_pace::FlushPace;
+use super::ffi::unwrapped;
 use super::keys::{self, META_PREFIX, NEXT_PARTITION, offset_key};
 use super::open_mark::OpenMark;
 use super::reclaim::{DamagedTables, Reclaimer};
 use super::sync_mark::SyncMarkWriter;
-use super::witness::{Evidence, Witnessed, damaged, directory_error, io_error};
-use super::write_batch::{Database, class_family, families, family_names, time_index};
+use super::witness::{Evidence, Witnessed};
 use super::writer::{self, Engine, Writer};
-use super::{inspection, options, properties, unwrapped};
+use super::{inspection, options, properties};
+use crate::storage::fs::{io_error, sync_parent, write_durably};
+use crate::storage::journal::{Location, Segments};
 use ::rocksdb::{
     AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions,
 };

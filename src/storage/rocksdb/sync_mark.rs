@@ -5,7 +5,7 @@
 //! only ever names commits that are on disk already; so what it says is true whenever it gets there. In the same interval the thread asks RocksDB how
 //! it does (`properties`).
 
-use super::data_directory::write_durably;
+use crate::storage::fs::write_durably;
 use parking_lot::{Condvar, Mutex};
 use std::fs::{File, OpenOptions};
 use std::io;

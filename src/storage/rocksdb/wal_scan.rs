@@ -24,6 +24,7 @@
 //! puts the commit numbers under [`COMMIT`](super::keys::COMMIT) in the default column family.
 
 use super::keys::COMMIT;
+use crate::storage::journal::{COMMIT_VALUE, CommitNumbers};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
@@ -42,38 +43,6 @@ const PUT: u8 = 1;
 const BATCH_HEADER: usize = 12;
 /// The beginning of a commit up to its numbers: header, operation, key length, key, value length, value.
 const COMMIT_PREFIX: usize = BATCH_HEADER + 1 + 1 + 1 + 1 + COMMIT_VALUE;
-/// Bytes of the value under `COMMIT`.
-pub const COMMIT_VALUE: usize = 16;
-
-/// What every commit carries.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CommitNumbers {
-    /// Its own number; the first is 1.
-    pub commit: u64,
-    /// The last commit known to be synced when it was made.
-    pub synced: u64,
-}
-
-impl CommitNumbers {
-    /// The value under `COMMIT`.
-    pub fn encode(self) -> [u8; COMMIT_VALUE] {
-        let mut value = [0; COMMIT_VALUE];
-        value[..8].copy_from_slice(&self.commit.to_be_bytes());
-        value[8..].copy_from_slice(&self.synced.to_be_bytes());
-        value
-    }
-
-    /// From the value under `COMMIT`.
-    pub fn decode(value: &[u8]) -> Option<Self> {
-        let value: &[u8; COMMIT_VALUE] = value.try_into().ok()?;
-        let (commit, synced) = value.split_at(8);
-        Some(Self {
-            commit: u64::from_be_bytes(commit.try_into().ok()?),
-            synced: u64::from_be_bytes(synced.try_into().ok()?),
-        })
-    }
-}
-
 /// A place between two commits: how far things have been counted there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {

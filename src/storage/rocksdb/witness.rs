@@ -1,16 +1,16 @@
 //! Opening a database under both witnesses: used by the log store and by the metadata log.
 
 use super::super::error::StorageError;
-use super::commit::store_error;
-use super::data_directory::{DirectoryError, sync_parent};
+use super::database::Database;
+use super::errors::{damaged, store_error};
 use super::inspection;
 use super::keys::COMMIT;
 use super::sync_mark::{Mark, SyncMark};
-use super::wal_scan::{CommitNumbers, Flushed, Position, Wal};
-use super::write_batch::Database;
+use super::wal_scan::{Flushed, Position, Wal};
+use crate::storage::fs::{io_error, sync_parent};
+use crate::storage::journal::CommitNumbers;
 use ::rocksdb::properties;
 use std::fs::{self, File};
-use std::io;
 use std::path::Path;
 
 /// An open database, and what its witnesses said.
@@ -166,30 +166,6 @@ fn flushed(db: &Database) -> Result<Flushed, StorageError> {
     Ok(Flushed { first_file, end })
 }
 
-/// An error of the file system, in the words of this room.
-pub fn io_error(error: io::Error) -> StorageError {
-    if error.kind() == io::ErrorKind::StorageFull {
-        return StorageError::DiskFull(error.to_string().into());
-    }
-    StorageError::Offline(error.to_string().into())
-}
-
-/// An error of the data directory, in the words of this room.
-pub fn directory_error(error: DirectoryError) -> StorageError {
-    match error {
-        DirectoryError::Io { path, source } => match io_error(source) {
-            StorageError::DiskFull(why) => StorageError::DiskFull(format!("{}: {why}", path.display()).into()),
-            other => other,
-        },
-        other => StorageError::Offline(other.to_string().into()),
-    }
-}
-
-/// Bytes on disk that mean nothing.
-pub fn damaged(what: &str) -> StorageError {
-    StorageError::Corrupt(format!("{what} cannot be read").into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::options;
@@ -267,7 +243,7 @@ mod tests {
     #[test]
     fn recovery_went_over_a_hole_before_the_last_file() {
         for is_synced in [true, false] {
-            let with = |damage: fn(PathBuf, Vec<u8>) -> io::Result<()>| {
+            let with = |damage: fn(PathBuf, Vec<u8>) -> std::io::Result<()>| {
                 let crash = Crash::new(if is_synced { |commit| commit - 1 } else { |_| 1 });
                 damage(crash.during.0.path().join(crash.first), crash.short).unwrap();
                 crash.during.recovered()

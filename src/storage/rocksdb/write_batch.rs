@@ -2,34 +2,11 @@
 
 use super::super::log_class::LogClass;
 use super::super::log_store::{LocalPartitionId, StoreOp, StoreWrite};
-use super::journal::{Location, Record, matches_its_crc};
-use super::keys::{self, meta_key, offset_key, snapshot_key};
-use ::rocksdb::{BoundColumnFamily, DBWithThreadMode, MultiThreaded, WriteBatch};
+use super::database::{Database, class_family, time_index};
+use super::keys::{meta_key, offset_key, snapshot_key};
+use crate::storage::journal::{Location, Record, matches_its_crc};
+use ::rocksdb::WriteBatch;
 use rookery_protocol::batch::HEADER_BYTES;
-use std::sync::Arc;
-
-/// The database. Every column family is there from its open on.
-pub type Database = DBWithThreadMode<MultiThreaded>;
-
-/// The column family of the time index.
-pub fn time_index(db: &Database) -> Arc<BoundColumnFamily<'_>> {
-    db.cf_handle(keys::TIME).expect("opened with the database")
-}
-
-/// The column family of a class.
-pub fn class_family(db: &Database, class: LogClass) -> Arc<BoundColumnFamily<'_>> {
-    db.cf_handle(class.column_family()).expect("opened with the database")
-}
-
-/// Of the index of the partition logs.
-pub fn family_names() -> impl Iterator<Item = &'static str> {
-    [keys::DEFAULT, keys::TIME].into_iter().chain(LogClass::ALL.map(LogClass::column_family))
-}
-
-/// Those of them that a database has.
-pub fn families(db: &Database) -> impl Iterator<Item = Arc<BoundColumnFamily<'_>>> {
-    family_names().filter_map(move |name| db.cf_handle(name))
-}
 
 /// Adds the operations of a write.
 pub fn add<'a>(db: &Database, batch: &mut WriteBatch, record: &mut Record<'a>, write: &'a StoreWrite) {

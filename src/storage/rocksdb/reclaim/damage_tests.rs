@@ -3,12 +3,12 @@
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{LogDirectory, LogStore, StoreHealth};
 use super::super::RocksDbStore;
-use super::super::commit::store_error;
 use super::super::tests::{EVERYTHING, append, files_ending, logs, new_partition, newest_journal, open, synced};
-use super::super::write_batch::class_family;
 use super::tables::SMALL_TABLES_MAX;
 use super::tests::{SHORT, seal, tables, with_pass};
 use super::*;
+use crate::storage::rocksdb::database::class_family;
+use crate::storage::rocksdb::errors::store_error;
 use bytes::Bytes;
 use std::fs;
 use std::os::unix::fs::FileExt;

@@ -13,12 +13,12 @@
 use super::super::super::error::StorageError;
 use super::super::super::log_store::LocalPartitionId;
 use super::super::super::partition_meta::PartitionMeta;
-use super::super::commit::store_error;
-use super::super::journal::{Location, SegmentId};
 use super::super::keys::{META_PREFIX, offset_key, partition_of_meta};
 use super::Pass;
 use super::damaged_block::table_number;
 use super::walk::key_of;
+use crate::storage::journal::{Location, SegmentId};
+use crate::storage::rocksdb::errors::store_error;
 use ::rocksdb::WriteOptions;
 use std::ops::Range;
 

@@ -7,11 +7,11 @@
 use super::super::super::error::StorageError;
 use super::super::super::log_class::LogClass;
 use super::super::super::log_store::Durability;
-use super::super::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
-use super::super::witness::io_error;
 use super::super::writer::Move;
 use super::selection::Portion;
 use super::{MIB, Pass};
+use crate::storage::fs::io_error;
+use crate::storage::journal::{Appender, Location, SEGMENT_BYTES, SegmentId};
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 

@@ -20,8 +20,8 @@
 
 use super::super::super::disk_space::SpacePressure;
 use super::super::super::log_class::LogClass;
-use super::super::journal::{SEGMENT_BYTES, SegmentId};
 use super::{MIB, PORTION};
+use crate::storage::journal::{SEGMENT_BYTES, SegmentId};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -24,13 +24,13 @@
 //! input first and leave damaged tables alone.
 
 use super::super::super::error::StorageError;
-use super::super::commit::store_error;
-use super::super::write_batch::family_names;
 use super::damaged_block::table_number;
-use super::ffi::{self, DropKey, Scope, TableFilter};
 use super::selection::{AGE_MIN, FILE_GARBAGE_MIN};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
+use crate::storage::rocksdb::database::family_names;
+use crate::storage::rocksdb::errors::store_error;
+use crate::storage::rocksdb::ffi::tables::{DropKey, Scope, TableFilter, compact_tables};
 use ::rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions, ReadTier};
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
@@ -247,7 +247,7 @@ impl Pass<'_> {
         if self.read_tables(family, run, true)?.is_none() {
             return Ok(false);
         }
-        let rewritten = ffi::compact_tables(&self.engine.db, &self.family(family), run.level, &run.numbers, drop_key);
+        let rewritten = compact_tables(&self.engine.db, &self.family(family), run.level, &run.numbers, drop_key);
         // Either RocksDB's own compaction has the tables, or the store goes offline and logs why.
         Ok(rewritten.inspect_err(|error| tracing::debug!(family, %error, "tables were not rewritten")).is_ok())
     }

@@ -1,17 +1,17 @@
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{Durability, LogStore, StoreHealth};
 use super::super::RocksDbStore;
-use super::super::commit::store_error;
 use super::super::keys::offset_key;
 use super::super::tests::{
     EVERYTHING, append, copy, files_ending, logs, new_partition, open, recovered, stored, synced,
 };
-use super::super::write_batch::class_family;
 use super::super::writer::Move;
 use super::selection::{Portion, RATE_MIN, SMALL_FILES_MAX};
 use super::tables::SMALL_TABLES_MAX;
 use super::walk::{PAUSE, PAUSES_MAX, STRIDE};
 use super::*;
+use crate::storage::rocksdb::database::class_family;
+use crate::storage::rocksdb::errors::store_error;
 use ::rocksdb::LiveFile;
 use bytes::Bytes;
 use std::fs;

@@ -16,10 +16,10 @@
 //! so it is repaired from a replica like any other damaged batch.
 
 use super::super::super::error::StorageError;
-use super::super::journal::{Location, SegmentId};
-use super::super::witness::io_error;
-use super::ffi::{Cursor, Scope, TableFilter};
 use super::{Pass, damaged_block};
+use crate::storage::fs::io_error;
+use crate::storage::journal::{Location, SegmentId};
+use crate::storage::rocksdb::ffi::tables::{Cursor, Scope, TableFilter};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 

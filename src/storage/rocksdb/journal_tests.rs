@@ -1,20 +1,21 @@
 //! Crashes as copies of the directory, in which the journal is then what a loss of power or a bad disk may leave.
 
-use super::super::super::batch_header::testing::TestBatch;
-use super::super::super::partition_log::PartitionLog;
-use super::super::super::{Durability, LogClass, LogStore, StorageError};
-use super::super::RocksDbStore;
-use super::super::commit::store_error;
-use super::super::tests::{
+use super::RocksDbStore;
+use super::errors::store_error;
+use super::tests::{
     EVERYTHING, append, copy, files_ending, killed, leader, logs, new_partition, newest_journal, open, recovered,
     synced,
 };
-use super::*;
+use crate::storage::batch_header::testing::TestBatch;
+use crate::storage::journal::*;
+use crate::storage::partition_log::PartitionLog;
+use crate::storage::{Durability, LogClass, LogStore, StorageError};
 use bytes::Bytes;
 use std::fs::{self, File};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+use std::sync::Arc;
 use tempfile::TempDir;
 
 pub(super) fn image_of(directory: &Path) -> TempDir {

@@ -11,8 +11,8 @@
 //! writes zeros ahead, into which the next ones go: a quarter less CPU and time for each (ext4). Blocks that are only allocated (`fallocate`) gain nothing, as
 //! their first write changes the inode as well. For large commits it would double what is written.
 
-use super::super::super::log_store::Durability;
 use super::buffer::{BLOCK, Buffer};
+use crate::storage::log_store::Durability;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 use std::fs::File;

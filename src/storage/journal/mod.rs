@@ -31,8 +31,7 @@
 
 mod appender;
 mod buffer;
-#[cfg(test)]
-mod damage_tests;
+mod commit_numbers;
 mod doorkeeper;
 mod location;
 mod reader;
@@ -40,16 +39,20 @@ mod record;
 mod salvage;
 mod scattered;
 mod segment;
+mod segment_id;
 mod trash;
 
 pub use appender::{Appender, takes_direct_io};
+pub use commit_numbers::{COMMIT_VALUE, CommitNumbers};
 pub use location::Location;
 pub use record::{Position, Record, check_segments, replay};
+#[cfg(test)]
+pub use salvage::Body;
 pub use salvage::matches_its_crc;
-pub use segment::{SEGMENT_BYTES, SegmentId, Segments};
+pub use segment::Segments;
+pub use segment_id::{SEGMENT_BYTES, SegmentId};
 
-use super::super::log_store::Durability;
-use super::wal_scan::CommitNumbers;
+use super::log_store::Durability;
 use std::io;
 use std::sync::Arc;
 
@@ -128,6 +131,3 @@ impl Journal {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests;

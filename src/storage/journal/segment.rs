@@ -3,14 +3,14 @@
 //! `<even number>.journal` holds records; `<odd number>.moved` holds nothing but batches, which `reclaim` has copied out of others. Numbers are used again only
 //! where nothing points to them.
 
-use super::super::data_directory::sync_parent;
-use super::super::delete_pace::{PIECE, RATE};
 use super::appender::{Appender, takes_direct_io};
 use super::buffer::BLOCK;
 use super::doorkeeper::Doorkeeper;
 use super::location::Location;
 use super::reader::{OpenSegment, Reader};
+use super::segment_id::SegmentId;
 use super::trash::{Trash, is_linked};
+use crate::storage::fs::{PIECE, RATE, sync_parent};
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{Advice, OFlags};
 use std::collections::BTreeSet;
@@ -20,35 +20,6 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-
-/// A segment is full at this size: about as much is replayed after a crash, and it is the least that can be given back.
-pub const SEGMENT_BYTES: u64 = 64 << 20;
-
-/// The number in a segment's name.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct SegmentId(pub(super) u32);
-
-impl SegmentId {
-    pub const FIRST_JOURNAL: Self = Self(0);
-    pub const FIRST_MOVED: Self = Self(1);
-
-    /// Of the same kind.
-    pub fn next(self) -> Self {
-        Self(self.0 + 2)
-    }
-
-    pub fn is_journal(self) -> bool {
-        self.0.is_multiple_of(2)
-    }
-
-    pub(super) fn name(self) -> String {
-        format!("{:010}.{}", self.0, if self.is_journal() { "journal" } else { "moved" })
-    }
-
-    fn of_name(name: &str) -> Option<Self> {
-        name.split_once('.')?.0.parse().ok().map(Self).filter(|id| id.name() == name)
-    }
-}
 
 /// A file as it was found.
 #[derive(Clone, Copy, Debug)]

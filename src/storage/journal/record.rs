@@ -26,13 +26,14 @@
 //! no new record for an old one, since it skips only what matches its CRC. Such a file is long enough from the start: if a disk drops synced commits from before a
 //! checkpoint, that is not seen at the open, but by whoever reads their batches.
 
-use super::super::super::checksum::{self, Bit};
-use super::super::super::error::StorageError;
-use super::super::wal_scan::CommitNumbers;
-use super::super::witness::io_error;
+use super::commit_numbers::CommitNumbers;
 use super::location::Location;
 use super::salvage::Body;
-use super::segment::{SegmentId, Segments};
+use super::segment::Segments;
+use super::segment_id::SegmentId;
+use crate::storage::checksum::{self, Bit};
+use crate::storage::error::StorageError;
+use crate::storage::fs::io_error;
 use bytes::{Buf, BufMut};
 use std::borrow::Cow;
 use std::path::Path;
@@ -44,7 +45,7 @@ const HEADER: usize = 40;
 pub struct Position {
     pub segment: SegmentId,
     pub offset: u64,
-    pub(super) salt: u64,
+    pub salt: u64,
 }
 
 impl Position {
@@ -78,7 +79,7 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    pub(super) fn at(begin: Position) -> Self {
+    pub fn at(begin: Position) -> Self {
         Self { begin, batches: Vec::new(), bytes: 0 }
     }
 
@@ -94,7 +95,7 @@ impl<'a> Record<'a> {
         self.batches.iter().copied()
     }
 
-    pub(super) fn header(&self, numbers: CommitNumbers, changes: &[u8]) -> [u8; HEADER] {
+    pub fn header(&self, numbers: CommitNumbers, changes: &[u8]) -> [u8; HEADER] {
         let length = |bytes| u32::try_from(bytes).expect("a group is a few MiB, or one request");
         let mut header = [0; HEADER];
         let mut rest = &mut header[..];

@@ -1,21 +1,22 @@
 //! Damage in the part of the journal that is replayed after a crash.
 
-use super::super::super::batch_header::testing::TestBatch;
-use super::super::super::partition_log::PartitionLog;
-use super::super::super::{LogClass, LogStore, StorageError};
-use super::super::RocksDbStore;
-use super::super::commit::store_error;
-use super::super::keys::COMMIT;
-use super::super::tests::{EVERYTHING, append, killed, logs, new_partition, newest_journal, open, recovered};
-use super::super::witness::last_commit;
-use super::super::write_batch::is_well_formed;
-use super::salvage::Body;
-use super::tests::{end, image_of, overwrite, position_of, put};
-use super::*;
+use super::RocksDbStore;
+use super::errors::store_error;
+use super::journal_tests::{end, image_of, overwrite, position_of, put};
+use super::keys::COMMIT;
+use super::tests::{EVERYTHING, append, killed, logs, new_partition, newest_journal, open, recovered};
+use super::witness::last_commit;
+use super::write_batch::is_well_formed;
+use crate::storage::Durability;
+use crate::storage::batch_header::testing::TestBatch;
+use crate::storage::journal::*;
+use crate::storage::partition_log::PartitionLog;
+use crate::storage::{LogClass, LogStore, StorageError};
 use ::rocksdb::{ReadOptions, ReadTier, WriteBatch};
 use bytes::Bytes;
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const HEADER: usize = 40;

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | spare | the active segment | the writer has filled one, and [takes](Trash::take) the newest |
 //! | spare | doomed | nobody has taken it within [`SPARE_FOR`]; at once if nobody has asked for one for as long, or it is far from a segment's size |
-//! | doomed | gone | a thread has deleted it, a piece at a time (see [`delete_pace`](super::super::delete_pace)) |
+//! | doomed | gone | a thread has deleted it, a piece at a time (see [`PIECE`]) |
 //!
 //! Where retention deletes as much as is written, all are taken: the file system frees no block and finds none, the disk discards nothing, and no sync has to write that a
 //! file has grown. PostgreSQL recycles its log so.
@@ -21,9 +21,9 @@
 //! A file is renamed to `*.deleted` first: from then on it is no segment, and its number is free. What a close or a crash leaves is doomed at the next open.
 //! One lock guards both lists, and is never held over a system call; a file is on one list at most, so none is both cut and written over.
 
-use super::super::super::disk_space::FileSystemSpace;
-use super::super::delete_pace::{PIECE, RATE};
-use super::segment::SEGMENT_BYTES;
+use super::segment_id::SEGMENT_BYTES;
+use crate::storage::disk_space::FileSystemSpace;
+use crate::storage::fs::{PIECE, RATE};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::fs::{self, File};

@@ -1,7 +1,7 @@
 //! What the `rocksdb` crate does not wrap.
 #![allow(unsafe_code)]
 
-use super::write_batch::Database;
+use crate::storage::rocksdb::database::Database;
 use ::rocksdb::{AsRawPtr, Options};
 
 unsafe extern "C" {

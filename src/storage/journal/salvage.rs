@@ -2,7 +2,7 @@
 //!
 //! The body is record batches, each with a CRC of its own, followed by the index changes.
 
-use super::super::super::checksum::{self, BATCH_PREFIX, Bit, batch_crc};
+use crate::storage::checksum::{self, BATCH_PREFIX, Bit, batch_crc};
 
 /// Bytes of a batch up to and including its length field.
 const LENGTH_END: usize = 12;

@@ -1,7 +1,7 @@
 //! What the index holds in place of a batch that lies in a segment. Part of the disk format.
 
-use super::super::super::checksum::batch_crc;
-use super::segment::SegmentId;
+use super::segment_id::SegmentId;
+use crate::storage::checksum::batch_crc;
 use std::ops::Range;
 
 /// Smaller batches lie in the index itself, where those of a log come together; they are read with their keys.

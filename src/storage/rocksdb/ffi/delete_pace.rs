@@ -8,13 +8,9 @@
 //! so that it is neither replayed nor taken for a hole (`wal_scan`). Segments of the journal go in the same way, on a thread of ours (`journal/trash`).
 #![allow(unsafe_code)]
 
+use crate::storage::fs::{PIECE, RATE};
 use ::rocksdb::{AsRawPtr, Options};
 
-const MIB: u64 = 1 << 20;
-/// What a sync may have to wait for.
-pub const PIECE: u64 = MIB;
-/// Bytes a second: a fifth of the time of such a disk.
-pub const RATE: i64 = 256 * MIB as i64;
 /// If more than that waits to be deleted all the same, files go whole.
 const DELETED_PER_LIVE: f64 = 1.0;
 
@@ -36,8 +32,8 @@ pub fn delete_in_pieces(options: &mut Options) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::options;
     use super::*;
+    use crate::storage::rocksdb::options;
     use ::rocksdb::{DB, WriteBufferManager};
     use std::fs::{self, File};
     use std::path::PathBuf;

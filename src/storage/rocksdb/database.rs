@@ -1,0 +1,29 @@
+//! The database handle and its column families.
+
+use super::keys;
+use crate::storage::log_class::LogClass;
+use ::rocksdb::{BoundColumnFamily, DBWithThreadMode, MultiThreaded};
+use std::sync::Arc;
+
+/// The database. Every column family is there from its open on.
+pub type Database = DBWithThreadMode<MultiThreaded>;
+
+/// The column family of the time index.
+pub fn time_index(db: &Database) -> Arc<BoundColumnFamily<'_>> {
+    db.cf_handle(keys::TIME).expect("opened with the database")
+}
+
+/// The column family of a class.
+pub fn class_family(db: &Database, class: LogClass) -> Arc<BoundColumnFamily<'_>> {
+    db.cf_handle(class.column_family()).expect("opened with the database")
+}
+
+/// Of the index of the partition logs.
+pub fn family_names() -> impl Iterator<Item = &'static str> {
+    [keys::DEFAULT, keys::TIME].into_iter().chain(LogClass::ALL.map(LogClass::column_family))
+}
+
+/// Those of them that a database has.
+pub fn families(db: &Database) -> impl Iterator<Item = Arc<BoundColumnFamily<'_>>> {
+    family_names().filter_map(move |name| db.cf_handle(name))
+}
