@@ -1,11 +1,11 @@
-//! Compiles the few lines of C++ that RocksDB's C interface lacks (`src/storage/rocksdb/ffi/*.cc`).
+//! Compiles the C++ calls that RocksDB's C interface lacks (`src/storage/rocksdb/ffi/*.cc`).
 
 use std::env;
 
 fn main() {
     let sources = ["delete_pace", "flush_pace", "unwrapped"].map(|name| format!("src/storage/rocksdb/ffi/{name}.cc"));
     sources.iter().for_each(|source| println!("cargo:rerun-if-changed={source}"));
-    println!("cargo:rerun-if-changed=src/storage/rocksdb/ffi/options.h");
+    println!("cargo:rerun-if-changed=src/storage/rocksdb/ffi/c_handles.h");
     println!("cargo:rerun-if-env-changed=ROCKSDB_INCLUDE_DIR");
     if env::var_os("CARGO_FEATURE_ROCKSDB").is_none() {
         return;

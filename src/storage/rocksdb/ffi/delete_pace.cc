@@ -3,7 +3,7 @@
 
 #include <cstdint>
 
-#include "options.h"
+#include "c_handles.h"
 
 extern "C" void rookery_options_delete_in_pieces(rocksdb_options_t* options, uint64_t piece_bytes, int64_t bytes_per_second,
                                                  double deleted_per_live) {

@@ -3,7 +3,7 @@
 
 #include <memory>
 
-#include "options.h"
+#include "c_handles.h"
 
 namespace {
 
