@@ -11,7 +11,7 @@ pub const PIECE: u64 = 1 << 20;
 /// Bytes deleted per second. On ext4 with `discard`, that takes about a fifth of the disk's time.
 pub const RATE: i64 = 256 << 20;
 
-/// Replaces a file so that a crash leaves the old one or the new one: temp, fsync, rename, fsync the directory.
+/// Replaces a file so that a crash leaves either the old content or the new.
 pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");
@@ -28,7 +28,7 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.parent().expect("a file lies in a directory"))?.sync_all()
 }
 
-/// An error of the file system, in the words of this room.
+/// Converts a file system error, keeping a full disk apart from other failures.
 pub fn io_error(error: io::Error) -> StorageError {
     if error.kind() == io::ErrorKind::StorageFull {
         return StorageError::DiskFull(error.to_string().into());

@@ -1,40 +1,47 @@
 //! Partition logs on disk.
 //!
-//! **In**: record batches (bytes as on the wire), truncations, retention passes. **Out**: assigned offsets at once,
-//! completions after the fsync, batches back. **Never**: who leads, who is in sync, what a consumer may see; this room
-//! knows neither Kafka's messages nor the network.
+//! This module takes record batches in wire format, truncations and retention passes. It assigns
+//! offsets at once, reports completion after the fsync, and reads batches back. It knows nothing of
+//! leadership, the ISR, what a consumer may see, Kafka requests or the network.
 //!
 //! ```text
-//! LogDirectory ── one per data directory: topic id + partition → PartitionLog
-//!   PartitionLog ── offsets, epochs, producers, time index, tail, retention: all logic, no disk
-//!     LogStore ── the disk: an atomic list of operations in, a completion after its fsync out
-//!       RocksDbStore (feature `rocksdb`)   one commit thread, one synced write per group: a journal, and RocksDB as its index
-//!       MemoryStore                        the twin: no threads, the test decides when a commit completes
+//! LogDirectory       one per data directory: topic id + partition → PartitionLog
+//!   PartitionLog     offsets, epochs, producers, time index, tail, retention; no disk access
+//!     LogStore       applies a list of operations atomically, and reports when it is durable
+//!       RocksDbStore   a journal, with RocksDB as its index (feature `rocksdb`)
+//!       MemoryStore    in memory, for tests, which decide when each commit completes
 //! ```
 //!
-//! | file | what |
+//! | module | job |
 //! |---|---|
-//! | [`log_store`] | the `LogStore` trait: what a disk must do, and what it promises |
+//! | [`log_store`] | the `LogStore` trait and its contract |
 //! | [`partition_log`] | one partition's log over any store |
-//! | [`log_directory`] | every log of a store, loaded at open |
+//! | [`log_directory`], `log_config` | all logs of a store, and their node-wide settings |
 //! | [`leader_epoch_cache`] | where each leader epoch begins (KIP-101, KIP-279) |
 //! | [`producer_state`] | idempotent producers: sequences, epochs, duplicates (KIP-98) |
 //! | [`time_index`] | one entry per 64 KiB: timestamps and byte positions |
 //! | [`tail_cache`] | recent batches of every log under one byte budget |
-//! | `rocksdb` | the engine, and how loss of synced data is noticed |
-//! | [`disk_space`] | how full the disk is: watermarks with hysteresis |
+//! | [`log_class`] | groups logs with similar retention into one column family |
+//! | `journal` | the append-only files that hold commits and their batches |
+//! | `rocksdb` | the store: commit thread, index, recovery, freeing of space; the metadata log |
+//! | `fs` | file system helpers for those two |
+//! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |
 //! | [`open_files`] | how many files and connections the process may have open |
-//! | [`disk_reserve`] | allocated space for a store that has met the end of the disk |
-//! | [`log_class`] | which logs share a column family: those whose data dies together |
 //!
-//! **Group commit.** An append assigns offsets and queues; it returns before the disk has seen anything. The queued end
-//! (`log_end_offset`) moves at once, so that followers can fetch while our own disk works; the synced end moves when the
-//! commit that holds the batch is on disk. Only the synced end may count for the high watermark. (A topic may choose that what the
-//! operating system has counts as on disk: [`Durability`].)
+//! **Group commit.** An append assigns offsets, queues the write and returns. The log end offset
+//! advances at once, so followers can fetch while the leader's disk works. The synced end advances
+//! when the commit is on disk, and only it counts for the high watermark. A topic may choose to
+//! count a write as soon as the operating system has it: see [`Durability`].
 //!
-//! **A failed commit is final.** A store whose fsync failed is offline: it answers every later write and read with the
-//! same error, and only [`LogStore::reopen`](log_store::LogStore::reopen) ends that, under a new
-//! [`StoreGeneration`](log_store::StoreGeneration). Logs of an older generation stay dead for ever.
+//! **A failed commit is final.** After a failed fsync the store is offline, and returns the same
+//! error for every write and read. Only [`LogStore::reopen`] ends that, under a new
+//! [`StoreGeneration`]. Logs of an older generation never work again.
+//!
+//! **Leader epochs are stored with the log.** An epoch's entry is written atomically with its first
+//! batch, and removed atomically with a truncation.
+//!
+//! **An append copies its batch once**, for the tail cache. A cached slice would otherwise keep a
+//! request frame of unknown size alive.
 
 mod batch_header;
 mod blocking;

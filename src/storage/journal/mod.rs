@@ -1,33 +1,34 @@
-//! The journal: where every commit is written, once, and where its batches stay.
+//! The journal: append-only files that hold every commit, including its record batches.
 //!
-//! A commit is one [`record`]: the batches of all logs that had queued, then the changes of the index that say where they lie. It is appended to the
-//! active [`segment`] with one write and one sync. Only then the index takes the changes, in memory; it has no write-ahead log of its own. What it had not
-//! flushed at a crash is [`replay`]ed from here.
+//! A commit is one [`record`]: the queued batches of all logs, then the index changes that locate
+//! them. The commit thread appends it to the active [`segment`] with one write and one fsync. Only
+//! then does it apply the changes to the index, which has no write-ahead log. After a crash,
+//! [`replay`] restores the changes that the index had not flushed.
 //!
-//! | file | what |
+//! | module | job |
 //! |---|---|
-//! | `record` | a commit on disk, and how commits are found again |
-//! | `salvage` | what can be recovered from a record that does not match its CRC |
-//! | `segment` | the files: their names, how they are made and removed |
-//! | `trash` | what becomes of those that are removed |
-//! | `reader` | batches out of them |
-//! | `doorkeeper`, `scattered` | which reads go past the page cache, and how they go side by side |
-//! | `location` | what the index holds in place of a batch |
-//! | `appender` | writing a file past the page cache |
-//! | `buffer` | memory for both |
+//! | `record`, `commit_numbers` | the format of a commit, and replay |
+//! | `salvage` | recovers what it can from a record that does not match its CRC |
+//! | `segment`, `segment_id` | creates, lists and removes segment files; their names |
+//! | `trash` | recycles removed files, or deletes them in pieces |
+//! | `location` | what the index stores in place of a batch |
+//! | `reader` | reads batches by location |
+//! | `doorkeeper`, `scattered` | which reads bypass the page cache; parallel reads with Linux AIO |
+//! | `appender`, `buffer` | writes with direct I/O; aligned memory |
 //!
 //! | a segment | becomes | when |
 //! |---|---|---|
-//! | active | sealed | it is full, or `reclaim` asks; it is synced first. At the end of an open: the next one begins a new segment |
-//! | sealed | removed | `reclaim` has found that nothing points into it, and no replay begins in it or before it |
-//! | removed | active, under a new number | the one before is full, and it is still in the trash |
+//! | active | sealed, after an fsync | it is full, `reclaim` requests it, or the store is reopened |
+//! | sealed | removed | nothing points into it, and no replay begins in it or before it |
+//! | removed | active, under a new number | the active one is full, and this one is in the trash |
 //!
 //! **Synced sectors are never written again**: after a sync, the next record begins in a new
 //! sector. A write that a power loss interrupts may ruin the sectors that it addresses, and so it
 //! cannot take an acknowledged commit with it. The price is padding, up to a sector for each sync,
 //! which `reclaim` treats as garbage. Replay searches for the next header, so it skips padding.
 //!
-//! This module knows nothing of RocksDB: the index's changes are bytes to it. Who keeps the two in step is `writer`.
+//! The journal does not depend on RocksDB: index changes are opaque bytes here. `rocksdb/writer`
+//! keeps the two consistent, and `rocksdb/journal_tests` tests crash recovery through both.
 
 mod appender;
 mod buffer;

@@ -1,6 +1,7 @@
 //! The names and the size of segment files.
 
-/// A segment is full at this size: about as much is replayed after a crash, and it is the least that can be given back.
+/// A segment is full at this size. Recovery replays about this many bytes, and space is freed in
+/// units of a segment.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
 /// The number in a segment's name.
@@ -11,7 +12,7 @@ impl SegmentId {
     pub const FIRST_JOURNAL: Self = Self(0);
     pub const FIRST_MOVED: Self = Self(1);
 
-    /// Of the same kind.
+    /// The next segment of the same kind.
     pub fn next(self) -> Self {
         Self(self.0 + 2)
     }

@@ -18,12 +18,12 @@ pub fn class_family(db: &Database, class: LogClass) -> Arc<BoundColumnFamily<'_>
     db.cf_handle(class.column_family()).expect("opened with the database")
 }
 
-/// Of the index of the partition logs.
+/// The column families of the index of the partition logs.
 pub fn family_names() -> impl Iterator<Item = &'static str> {
     [keys::DEFAULT, keys::TIME].into_iter().chain(LogClass::ALL.map(LogClass::column_family))
 }
 
-/// Those of them that a database has.
+/// The handles of those [`family_names`] that exist in `db`.
 pub fn families(db: &Database) -> impl Iterator<Item = Arc<BoundColumnFamily<'_>>> {
     family_names().filter_map(move |name| db.cf_handle(name))
 }

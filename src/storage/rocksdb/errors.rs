@@ -15,7 +15,7 @@ pub fn store_error(error: rocksdb::Error) -> StorageError {
     }
 }
 
-/// An error of the data directory, in the words of this room.
+/// Converts an error of the data directory.
 pub fn directory_error(error: DirectoryError) -> StorageError {
     match error {
         DirectoryError::Io { path, source } => match io_error(source) {
@@ -26,7 +26,7 @@ pub fn directory_error(error: DirectoryError) -> StorageError {
     }
 }
 
-/// Bytes on disk that mean nothing.
+/// The error for a stored value, named by `what`, that cannot be decoded.
 pub fn damaged(what: &str) -> StorageError {
     StorageError::Corrupt(format!("{what} cannot be read").into())
 }

@@ -1,19 +1,21 @@
-//! The engine: a journal that every commit is written to once, and one RocksDB per data directory as the index of all logs in it.
+//! The log store on disk: a journal, and one RocksDB per data directory as the index of all logs.
 //!
 //! ```text
-//! writes ─▶ commit queue ─▶ one thread ─1─▶ journal   batches and changes of the index: one write, one sync
-//!                                      └2─▶ RocksDB   (partition, last offset) → where the batch lies; time index, epochs, producers
+//! writes ─▶ queue ─▶ commit thread ─1─▶ journal   batches and index changes: one write, one fsync
+//!                                  └2─▶ RocksDB   batch locations, time index, epochs, producers
 //! reads ──▶ RocksDB ─▶ journal
 //! ```
 //!
-//! With batches as RocksDB's values (blob files), each was written twice, to the write-ahead log and then to its place, and copied four times on the way: the disk
-//! was the limit at half of what Kafka takes (`docs/benchmarks.md` has both). The price is a garbage collector of our own (`reclaim`), and that the batches of a log lie
-//! between those of others. Batches below 512 bytes still lie in RocksDB itself. The arrangement is that of BookKeeper's DbLedgerStorage and of WiscKey (Lu et al., FAST 2016).
+//! RocksDB's blob files would write each batch twice and copy it four times, which halves the
+//! throughput of a disk. The journal writes it once. In return, the store needs its own garbage
+//! collector (`reclaim`), and the batches of different logs are interleaved. Batches below 512
+//! bytes are stored in RocksDB itself. BookKeeper's DbLedgerStorage and WiscKey (Lu et al., FAST
+//! 2016) have the same design.
 //!
 //! ```text
-//! DIR/directory.json   who the directory is: format version, node id, directory id, cluster id
+//! DIR/directory.json   format version, node id, directory id, cluster id
 //! DIR/directory.lock   held while a process uses the directory
-//! DIR/sync.mark        second witness of what was synced (see `sync_mark`)
+//! DIR/sync.mark        the last synced commit (see `sync_mark`)
 //! DIR/log.lost         present while synced data is known to be missing
 //! DIR/log.open         present while the store is open, or was not closed in order (see `open_mark`)
 //! DIR/log.damaged      the column families with a damaged table, if there are any
@@ -22,26 +24,23 @@
 //! DIR/log/             segments (`*.journal`, `*.moved`), and RocksDB: `default`, `time`, and one `log.<class>` per retention class
 //! ```
 //!
-//! | file | what |
+//! | module | job |
 //! |---|---|
-//! | `data_directory` | identity, format version, lock |
-//! | `keys` | the keys of each column family: part of the disk format |
-//! | `options`, `unwrapped` | RocksDB's options, each with its reason |
-//! | `flush_pace` | how fast full write buffers are written away |
-//! | `delete_pace` | how files go that are not needed any more |
-//! | `reclaim` | how the space of deleted batches comes back |
-//! | `properties` | what RocksDB says of itself, for metrics |
-//! | `commit` | the queue and the one thread that writes |
-//! | `writer`, `write_batch` | what that thread does: commits, checkpoints, recovery |
-//! | `journal` | its files; first witness: what later commits say about earlier ones |
-//! | `wal_scan` | the same witness for RocksDB's own write-ahead log, which the metadata log has |
-//! | `sync_mark` | second witness: a file outside RocksDB |
-//! | `inspection` | finds missing files before an open, without writing |
-//! | `witness` | asks both before an open |
-//! | `open_mark` | whether unsynced writes of an earlier open can be missing |
 //! | `store` | `RocksDbStore`: open, read, close, reopen |
-//! | `quorum_log` | `QuorumLog`: the metadata quorum's log, in a RocksDB of its own |
+//! | `commit` | the commit queue and its thread |
+//! | `writer`, `write_batch` | that thread's work: commits, checkpoints, recovery |
+//! | `reclaim` | frees the space of deleted batches |
+//! | `quorum_log` | `QuorumLog`: the metadata log, in a RocksDB of its own |
 //! | `quorum_rebuild` | replaces a damaged metadata log on a stopped node |
+//! | `witness` | decides before an open whether synced data is missing |
+//! | `wal_scan` | reads commit numbers from the metadata log's write-ahead log |
+//! | `sync_mark` | records the last synced commit in a file outside RocksDB |
+//! | `open_mark` | records whether unsynced writes of an earlier open can be missing |
+//! | `inspection` | finds missing files before an open, without writing |
+//! | `data_directory` | identity, format version, lock |
+//! | `options`, `properties` | RocksDB's options, each with its reason; its statistics |
+//! | `ffi` | all C++ and all `unsafe` calls into RocksDB |
+//! | `database`, `keys`, `errors` | column families; their keys (disk format); error conversion |
 //!
 //! # Why loss of synced data cannot pass unseen
 //!
@@ -59,11 +58,6 @@
 //! device's logical sector if that is larger). The journal never writes a synced sector again.
 //! RocksDB does, in its manifest and in the metadata log's write-ahead log: those also assume that
 //! such a sector is left old or new, and are protected by the mark alone where it is not.
-//!
-//! # Not here yet
-//!
-//! Latest-key rewriting of `__consumer_offsets` (until there is a log cleaner): it belongs beside `reclaim`, reads the
-//! compacted class below the high watermark, and puts rewritten batches under their old keys through the commit thread.
 
 mod commit;
 #[cfg(test)]

@@ -211,7 +211,7 @@ fn cut(file: &Path) -> Result<String> {
 }
 
 /// In the last record of a journal segment but one: a checkpoint hardly ever covers it, and the
-/// power loss has not torn it. `src/storage/rocksdb/journal/record.rs` describes a record's header.
+/// power loss has not torn it. `src/storage/journal/record.rs` describes a record's header.
 fn flip(file: &Path, random: &mut StdRng) -> Result<String> {
     const HEADER: usize = 40;
     let content = fs::read(file)?;
