@@ -1,7 +1,7 @@
 //! Destructive commands print what will be lost, and prompt on a terminal only.
 
 use crate::harness::Cluster;
-use crate::terminal::on_terminal;
+use crate::terminal::{in_background, on_terminal};
 use serde_json::{Value, json};
 
 fn start_with_ten_records() -> Cluster {
@@ -54,6 +54,14 @@ fn records_are_deleted_on_a_terminal_only_after_confirmation() {
         expect(&cluster, &format!("topic delete {name} {unattended}"), None, 0, part);
         cluster.until("the topic is deleted", || (!has_topic(&cluster, name)).then_some(()));
     }
+}
+
+#[test]
+fn a_background_job_does_not_prompt() {
+    let cluster = start_with_ten_records();
+    let (code, screen) = in_background(&format!("topic delete t --bootstrap {}", cluster.bootstrap()));
+    assert!(code == 0 && screen.contains("removes 10 records"), "exit code {code}: {screen}");
+    cluster.until("the topic is deleted", || (!has_topic(&cluster, "t")).then_some(()));
 }
 
 #[test]

@@ -6,10 +6,19 @@ use std::process::{Command, Stdio};
 
 /// Runs `rookery ARGUMENTS` through a shell and types `reply` at its prompt. Returns the exit code
 /// and the terminal's output. Fails unless there is a prompt exactly when there is a reply.
-pub fn on_terminal(arguments: &str, mut reply: Option<&str>) -> (i32, String) {
+pub fn on_terminal(arguments: &str, reply: Option<&str>) -> (i32, String) {
+    run_shell(&format!("\"$PROGRAM\" {arguments}"), reply)
+}
+
+/// Like [`on_terminal`], as a background job that keeps the terminal. Fails on a prompt.
+pub fn in_background(arguments: &str) -> (i32, String) {
+    run_shell(&format!("set -m; \"$PROGRAM\" {arguments} </dev/tty & wait $!"), None)
+}
+
+fn run_shell(command: &str, mut reply: Option<&str>) -> (i32, String) {
     let mut process = Command::new("timeout")
         .args([&PATIENCE.as_secs().to_string(), "script", "--quiet", "--return", "--command"])
-        .args([&format!("\"$PROGRAM\" {arguments}"), "/dev/null"])
+        .args([command, "/dev/null"])
         .envs([("PROGRAM", env!("CARGO_BIN_EXE_rookery")), ("SHELL", "/bin/sh")])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
