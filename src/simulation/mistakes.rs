@@ -1,11 +1,13 @@
-//! Planted mistakes are noticed by some invariant.
+//! Mutation tests: each `planted!` mutation must break an invariant in some simulation.
 //!
-//! `docs/reliability-simulation.md` has a row for each mistake: in which simulation which seed has shown it, and which invariant it broke. Where a
-//! second check holds what the first lets through, the row names both, and they are planted together. A row without a seed is not shown yet.
+//! `mistakes.tsv` has a row for each mutation: the simulation and seed that catch it, and the
+//! invariant that breaks (`panic` is an assertion of the production code). The same seed must pass
+//! without the mutation. Mutations that mask each other share a row, separated by spaces, and are
+//! enabled together. A seed of `-` means that no simulation catches the mutation.
 //!
-//! Any change of what runs may give a seed another order of events. So a row holds if its seed shows the mistake or, failing that, one of the
-//! first [`TRIES`]: only a mistake that nothing notices any more is a failure. `ROOKERY_FIX_DOCS=1` writes the seeds that were found into the page, which
-//! saves the next run the search; `ROOKERY_SIM_SEARCH=n` tries so many, also for rows without a seed.
+//! A code change may reorder the events of a seed. If the recorded seed misses, the test searches
+//! the first [`TRIES`] seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds that
+//! it found. `ROOKERY_SIM_SEARCH=n` searches `n` seeds, also for rows without a seed.
 
 use super::invariants::Violation;
 use super::{cluster, every_seed, number};
@@ -16,7 +18,7 @@ use std::fs;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-const PAGE: &str = "docs/reliability-simulation.md";
+const TABLE: &str = "src/simulation/mistakes.tsv";
 /// Seeds that are tried of the simulation of one partition. A whole cluster costs as much as some ten runs of that.
 const TRIES: u64 = 2_500;
 
@@ -58,21 +60,22 @@ struct Row {
 
 /// The line with another seed and invariant.
 fn rewritten(line: &str, (seed, invariant): (u64, &str)) -> String {
-    let mut cells: Vec<String> = line.split('|').map(str::to_owned).collect();
-    (cells[3], cells[4]) = (format!(" {seed} "), format!(" `{invariant}` "));
-    cells.join("|")
+    let seed = seed.to_string();
+    let mut cells: Vec<&str> = line.split('\t').collect();
+    cells[2] = &seed;
+    cells[3] = invariant;
+    cells.join("\t")
 }
 
 impl Row {
-    fn parse(line: &str) -> Option<Row> {
-        let cells: Vec<&str> = line.strip_prefix("| `")?.split('|').map(str::trim).collect();
-        let [mistakes, simulation, seed, _, _, _] = cells[..] else { return None };
-        let mistakes = mistakes.split('`').filter(|word| word.chars().next().is_some_and(char::is_uppercase));
-        Some(Row {
-            mistakes: mistakes.map(str::to_owned).collect(),
+    fn parse(line: &str) -> Row {
+        let cells: Vec<&str> = line.split('\t').collect();
+        let [mistakes, simulation, seed, _, _] = cells[..] else { panic!("{TABLE}: expected five columns: {line}") };
+        Row {
+            mistakes: mistakes.split(' ').map(str::to_owned).collect(),
             simulation: simulation.to_owned(),
-            seed: seed.parse().ok(),
-        })
+            seed: (seed != "-").then(|| seed.parse().expect("a seed is a number or `-`")),
+        }
     }
 
     /// The invariant that a run with the mistakes in place breaks, and one without them does not.
@@ -104,7 +107,7 @@ impl Row {
         broken.err().map(|violation| violation.invariant)
     }
 
-    /// A seed that shows it, and what breaks: that of the page if it still does.
+    /// A seed that shows it, and what breaks: that of the table if it still does.
     fn shown(&self, search: Option<u64>) -> Option<(u64, &'static str)> {
         let tries = search.or(self.seed.map(|_| TRIES)).unwrap_or(0);
         let tries = if self.simulation == "replicas" { tries } else { tries.div_ceil(10) };
@@ -114,8 +117,9 @@ impl Row {
 
 #[test]
 fn planted_mistakes_are_noticed() {
-    let page = fs::read_to_string(PAGE).expect("the page is there");
-    let rows: Vec<Row> = page.lines().filter_map(Row::parse).collect();
+    let table = fs::read_to_string(TABLE).expect("the table exists");
+    let (header, body) = table.split_once('\n').expect("the table has a header");
+    let rows: Vec<Row> = body.lines().map(Row::parse).collect();
     let named = |name: &String| rows.iter().any(|row| row.mistakes.contains(name));
     let missing: Vec<String> = Mistake::all().map(Mistake::name).filter(|name| !named(name)).collect();
     let known: Vec<String> = Mistake::all().map(Mistake::name).collect();
@@ -126,19 +130,15 @@ fn planted_mistakes_are_noticed() {
     let search = number("ROOKERY_SIM_SEARCH");
     let shown = every_seed(0..rows.len() as u64, |at| Ok((at, rows[at as usize].shown(search))));
     let shown: BTreeMap<u64, (u64, &str)> = shown.into_iter().filter_map(|(at, shown)| Some((at, shown?))).collect();
-    let of_line = |line: &str| {
-        let row = Row::parse(line)?;
-        let at = rows.iter().position(|other| other.mistakes == row.mistakes)?;
-        shown.get(&(at as u64)).map(|shown| rewritten(line, *shown))
-    };
-    let lines: Vec<String> = page.lines().map(|line| of_line(line).unwrap_or_else(|| line.to_owned())).collect();
-    let found = lines.join("\n") + "\n";
+    let updated = |(line, at): (&str, u64)| shown.get(&at).map_or(line.to_owned(), |shown| rewritten(line, *shown));
+    let lines: Vec<String> = body.lines().zip(0..).map(updated).collect();
+    let found = format!("{header}\n{}\n", lines.join("\n"));
     if std::env::var_os("ROOKERY_FIX_DOCS").is_some() {
-        fs::write(PAGE, &found).expect("the page can be written");
-    } else if found != page {
+        fs::write(TABLE, &found).expect("the table can be written");
+    } else if found != table {
         // Not by `eprintln!`, of which nothing is seen where a test passes.
         let line = format!(
-            "{PAGE} names other seeds than were found: `ROOKERY_FIX_DOCS=1 scripts/sim mistakes` writes them\n"
+            "{TABLE} names other seeds than were found: `ROOKERY_FIX_DOCS=1 scripts/sim mistakes` writes them\n"
         );
         std::io::stderr().write_all(line.as_bytes()).expect("the terminal is there");
     }
