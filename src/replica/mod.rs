@@ -27,39 +27,29 @@
 //! In: appends, fetches, metadata, commits of the store. Out: records, acknowledgements, ISR proposals. Never: who
 //! leads; that is in the metadata log.
 
-pub mod answer_budget;
-pub mod consumer_read;
+pub mod consumer;
+mod context;
 pub mod error;
-pub mod fetch_session;
-pub mod fetch_task;
-pub mod fetcher;
-pub mod high_watermark;
-pub mod isr;
-pub mod isr_task;
+pub mod follower;
 pub mod leader;
 pub mod message;
 pub mod named_topic;
 pub mod partition;
-mod partition_follower;
-pub mod partition_leader;
 mod producer_admission;
-pub mod purgatory;
-pub mod read_ahead;
-pub mod readers;
-mod refused;
 mod replica_lane;
 pub mod replica_manager;
-pub mod replica_service;
-pub mod replica_session;
 #[cfg(test)]
 mod simulation;
-mod strays;
 #[cfg(test)]
 pub(crate) mod testing;
-mod throttle;
-mod time_search;
-mod unknown_producers;
+pub mod traffic;
 mod unpackers;
+
+// These module paths are part of the released API.
+pub use consumer::{answer_budget, fetch_session, read_ahead, readers};
+pub use follower::{fetch_task, fetcher};
+pub use leader::{high_watermark, isr, isr_task, replica_service, replica_session};
+pub use partition::{consumer_read, leader_ops as partition_leader, purgatory};
 
 #[cfg(test)]
 pub(crate) use simulation::{newcomers::run as simulate_newcomers, run_lives as simulate_lives};
@@ -70,6 +60,7 @@ pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::V
 }
 
 pub use answer_budget::AnswerBudget;
+pub use consumer::fetch::{ConsumerFetchAnswer, FetchBounds, PartitionRead};
 pub use consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
 pub use error::ReplicaError;
 pub use fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
@@ -80,7 +71,6 @@ pub use partition::{Clock, Partition, ReplicaConfig, Role};
 pub use partition_leader::{AppendOutcome, AppendRequest, RequiredAcks};
 pub use producer_admission::ProducerAdmission;
 pub use replica_lane::ReplicaLane;
-pub use replica_manager::consumer_fetch::{ConsumerFetchAnswer, FetchBounds, PartitionRead};
 pub use replica_manager::delete_records::RecordsDeleted;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};

@@ -13,7 +13,8 @@
 //! A producer that recently wrote to any partition of this broker is an existing client: its first
 //! write to another partition may use the [reserve](crate::state_budget).
 
-use super::{Partition, ReplicaManager};
+use super::partition::Partition;
+use super::replica_manager::ReplicaManager;
 use crate::state_budget::{Growth, StateAccount, StateBudget, StateUsage};
 use crate::storage::producer_state::NEW_PRODUCER_BYTES;
 use crate::storage::{self, LogDirectory};

@@ -1,7 +1,7 @@
 //! Follower brokers' requests, as they come over the connections between nodes.
 
 use super::error::ReplicaError;
-use super::fetch_task::{KIND_FETCH, KIND_PROGRESS};
+use super::follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};
 use super::message::{BatchRequest, BatchResponse, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
 use super::replica_manager::ReplicaManager;
 use super::replica_manager::repair::KIND_BATCH;

@@ -1,10 +1,10 @@
 //! A broker's replicas over the memory store, driven by metadata: no clock of their own, no answers from a network.
 
 use super::error::ReplicaError;
-use super::fetcher::FetcherConfig;
+use super::follower::fetcher::FetcherConfig;
 use super::named_topic::{NamedPartition, NamedTopic};
+use super::partition::leader_ops::{AppendRequest, RequiredAcks};
 use super::partition::{Clock, ReplicaConfig};
-use super::partition_leader::{AppendRequest, RequiredAcks};
 use super::replica_lane::ReplicaLane;
 use super::replica_manager::repair::KIND_BATCH;
 use super::replica_manager::scrub::ScrubConfig;

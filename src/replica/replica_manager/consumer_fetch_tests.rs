@@ -2,8 +2,8 @@
 
 use super::consumer_fetch::{ConsumerFetchAnswer, FetchBounds};
 use super::*;
-use crate::replica::answer_budget;
-use crate::replica::fetch_session::{
+use crate::replica::consumer::answer_budget;
+use crate::replica::consumer::fetch_session::{
     ConsumerFetch, FINAL_EPOCH, FetchContext, FetchNews, FetchSessionCache, INITIAL_EPOCH,
 };
 use crate::replica::named_topic::NamedPartition;

@@ -7,7 +7,7 @@
 use super::ReplicaManager;
 use crate::replica::error::ReplicaError;
 use crate::replica::partition::Partition;
-use crate::replica::partition_leader::Deletion;
+use crate::replica::partition::leader_ops::Deletion;
 use crate::storage;
 use futures_util::future::join_all;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};

@@ -1,10 +1,10 @@
 //! Fetches whose disk read is overtaken by a deletion, on a broker without a tail cache.
 
 use super::*;
+use crate::replica::consumer::fetch_session::ConsumerFetch;
 use crate::replica::error::OFFSET_OUT_OF_RANGE;
-use crate::replica::fetch_session::ConsumerFetch;
+use crate::replica::leader::replica_service::Collected;
 use crate::replica::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
-use crate::replica::replica_service::Collected;
 use crate::replica::testing::*;
 use crate::storage::ReadLimit;
 use rookery_raft::record::{ConfigResource, MetadataRecord};

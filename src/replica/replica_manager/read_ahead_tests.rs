@@ -2,8 +2,8 @@
 
 use super::consumer_fetch::FetchBounds;
 use super::*;
-use crate::replica::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
-use crate::replica::read_ahead::KEPT;
+use crate::replica::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchSessionCache};
+use crate::replica::consumer::read_ahead::KEPT;
 use crate::replica::testing::*;
 use crate::storage::MemoryStore;
 use rookery_protocol::batch::RecordBatchHeader;

@@ -2,8 +2,8 @@
 
 use super::repair::Waiting;
 use super::*;
+use crate::replica::consumer::fetch_session::ConsumerFetch;
 use crate::replica::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
-use crate::replica::fetch_session::ConsumerFetch;
 use crate::replica::message::{BatchRequest, DivergingEpoch, FetchPartition};
 use crate::replica::partition::FollowerState;
 use crate::replica::replica_manager::repair::{DamageCounts, LogNews};

@@ -1,8 +1,8 @@
 use super::*;
+use crate::replica::leader::replica_service::Collected;
 use crate::replica::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
 use crate::replica::partition::FollowerState;
-use crate::replica::partition_leader::{AckWait, AppendRequest, RequiredAcks};
-use crate::replica::replica_service::Collected;
+use crate::replica::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
 use crate::replica::testing::*;
 use crate::storage::memory_store::Fault;
 use crate::storage::{AppendOrigin, LogStore};

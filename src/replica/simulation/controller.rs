@@ -1,8 +1,8 @@
 //! The metadata log: the shipped controller decides, and each of its decisions is the next entry.
 
 use super::world::PARTITION;
-use crate::replica::isr_task::{Consequence, consequence};
-use crate::replica::leader::{BrokerView, IsrProposal, PartitionState};
+use crate::replica::leader::isr_task::{Consequence, consequence};
+use crate::replica::leader::state::{BrokerView, IsrProposal, PartitionState};
 use crate::replica::replica_manager::{broker_views, partition_state};
 use rookery_raft::controller::{
     AlterPartitionRequest, BrokerHeartbeatRequest, Controller as Decider, ControllerConfig, ControllerError,

@@ -5,8 +5,8 @@
 
 use super::world::World;
 use crate::replica::ReplicaError;
-use crate::replica::partition_leader::AckWait;
-use crate::replica::purgatory::DelayedProduce;
+use crate::replica::partition::leader_ops::AckWait;
+use crate::replica::partition::purgatory::DelayedProduce;
 use crate::simulation::batches::batch;
 use crate::simulation::invariants::{Violation, in_order, no_gap};
 use crate::simulation::{every_seed, seeds};

@@ -1,7 +1,7 @@
 //! One leader, and a follower whose disk is full.
 
 use super::races::Leader;
-use crate::replica::replica_service::Collected;
+use crate::replica::leader::replica_service::Collected;
 
 /// The follower has everything below `end` and starts at `log_start`: how many batches it gets, and where the leader's log starts.
 fn fetch(leader: &mut Leader, (log_start, end): (i64, i64), max_bytes: u32) -> Vec<(usize, i64)> {

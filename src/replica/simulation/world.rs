@@ -3,13 +3,13 @@
 use super::controller::{Controller, MIN_INSYNC, directory};
 use crate::replica::AppendOutcome;
 use crate::replica::error::ReplicaError;
-use crate::replica::fetcher::{FetchEvent, Fetcher, FetcherConfig};
-use crate::replica::leader::IsrProposal;
+use crate::replica::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
+use crate::replica::leader::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
+use crate::replica::leader::state::IsrProposal;
 use crate::replica::message::{ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use crate::replica::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
+use crate::replica::partition::purgatory::DelayedProduce;
 use crate::replica::partition::{Applied, Clock, Partition, PartitionEvents, ReplicaConfig, ReplicaContext, Role};
-use crate::replica::partition_leader::{AckWait, AppendRequest, RequiredAcks};
-use crate::replica::purgatory::DelayedProduce;
-use crate::replica::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
 use crate::simulation::batches::{batch, read};
 use crate::simulation::invariants::{
     PartitionInvariants, Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, no_gap, present_life,

@@ -11,11 +11,11 @@
 //! | incremental | id, next epoch | the session's partitions, after additions and removals |
 //!
 //! Room: a slot is free, or some session was not used for `idle_min`, or a smaller one is older than that (Kafka's rule,
-//! less its privileged kind: followers have sessions of their own in [`super::replica_session`]).
+//! less its privileged kind: followers have sessions of their own in [`crate::replica::leader::replica_session`]).
 //!
 //! # Which partitions a fetch reads
 //!
-//! Those in its session's **queue**. A partition enters it when the client mentions it, and when it has news ([`super::readers`]); it leaves
+//! Those in its session's **queue**. A partition enters it when the client mentions it, and when it has news ([`crate::replica::consumer::readers`]); it leaves
 //! it by an answer that left nothing to say of it, if it is watched from then on. So of these one holds at any time:
 //!
 //! * it is in the queue, or marked, which puts it there before the next read;
@@ -28,16 +28,16 @@
 //! One fetch of a session counts at a time: the latest ([`FetchContext`] has its turn). One that was overtaken, on a connection that is gone,
 //! changes nothing any more.
 //!
-//! Locks: the cache's (the caller's) → a session's partitions → what [`super::readers`] has; each held for map operations.
+//! Locks: the cache's (the caller's) → a session's partitions → what [`crate::replica::consumer::readers`] has; each held for map operations.
 //!
 //! # Bounds
 //!
 //! All sessions together remember as many partitions as their part of the memory holds. One that would go beyond is closed, or not opened unless those that are idle make room;
 //! its client fetches without.
 
-use super::error::ReplicaError;
-use super::named_topic::NamedPartition;
 use super::readers::{News, Seen, Watch};
+use crate::replica::error::ReplicaError;
+use crate::replica::named_topic::NamedPartition;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -377,10 +377,10 @@ impl FetchSessionCache {
 
 #[cfg(test)]
 mod tests {
-    use super::super::named_topic::NamedTopic;
-    use super::super::readers::Readers;
-    use super::super::testing::named;
     use super::*;
+    use crate::replica::consumer::readers::Readers;
+    use crate::replica::named_topic::NamedTopic;
+    use crate::replica::testing::named;
 
     const PARTITIONS_MAX: usize = 20_000;
 

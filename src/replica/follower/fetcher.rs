@@ -18,8 +18,8 @@
 //! Invariants: a position belongs to one leader epoch, and news of another epoch are dropped; a lost connection or a
 //! refused session loses the whole session, and the next request lists everything again.
 
-use super::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
-use super::message::{
+use crate::replica::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
+use crate::replica::message::{
     DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
     SessionTurn,
 };

@@ -1,11 +1,12 @@
 //! What a leader answers: appends, deletions, and the fetches and progress of its followers.
 
-use super::error::ReplicaError;
-use super::message::{DivergingEpoch, FetchPartition, FetchedPartition};
-use super::partition::{Partition, Role, RoleState};
 use super::purgatory::DelayedProduce;
 use super::refused::ProducerBatch;
+use super::{Partition, Role, RoleState, check_epoch};
 use crate::planted::planted;
+use crate::replica::error::ReplicaError;
+use crate::replica::leader::state::LeaderState;
+use crate::replica::message::{DivergingEpoch, FetchPartition, FetchedPartition};
 use crate::storage::{
     AppendError, AppendInfo, AppendOrigin, LeaderAppend, PartitionLog, ReadLimit, StorageError, TimestampType,
 };
@@ -167,12 +168,12 @@ impl Partition {
         }
         let mut permit = None;
         if how.acks == RequiredAcks::All {
-            if self.with_leader(super::leader::LeaderState::is_under_min_isr).unwrap_or(true) {
+            if self.with_leader(LeaderState::is_under_min_isr).unwrap_or(true) {
                 return Err(ReplicaError::NotEnoughReplicas);
             }
             permit = Some(self.context.config.produce_purgatory.try_acquire().ok_or(ReplicaError::Overloaded)?);
         }
-        let began = || self.with_leader(super::leader::LeaderState::began).unwrap_or(now);
+        let began = || self.with_leader(LeaderState::began).unwrap_or(now);
         if first.continues_unknown(&role.log) && !self.unknown_producers.admit(first, began(), now) {
             return Err(ReplicaError::NotLeaderOrFollower);
         }
@@ -375,17 +376,6 @@ impl Partition {
             return Err(ReplicaError::UnknownLeaderEpoch);
         }
         if term.accept_broker_epoch(from, broker_epoch) { Ok(()) } else { Err(ReplicaError::StaleBrokerEpoch) }
-    }
-}
-
-/// The leader epoch in a request against ours (KIP-320).
-pub(super) fn check_epoch(role: &RoleState, requested: LeaderEpoch) -> Result<(), ReplicaError> {
-    if requested == LeaderEpoch::NONE || requested == role.leader_epoch {
-        Ok(())
-    } else if requested < role.leader_epoch {
-        Err(ReplicaError::FencedLeaderEpoch)
-    } else {
-        Err(ReplicaError::UnknownLeaderEpoch)
     }
 }
 

@@ -19,7 +19,7 @@
 //! A response always has its first batch (KIP-74). If that is larger than the reservation, the
 //! fetch releases everything, reserves the batch's size and reads again. No fetch waits while it
 //! holds bytes, and every wait ends, because a slow client is disconnected when its pool has a
-//! waiter. [Read-ahead](super::read_ahead) uses only spare capacity, for a few seconds.
+//! waiter. [Read-ahead](crate::replica::consumer::read_ahead) uses only spare capacity, for a few seconds.
 
 use crate::memory::{Held, Pool};
 use futures_util::future::select_all;
@@ -38,7 +38,7 @@ const SPARED: usize = 4;
 
 /// Whether an answer with so many bytes of its room ends at a batch that does not fit. Else every further partition would have a batch read from the disk, most of
 /// them to find the same; but one that is less than half full goes on, so that a large batch does not keep it so.
-pub(super) fn is_full(bytes: usize, room: usize) -> bool {
+pub(crate) fn is_full(bytes: usize, room: usize) -> bool {
     bytes >= room / 2
 }
 

@@ -8,14 +8,17 @@
 //!
 //! Producers wait for followers that are in sync, and nobody for one that is catching up. So partitions of the first kind come first in an answer, and
 //! those of the second get [`COPY_BYTES`] of it together, in turn. The follower asks for more when that is on its disk
-//! ([`super::fetch_task`]): otherwise a queue of copies would stand in front of all its commits.
+//! ([`crate::replica::follower::fetch_task`]): otherwise a queue of copies would stand in front of all its commits.
 
-use super::answer_budget;
-use super::error::ReplicaError;
-use super::leader::FollowerFetch;
-use super::message::{FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
-use super::partition::{Partition, ReplicaContext};
 use super::replica_session::ReplicaSession;
+use super::state::FollowerFetch;
+use crate::replica::consumer::answer_budget;
+use crate::replica::context::ReplicaContext;
+use crate::replica::error::ReplicaError;
+use crate::replica::message::{
+    FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
+};
+use crate::replica::partition::Partition;
 use crate::storage::{self, ReadLimit};
 use parking_lot::Mutex;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};

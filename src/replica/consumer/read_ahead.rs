@@ -1,7 +1,7 @@
 //! Reads for consumers who catch up, begun before they ask: the disk works while an answer is sent, taken apart, and followed by the next fetch.
 //!
 //! Whoever was given records from the disk will want those behind them. So as much as one fetch takes of that partition is read, and kept here: not in the tail cache, whose
-//! readers lose nothing, but in room that the [answers' budget](super::answer_budget) can spare. Where it has none, nothing is read ahead.
+//! readers lose nothing, but in room that the [answers' budget](crate::replica::consumer::answer_budget) can spare. Where it has none, nothing is read ahead.
 //!
 //! | a read ahead | becomes | when |
 //! |---|---|---|

@@ -214,7 +214,7 @@ impl LeaderState {
     }
 
     #[cfg(test)]
-    pub(super) fn remember(&mut self, earlier: &Self) {
+    pub(crate) fn remember(&mut self, earlier: &Self) {
         for (id, follower) in &mut self.followers {
             follower.fetched = earlier.followers.get(id).and_then(|before| before.fetched);
         }

@@ -12,8 +12,8 @@
 //! because mentioning it makes it ready. Request order is checked by the session epoch, so a fetch or a progress message
 //! that was overtaken by a newer session is refused.
 
-use super::error::ReplicaError;
-use super::message::{FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
+use crate::replica::error::ReplicaError;
+use crate::replica::message::{FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,19 +1,19 @@
-//! Fetches of consumers: they wait for records, and for the memory to hold them ([`answer_budget`](crate::replica::answer_budget)).
+//! Fetches of consumers: they wait for records, and for the memory to hold them ([`answer_budget`](crate::replica::consumer::answer_budget)).
 //!
-//! Each round reads the partitions that may have something to say ([`fetch_session`](crate::replica::fetch_session)). If that is not enough,
+//! Each round reads the partitions that may have something to say ([`fetch_session`](crate::replica::consumer::fetch_session)). If that is not enough,
 //! what was read is let go of, and the next round comes with the first news of a partition, or when the time is up.
 //!
 //! A fetch waits for `fetch.min.bytes` only if it has read all its partitions to the end. When a
 //! size limit leaves records behind, the consumer has a backlog, and waiting would only slow it.
 
-use super::ReplicaManager;
+use super::answer_budget;
 use super::fetch_clock::FetchClock;
+use super::fetch_session::{Asked, FetchContext};
+use super::read_ahead::Served;
 use crate::memory::Held;
-use crate::replica::answer_budget;
-use crate::replica::consumer_read::ConsumerRead;
 use crate::replica::error::ReplicaError;
-use crate::replica::fetch_session::{Asked, FetchContext};
-use crate::replica::read_ahead::Served;
+use crate::replica::partition::consumer_read::ConsumerRead;
+use crate::replica::replica_manager::ReplicaManager;
 use crate::storage::ReadLimit;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;

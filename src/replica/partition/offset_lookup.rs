@@ -1,134 +1,14 @@
-//! What a leader answers its consumers: records below the high watermark, offsets by time, ends of epochs.
+//! ListOffsets and OffsetForLeaderEpoch on a partition's leader.
 
-use super::error::ReplicaError;
-use super::fetch_session::ConsumerFetch;
-use super::message::DivergingEpoch;
-use super::partition::{Partition, Role};
-use super::partition_leader::diverges;
-use super::read_ahead::{FromDisk, Place};
-use super::readers::Seen;
-use super::time_search;
-use crate::storage::{EpochEndOffset, PartitionLog, ReadLimit};
-use bytes::Bytes;
+use super::offset_spec::{FoundOffset, OffsetSpec};
+use super::{Partition, Role, time_search};
+use crate::replica::error::ReplicaError;
+use crate::storage::{EpochEndOffset, PartitionLog};
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
-/// One partition's part of a fetch answer.
-#[derive(Debug, Clone)]
-pub struct ConsumerRead {
-    /// Whole batches; the first may begin before the offset asked for.
-    pub batches: Vec<Bytes>,
-    /// Their bytes.
-    pub size: usize,
-    /// Nothing at or above it is visible.
-    pub high_watermark: i64,
-    /// The log's first offset.
-    pub log_start: i64,
-    /// The reader's log is not a prefix of this one: it has to go back (KIP-320, KIP-595).
-    pub diverging: Option<DivergingEpoch>,
-    /// Where to go on watching.
-    pub seen: Seen,
-    /// Its consumer catches up.
-    pub from_disk: Option<FromDisk>,
-}
-
-/// Kafka's special timestamps of ListOffsets, and plain ones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OffsetSpec {
-    /// -2, and -4 (the earliest that is here, which is the same without tiered storage).
-    Earliest,
-    /// -1: the next record that a consumer will see.
-    Latest,
-    /// -3: the record with the largest timestamp (KIP-734).
-    MaxTimestamp,
-    /// -5 and -6: what only tiered storage has.
-    Tiered,
-    /// The first record at or after it, in milliseconds since 1970.
-    Timestamp(i64),
-}
-
-impl OffsetSpec {
-    /// From the wire; `None` for a number that means nothing.
-    pub fn from_wire(timestamp: i64) -> Option<OffsetSpec> {
-        match timestamp {
-            -1 => Some(OffsetSpec::Latest),
-            -2 | -4 => Some(OffsetSpec::Earliest),
-            -3 => Some(OffsetSpec::MaxTimestamp),
-            -5 | -6 => Some(OffsetSpec::Tiered),
-            ms if ms >= 0 => Some(OffsetSpec::Timestamp(ms)),
-            _ => None,
-        }
-    }
-}
-
-/// An answer of ListOffsets; -1 where there is nothing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FoundOffset {
-    /// The offset.
-    pub offset: i64,
-    /// The record's timestamp, for searches by time.
-    pub timestamp_ms: i64,
-    /// The epoch of the record at the offset.
-    pub leader_epoch: LeaderEpoch,
-}
-
-impl FoundOffset {
-    /// No such record.
-    pub const NONE: FoundOffset = FoundOffset { offset: -1, timestamp_ms: -1, leader_epoch: LeaderEpoch::NONE };
-}
-
 impl Partition {
-    /// Records for a consumer; `Ok(None)` if they must come from disk and `may_block` is false. With `may_block`:
-    /// **blocks.**
-    pub fn consumer_read(
-        &self,
-        asked: &ConsumerFetch,
-        limit: ReadLimit,
-        may_block: bool,
-    ) -> Result<Option<ConsumerRead>, ReplicaError> {
-        let (now, seen) = (self.context.clock.now(), self.readers.look());
-        let (log, leader_epoch) = {
-            let role = self.role.read();
-            self.check_leads(&role, LeaderEpoch(asked.current_leader_epoch), now)?;
-            (Arc::clone(&role.log), role.leader_epoch)
-        };
-        // The offsets first: what is below the high watermark read afterwards is in the log for good.
-        let offsets = log.offsets();
-        let high_watermark = self.high_watermark();
-        let mut answer = ConsumerRead {
-            batches: Vec::new(),
-            size: 0,
-            high_watermark,
-            log_start: offsets.log_start,
-            diverging: diverges(&log, asked.offset, LeaderEpoch(asked.last_fetched_epoch)),
-            seen,
-            from_disk: None,
-        };
-        if answer.diverging.is_none() {
-            if !(offsets.log_start..=offsets.log_end).contains(&asked.offset) {
-                let (log_start, end) = (offsets.log_start, high_watermark);
-                return Err(ReplicaError::OffsetOutOfRange { offset: asked.offset, log_start, end });
-            }
-            if asked.offset < high_watermark && (limit.max_bytes > 0 || limit.at_least_one) {
-                let mut read = log.try_read_cached(asked.offset, high_watermark, limit)?;
-                if read.is_none() {
-                    let place = Place { id: self.id(), leader_epoch, offset: asked.offset };
-                    read = self.context.read_ahead.read((place, &*log), high_watermark, limit, may_block)?;
-                    answer.from_disk =
-                        read.as_ref().map(|read| FromDisk { place, next_offset: read.next_offset, high_watermark });
-                }
-                let Some(read) = read else { return Ok(None) };
-                (answer.batches, answer.size) = (read.batches, read.size);
-            }
-        }
-        // What was read after the check could come from another term's log.
-        match self.role() {
-            (Role::Leader, epoch) if epoch == leader_epoch => Ok(Some(answer)),
-            _ => Err(ReplicaError::NotLeaderOrFollower),
-        }
-    }
-
     /// ListOffsets: the log's start.
     pub fn earliest_offset(&self, current_leader_epoch: LeaderEpoch) -> Result<FoundOffset, ReplicaError> {
         self.find_offset(current_leader_epoch, |log, _| Ok(found_at(log, log.offsets().log_start)))
@@ -156,7 +36,7 @@ impl Partition {
     }
 
     /// The same with separate limits on decompressed bytes and on memory. **Blocks.**
-    pub(super) fn search_by_time_within(
+    pub(crate) fn search_by_time_within(
         &self,
         current_leader_epoch: LeaderEpoch,
         spec: OffsetSpec,

@@ -13,7 +13,7 @@
 //!   its own, images are kept and nothing is opened by them. (An older one may name this broker leader of a term whose
 //!   unsynced tail the last life lost: architecture, invariant 5.) Then all that was missed is applied at once.
 //! - **What the store has not taken yet** ([`Unfinished`]): logs to be made, and logs to be deleted. Each publication that is
-//!   acted on tries at once; the periodic task tries again. Which logs go, and why that is safe: [`super::strays`].
+//!   acted on tries at once; the periodic task tries again. Which logs go, and why that is safe: [`crate::replica::replica_manager::strays`].
 //! - `streams`: one [`FetchTask`] per source broker, one lock, held for map operations.
 //! - A publication never blocks on a disk: logs are made by queueing, and truncation is the fetcher's work.
 //!
@@ -33,33 +33,33 @@
 //! checkpointed every few seconds; retention looks every `log.retention.check.interval.ms`, on leaders only (followers
 //! follow the leader's log start).
 
-pub mod consumer_fetch;
 #[cfg(test)]
 mod consumer_fetch_tests;
 pub mod delete_records;
 #[cfg(test)]
 mod deletion_race_tests;
-mod fetch_clock;
 #[cfg(test)]
 mod read_ahead_tests;
 pub mod repair;
 #[cfg(test)]
 mod repair_tests;
 pub mod scrub;
-pub mod traffic;
+mod strays;
 
-use super::consumer_read::{FoundOffset, OffsetSpec};
+pub use super::consumer::fetch as consumer_fetch;
+pub use super::traffic;
+
 use super::error::ReplicaError;
-use super::fetch_task::{FetchSurroundings, FetchTask};
-use super::fetcher::FetcherConfig;
-use super::isr_task::{IsrChannel, IsrQueue};
-use super::leader::{BrokerView, IsrProposal, PartitionState};
+use super::follower::fetch_task::{FetchSurroundings, FetchTask};
+use super::follower::fetcher::FetcherConfig;
+use super::follower::throttle::Throttle;
+use super::leader::isr_task::{IsrChannel, IsrQueue};
+use super::leader::replica_service::{ReplicaService, Replicas};
+use super::leader::state::{BrokerView, IsrProposal, PartitionState};
 use super::named_topic::NamedTopic;
+use super::partition::consumer_read::{FoundOffset, OffsetSpec};
+use super::partition::refused::{EarlyRefusals, ProducerBatch};
 use super::partition::{Applied, Clock, Partition, PartitionEvents, ReplicaConfig, ReplicaContext, Role};
-use super::refused::{EarlyRefusals, ProducerBatch};
-use super::replica_service::{ReplicaService, Replicas};
-use super::strays::stray;
-use super::throttle::Throttle;
 use super::unpackers::{SEATS_MIN, Unpackers};
 use crate::peer::PeerPool;
 use crate::planted::planted;
@@ -81,6 +81,7 @@ use rookery_raft::record::LeaderRecoveryState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
+use strays::stray;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -151,11 +152,11 @@ struct Unfinished {
 /// Every replica of this broker.
 pub struct ReplicaManager {
     config: ReplicaManagerConfig,
-    context: Arc<ReplicaContext>,
-    clock: Arc<dyn Clock>,
+    pub(super) context: Arc<ReplicaContext>,
+    pub(super) clock: Arc<dyn Clock>,
     directory: ArcSwap<LogDirectory>,
-    table: ArcSwap<Table>,
-    image: ArcSwap<MetadataImage>,
+    pub(super) table: ArcSwap<Table>,
+    pub(super) image: ArcSwap<MetadataImage>,
     service: ArcSwapOption<ReplicaService>,
     session_seed: u64,
     pool: PeerPool,
@@ -178,7 +179,7 @@ pub struct ReplicaManager {
     batches: Arc<Semaphore>,
     scrub: Scrub,
     throttle: Throttle,
-    traffic: TopicTraffic,
+    pub(super) traffic: TopicTraffic,
     early_refusals: EarlyRefusals,
     me: OnceLock<Weak<ReplicaManager>>,
 }
@@ -773,7 +774,13 @@ impl ReplicaManager {
         self.leaderships.send_replace(());
     }
 
-    fn follow(&self, id: TopicIdPartition, leader: NodeId, term: LeaderEpoch, position: super::fetcher::FetchPosition) {
+    fn follow(
+        &self,
+        id: TopicIdPartition,
+        leader: NodeId,
+        term: LeaderEpoch,
+        position: crate::replica::follower::fetcher::FetchPosition,
+    ) {
         let (epoch, cluster) = (self.context.broker_epoch(), self.image.load().cluster.cluster_id());
         let Some(cluster) = cluster else { return };
         if leader == NodeId::NONE || epoch == BrokerEpoch::UNKNOWN {

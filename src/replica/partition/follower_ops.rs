@@ -14,11 +14,11 @@
 //! * [`Partition::follow_log_start`] touches no end. The leader has deleted what lies below the start it has told, for good, and none of it is at
 //!   or above this replica's high watermark: late, it does what the next answer would have done.
 
-use super::error::ReplicaError;
-use super::fetcher::FetchPosition;
-use super::message::DivergingEpoch;
-use super::partition::{Partition, Role, RoleState, position};
+use super::{Partition, Role, RoleState, position};
 use crate::planted::planted;
+use crate::replica::error::ReplicaError;
+use crate::replica::follower::fetcher::FetchPosition;
+use crate::replica::message::DivergingEpoch;
 use crate::storage::{OffsetAndEpoch, StorageError};
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
@@ -27,7 +27,7 @@ use std::time::Duration;
 
 impl Partition {
     /// Queues the leader's batches behind the log end and takes over its high watermark. Does not block; the synced end
-    /// follows by [`PartitionEvents::follower_synced`](super::partition::PartitionEvents::follower_synced).
+    /// follows by [`PartitionEvents::follower_synced`](crate::replica::partition::PartitionEvents::follower_synced).
     ///
     /// The log must still end where it was `asked` for. A log takes batches that begin above its end (compaction leaves
     /// such gaps), so nothing but this comparison keeps an answer to an earlier position from leaving a hole where an

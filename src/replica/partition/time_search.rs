@@ -6,9 +6,9 @@
 //! and where it cannot read the records, it returns the batch's first offset, so that no record is
 //! skipped.
 
-use super::consumer_read::{FoundOffset, OffsetSpec};
-use super::error::ReplicaError;
-use super::unpackers::PLAIN_BYTES_MAX;
+use super::offset_spec::{FoundOffset, OffsetSpec};
+use crate::replica::error::ReplicaError;
+use crate::replica::unpackers::PLAIN_BYTES_MAX;
 use crate::storage::{PartitionLog, StorageError};
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatch;

@@ -13,9 +13,9 @@
 //! still be committed. One request is in flight; a controller takes the tries of one broker in the order they were sent;
 //! and once a newer controller has answered, nothing that an older one took in can be committed any more.
 
-use super::partition::Partition;
 use super::replica_service::Replicas;
 use crate::planted::planted;
+use crate::replica::partition::Partition;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError, IsrChange};
@@ -123,7 +123,7 @@ impl IsrQueue {
 
 /// What a refusal means for the proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Consequence {
+pub(crate) enum Consequence {
     /// Newer metadata decides.
     Wait,
     /// The same again, a little later.
@@ -132,7 +132,7 @@ pub(super) enum Consequence {
     TakeBack,
 }
 
-pub(super) fn consequence(error: &ControllerError) -> Consequence {
+pub(crate) fn consequence(error: &ControllerError) -> Consequence {
     use ControllerError::*;
     match error {
         InvalidUpdateVersion | FencedLeaderEpoch if planted!(TakeBackStaleProposal) => Consequence::TakeBack,

@@ -37,193 +37,35 @@
 //!   changed), or by the end of the leadership: never left behind. The ISR and min.insync.replicas change only under `role` for
 //!   writing, so an append that looked at them before has its waiter in the purgatory by then.
 
-use super::answer_budget::AnswerBudget;
+pub mod consumer_read;
+mod follower_ops;
+pub mod leader_ops;
+mod offset_lookup;
+pub(super) mod offset_spec;
+pub mod purgatory;
+pub(super) mod refused;
+mod time_search;
+mod unknown_producers;
+
+pub use super::context::{Clock, PartitionEvents, ReplicaConfig, ReplicaContext};
+
+use super::consumer::readers::Readers;
 use super::error::ReplicaError;
-use super::fetcher::FetchPosition;
-use super::high_watermark::HighWatermark;
-use super::leader::{BrokerView, FollowerFetch, IsrProposal, LeaderState, PartitionState};
-use super::partition_leader::check_epoch;
-use super::purgatory::{ProduceWaiter, Purgatory, PurgatoryLimit};
-use super::read_ahead::ReadAhead;
-use super::readers::Readers;
-use super::refused::RefusedProducers;
-use super::unknown_producers::UnknownProducers;
-use super::unpackers::Unpackers;
+use super::follower::fetcher::FetchPosition;
+use super::leader::high_watermark::HighWatermark;
+use super::leader::state::{BrokerView, IsrProposal, LeaderState, PartitionState};
 use crate::planted::planted;
 use crate::storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rookery_raft::controller::DiskSpace;
-use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
+use purgatory::{ProduceWaiter, Purgatory};
+use refused::RefusedProducers;
+use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
-
-/// Where time comes from.
-pub trait Clock: Send + Sync {
-    /// Monotonic time since some fixed moment.
-    fn now(&self) -> Duration;
-    /// Wall clock, milliseconds since 1970: for timestamps and retention only.
-    fn wall_ms(&self) -> i64;
-}
-
-/// What a partition tells its surroundings. Called with no lock of the partition held; must not block.
-pub trait PartitionEvents: Send + Sync {
-    /// A leader's log end moved: followers can read more.
-    fn log_end_moved(&self, id: TopicIdPartition);
-    /// The high watermark or the log start moved.
-    fn high_watermark_moved(&self, id: TopicIdPartition);
-    /// A follower's records are on disk up to `synced`.
-    fn follower_synced(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64);
-    /// The ISR should change.
-    fn isr_proposed(&self, id: TopicIdPartition, proposal: IsrProposal);
-    /// Damage was found in its log, or its log was given up.
-    fn log_damaged(&self, _id: TopicIdPartition) {}
-    /// The store under the partition failed.
-    fn store_failed(&self, id: TopicIdPartition, error: &StorageError);
-}
-
-/// What one broker decides for all its replicas.
-#[derive(Debug, Clone)]
-pub struct ReplicaConfig {
-    /// Lag after which a follower is to leave the ISR (`replica.lag.time.max.ms`, default 10 s here).
-    pub lag_max: Duration,
-    /// How long a leader stands without confirmation.
-    pub lease: Duration,
-    /// How many produces may wait for the high watermark.
-    pub produce_purgatory: PurgatoryLimit,
-    /// How many fetches may wait for records.
-    pub fetch_purgatory: PurgatoryLimit,
-    /// How many bytes answers to consumers may hold.
-    pub answer_budget: AnswerBudget,
-    /// Where searches by time look into batches.
-    pub unpackers: Unpackers,
-}
-
-impl Default for ReplicaConfig {
-    fn default() -> Self {
-        Self {
-            lag_max: Duration::from_secs(10),
-            lease: Duration::from_secs(3),
-            produce_purgatory: PurgatoryLimit::new("produce", 100_000),
-            fetch_purgatory: PurgatoryLimit::new("fetch", 100_000),
-            answer_budget: AnswerBudget::new(256 << 20),
-            unpackers: Unpackers::default(),
-        }
-    }
-}
-
-/// Shared by all partitions of a broker.
-pub struct ReplicaContext {
-    /// This broker.
-    pub node: NodeId,
-    /// Settings.
-    pub config: ReplicaConfig,
-    /// Time.
-    pub clock: Arc<dyn Clock>,
-    /// Who is told.
-    pub events: Arc<dyn PartitionEvents>,
-    /// For consumers who catch up.
-    pub read_ahead: ReadAhead,
-    confirmations: Mutex<Confirmations>,
-    disk_space: Mutex<DiskSpace>,
-    /// Of records below log starts that have moved, and whose space was not given back yet.
-    deleted_bytes: AtomicU64,
-}
-
-/// Who has lately confirmed that this broker is not cut off.
-#[derive(Debug)]
-struct Confirmations {
-    broker_epoch: BrokerEpoch,
-    heartbeat: Option<Duration>,
-    fetches: BTreeMap<NodeId, FollowerFetch>,
-}
-
-impl ReplicaContext {
-    /// For the partitions of broker `node`, registered under `broker_epoch`.
-    pub fn new(
-        (node, broker_epoch): (NodeId, BrokerEpoch),
-        config: ReplicaConfig,
-        clock: Arc<dyn Clock>,
-        events: Arc<dyn PartitionEvents>,
-    ) -> Self {
-        let confirmations = Confirmations { broker_epoch, heartbeat: None, fetches: BTreeMap::new() };
-        Self {
-            node,
-            config,
-            clock,
-            events,
-            read_ahead: ReadAhead::default(),
-            confirmations: Mutex::new(confirmations),
-            disk_space: Mutex::default(),
-            deleted_bytes: AtomicU64::new(0),
-        }
-    }
-
-    /// A log start moved, and freed so many bytes.
-    pub fn note_deleted(&self, bytes: u64) {
-        self.deleted_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    /// So many bytes of records were deleted since their space was last given back.
-    pub fn deleted_bytes(&self) -> u64 {
-        self.deleted_bytes.load(Ordering::Relaxed)
-    }
-
-    /// The space of what was deleted by now is about to be given back.
-    pub fn forget_deleted_bytes(&self) {
-        self.deleted_bytes.store(0, Ordering::Relaxed);
-    }
-
-    /// The present registration of this broker.
-    pub fn broker_epoch(&self) -> BrokerEpoch {
-        self.confirmations.lock().broker_epoch
-    }
-
-    /// This broker registered anew.
-    pub fn set_broker_epoch(&self, epoch: BrokerEpoch) {
-        self.confirmations.lock().broker_epoch = epoch;
-    }
-
-    /// How much room the disk has.
-    pub fn disk_space(&self) -> DiskSpace {
-        *self.disk_space.lock()
-    }
-
-    /// The room on the disk changed; what it was before.
-    pub fn set_disk_space(&self, space: DiskSpace) -> DiskSpace {
-        std::mem::replace(&mut self.disk_space.lock(), space)
-    }
-
-    /// The controller answered the heartbeat that was **sent** at `sent`.
-    pub fn heartbeat_answered(&self, sent: Duration) {
-        let mut confirmations = self.confirmations.lock();
-        confirmations.heartbeat = confirmations.heartbeat.max(Some(sent));
-    }
-
-    /// A follower broker has sent a fetch: it confirms every partition that is in its session.
-    pub fn fetch_heard(&self, from: NodeId, fetch: FollowerFetch) {
-        self.confirmations.lock().fetches.insert(from, fetch);
-    }
-
-    /// Whether the controller has confirmed this broker within the lease: every leader here stands then.
-    pub(super) fn is_heard(&self, now: Duration) -> bool {
-        let heartbeat = self.confirmations.lock().heartbeat;
-        heartbeat.is_some_and(|sent| now.saturating_sub(sent) <= self.config.lease)
-    }
-
-    pub(super) fn stands(&self, term: &LeaderState, now: Duration) -> bool {
-        self.is_confirmed(term, now.saturating_sub(self.config.lease), now)
-    }
-
-    /// Whether it led at `since`, as somebody has said since.
-    pub(super) fn is_confirmed(&self, term: &LeaderState, since: Duration, now: Duration) -> bool {
-        let confirmations = self.confirmations.lock();
-        term.has_standing(confirmations.heartbeat, &confirmations.fetches, now, now.saturating_sub(since))
-    }
-}
+use unknown_producers::UnknownProducers;
 
 /// What a replica is at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -316,7 +158,7 @@ pub struct Partition {
     pub(super) produces: Arc<Mutex<Purgatory<ProduceWaiter>>>,
     pub(super) readers: Arc<Readers>,
     pub(super) refused: RefusedProducers,
-    pub(super) unknown_producers: UnknownProducers,
+    unknown_producers: UnknownProducers,
 }
 
 impl Partition {
@@ -732,6 +574,17 @@ impl Partition {
             term.proposal_refused(leader_epoch, partition_epoch, now);
         }
         self.advance_now();
+    }
+}
+
+/// The leader epoch in a request against ours (KIP-320).
+pub(super) fn check_epoch(role: &RoleState, requested: LeaderEpoch) -> Result<(), ReplicaError> {
+    if requested == LeaderEpoch::NONE || requested == role.leader_epoch {
+        Ok(())
+    } else if requested < role.leader_epoch {
+        Err(ReplicaError::FencedLeaderEpoch)
+    } else {
+        Err(ReplicaError::UnknownLeaderEpoch)
     }
 }
 

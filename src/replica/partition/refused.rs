@@ -36,9 +36,9 @@
 //! without it. A batch of one producer comes on one connection, whose appends are in order: an entry is there before the
 //! next batch asks.
 
-use super::error::ReplicaError;
-use super::named_topic::NamedTopic;
 use crate::planted::planted;
+use crate::replica::error::ReplicaError;
+use crate::replica::named_topic::NamedTopic;
 use crate::storage::producer_state::{BATCHES_IN_FLIGHT, is_after};
 use crate::storage::{AppendError, PartitionLog};
 use parking_lot::Mutex;

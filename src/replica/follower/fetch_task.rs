@@ -3,20 +3,21 @@
 //! The fetcher's lock is held for arithmetic only. The task owns the connection to the leader: one fetch in flight, and
 //! progress messages beside it. Answers are applied in the task, one partition after the other; what reads the disk
 //! (truncation, a moved log start) runs on a blocking thread and the task waits for it, and for a log start to be written, which is rare. It also
-//! waits for what it has copied of partitions that are catching up ([`super::replica_service`] says why). A
-//! stream that is dropped meanwhile ends without it: that work is done when it is done, beside the next stream (`partition_follower` says why
+//! waits for what it has copied of partitions that are catching up ([`crate::replica::leader::replica_service`] says why). A
+//! stream that is dropped meanwhile ends without it: that work is done when it is done, beside the next stream (`follower_ops` says why
 //! it does no harm).
 //!
 //! **One message for two.** After records have come, the leader has to hear two things: that they are synced, and what is wanted next. Where the disk is quick the next fetch
 //! waits for it ([`SYNC_WAIT`] at most) and says both, which saves a progress message and its answer, and a tenth of the CPU under a load of single records.
 //! Where it is not, the fetch goes ahead, and network and disks work side by side.
 
-use super::error::ReplicaError;
 use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
-use super::message::{ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
-use super::partition::{Clock, Partition};
-use super::replica_service::Replicas;
 use crate::peer::{Lane, PeerPool};
+use crate::replica::context::Clock;
+use crate::replica::error::ReplicaError;
+use crate::replica::leader::replica_service::Replicas;
+use crate::replica::message::{ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use crate::replica::partition::Partition;
 use crate::storage::{self, StorageError};
 use bytes::Bytes;
 use parking_lot::Mutex;

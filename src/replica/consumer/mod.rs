@@ -1,0 +1,20 @@
+//! Serves consumers' requests, which span many partitions.
+//!
+//! | file | job |
+//! |---|---|
+//! | [`fetch`] | one Fetch request: size limits and the long poll |
+//! | [`fetch_session`] | incremental fetch sessions (KIP-227) |
+//! | [`readers`] | wakes the fetches that wait on a partition |
+//! | [`read_ahead`] | prefetches from disk for consumers that are catching up |
+//! | [`answer_budget`] | bounds the memory of all fetch responses |
+//! | `fetch_clock` | metrics for the time a fetch reads and waits |
+//!
+//! Nothing here decides which records a consumer may see:
+//! [`consumer_read`](super::partition::consumer_read) does.
+
+pub mod answer_budget;
+pub mod fetch;
+mod fetch_clock;
+pub mod fetch_session;
+pub mod read_ahead;
+pub mod readers;

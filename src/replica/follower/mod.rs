@@ -1,0 +1,14 @@
+//! The follower's side of replication: one fetch stream per leader broker carries all partitions
+//! that this broker follows there.
+//!
+//! | file | job |
+//! |---|---|
+//! | [`fetch_task`] | runs one stream: sends requests and applies responses to the partitions |
+//! | [`fetcher`] | decides what a stream requests next; pure |
+//! | `throttle` | the rate limit for replicas that are catching up (KIP-73) |
+//!
+//! A stream changes a log only through its partition, which checks the leader epoch.
+
+pub mod fetch_task;
+pub mod fetcher;
+pub(super) mod throttle;

@@ -1,0 +1,48 @@
+//! The query and the result of ListOffsets for one partition.
+
+use rookery_raft::ids::LeaderEpoch;
+
+/// Kafka's special timestamps of ListOffsets, and plain ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OffsetSpec {
+    /// -2, and -4 (the earliest that is here, which is the same without tiered storage).
+    Earliest,
+    /// -1: the next record that a consumer will see.
+    Latest,
+    /// -3: the record with the largest timestamp (KIP-734).
+    MaxTimestamp,
+    /// -5 and -6: what only tiered storage has.
+    Tiered,
+    /// The first record at or after it, in milliseconds since 1970.
+    Timestamp(i64),
+}
+
+impl OffsetSpec {
+    /// From the wire; `None` for a number that means nothing.
+    pub fn from_wire(timestamp: i64) -> Option<OffsetSpec> {
+        match timestamp {
+            -1 => Some(OffsetSpec::Latest),
+            -2 | -4 => Some(OffsetSpec::Earliest),
+            -3 => Some(OffsetSpec::MaxTimestamp),
+            -5 | -6 => Some(OffsetSpec::Tiered),
+            ms if ms >= 0 => Some(OffsetSpec::Timestamp(ms)),
+            _ => None,
+        }
+    }
+}
+
+/// An answer of ListOffsets; -1 where there is nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FoundOffset {
+    /// The offset.
+    pub offset: i64,
+    /// The record's timestamp, for searches by time.
+    pub timestamp_ms: i64,
+    /// The epoch of the record at the offset.
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl FoundOffset {
+    /// No such record.
+    pub const NONE: FoundOffset = FoundOffset { offset: -1, timestamp_ms: -1, leader_epoch: LeaderEpoch::NONE };
+}
