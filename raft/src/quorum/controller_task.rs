@@ -22,9 +22,9 @@
 //! records is answered only while the leader's lease holds, so that a deposed controller does not tell a broker it is well.
 
 use super::error::QuorumError;
-use super::formation_task::Raft;
 use super::network::Peers;
-use super::quorum::Leadership;
+use super::raft_handle::Raft;
+use super::status::Leadership;
 use super::types::Decision;
 use crate::controller::{
     Author, Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, FormRequest,

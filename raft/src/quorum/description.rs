@@ -1,6 +1,6 @@
 //! The quorum for people: who has how much of the log (Kafka's DescribeQuorum).
 
-use super::quorum::QuorumStatus;
+use super::status::QuorumStatus;
 use crate::controller::{LogProgress, QuorumDescription};
 use crate::ids::MetadataOffset;
 use crate::record::Address;

@@ -38,9 +38,9 @@
 //! directories (nothing was stored yet). It is safe for `initialize` to be repeated after a crash, since openraft refuses it on a log that exists.
 
 use super::codec::{DecodeError, Encode, Reader};
+use super::membership::without_vote;
 use super::storage::{LogWrite, MetaKey};
 use super::types::QuorumNode;
-use super::voters::without_vote;
 use crate::ids::{ClusterId, NodeId, QuorumNodeId};
 use bytes::{BufMut, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,12 +5,12 @@
 use super::codec::Encode;
 use super::formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
 use super::log_store::LogStore;
-use super::network::Peers;
-use super::state_machine::StateMachine;
+use super::network::{Peers, ask_one};
+use super::raft_handle::Raft;
 use super::storage::{MetaKey, QuorumStorageError};
-use super::types::{QuorumNode, TypeConfig};
+use super::types::QuorumNode;
 use super::wire::{Reply, Request};
-use crate::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
+use crate::ids::{ClusterId, NodeId, QuorumNodeId};
 use futures_util::future::join_all;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Select2;
@@ -20,8 +20,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-
-pub(crate) type Raft<Rt> = openraft::Raft<TypeConfig<Rt>, StateMachine<Rt>>;
 
 /// Proposals that may wait; a peer repeats what was refused.
 const MAILBOX: usize = 16;
@@ -292,23 +290,6 @@ async fn ask<Rt: AsyncRuntime>(peers: Arc<Peers>, listed: BTreeMap<NodeId, Quoru
         async move { (node_id, ask_one::<Rt>(&peers, node_id, &node).await.map(|(report, _)| report)) }
     });
     Round::Reports(join_all(calls).await)
-}
-
-/// What the node at this address keeps, and the voters it knows.
-pub(crate) async fn ask_one<Rt: AsyncRuntime>(
-    peers: &Peers,
-    node_id: NodeId,
-    node: &QuorumNode,
-) -> Option<(Report, Vec<(QuorumNodeId, QuorumNode)>)> {
-    let target = QuorumNodeId { node_id, directory_id: DirectoryId::NONE };
-    match peers.call::<Rt>(target, node, &Request::Ask, peers.timeouts.append).await {
-        Ok(Reply::Report(report, voters)) if report.id.node_id == node_id => Some((report, voters)),
-        Ok(_) => None,
-        Err(error) => {
-            tracing::debug!(node_id = node_id.0, %error, "no report");
-            None
-        }
-    }
 }
 
 async fn propose<Rt: AsyncRuntime>(peers: Arc<Peers>, set: FirstVoters, to: Vec<QuorumNodeId>) -> Round {

@@ -56,7 +56,7 @@
 //! leader's own term and is safe all the same.
 
 use super::config::QuorumConfig;
-use super::formation_task::Raft;
+use super::raft_handle::Raft;
 use super::types::TypeConfig;
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};

@@ -51,20 +51,25 @@ mod election_backoff;
 mod error;
 mod formation;
 mod formation_task;
+mod joint_consensus;
 mod lease;
 pub(crate) mod log_store;
+mod membership;
 pub mod memory_storage;
 mod network;
 mod observer;
 mod publication;
 #[allow(clippy::module_inception)] // the handle is what the room is about
 mod quorum;
+mod raft_handle;
+mod run;
 #[cfg(any(test, feature = "testing"))]
 pub mod seeded_runtime;
 mod service;
 pub mod snapshot_store;
 mod standby;
 mod state_machine;
+mod status;
 pub mod storage;
 mod storage_thread;
 #[cfg(any(test, feature = "testing"))]
@@ -81,8 +86,9 @@ pub use formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
 pub use formation_task::FormationStatus;
 pub use memory_storage::{MemoryDisk, MemoryStorage};
 pub use observer::{MetadataObserver, ObserverConfig, ObserverStatus};
-pub use quorum::{Leadership, MetadataQuorum, QuorumParts, QuorumStatus};
+pub use quorum::{MetadataQuorum, QuorumParts};
 pub use snapshot_store::{MemorySnapshots, SnapshotBlob, SnapshotFiles, SnapshotSink, SnapshotStore};
+pub use status::{Leadership, QuorumStatus};
 pub use storage::{Durability, LogWrite, MetaKey, QuorumStorage, QuorumStorageError, SavedState};
 pub use storage_thread::StorageExecution;
 pub use transport::{QuorumTransport, TransportError};

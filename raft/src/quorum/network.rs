@@ -5,11 +5,12 @@
 
 use super::codec::DecodeError;
 use super::election_backoff::ElectionBackoff;
+use super::formation::Report;
 use super::snapshot_store::SnapshotBlob;
 use super::transport::{QuorumTransport, TransportError};
 use super::types::{QuorumNode, TypeConfig, VoteValue};
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
-use crate::ids::{ClusterId, QuorumNodeId};
+use crate::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -83,6 +84,23 @@ impl Peers {
         match Reply::open(bytes)? {
             Reply::Refused(refused) => Err(CallError::Refused(refused)),
             reply => Ok(reply),
+        }
+    }
+}
+
+/// What the node at this address keeps, and the voters it knows.
+pub(crate) async fn ask_one<Rt: AsyncRuntime>(
+    peers: &Peers,
+    node_id: NodeId,
+    node: &QuorumNode,
+) -> Option<(Report, Vec<(QuorumNodeId, QuorumNode)>)> {
+    let target = QuorumNodeId { node_id, directory_id: DirectoryId::NONE };
+    match peers.call::<Rt>(target, node, &Request::Ask, peers.timeouts.append).await {
+        Ok(Reply::Report(report, voters)) if report.id.node_id == node_id => Some((report, voters)),
+        Ok(_) => None,
+        Err(error) => {
+            tracing::debug!(node_id = node_id.0, %error, "no report");
+            None
         }
     }
 }

@@ -10,8 +10,7 @@
 //! stops the observer for good.
 
 use super::formation::{Report, Standing};
-use super::formation_task::ask_one;
-use super::network::{CallError, Peers, RpcTimeouts};
+use super::network::{CallError, Peers, RpcTimeouts, ask_one};
 use super::snapshot_store::{SnapshotStore, VerifiedSnapshot};
 use super::state_machine::{Snapshots, offset_of};
 use super::storage_thread::StorageExecution;

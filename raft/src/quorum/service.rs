@@ -5,13 +5,14 @@
 
 use super::codec::{DecodeError, Encode};
 use super::formation::Standing;
-use super::formation_task::{FormationHandle, Raft};
+use super::formation_task::FormationHandle;
 use super::log_store::LogStore;
+use super::membership;
 use super::network::{JustStarted, Peers};
+use super::raft_handle::Raft;
 use super::snapshot_store::{SnapshotBlob, SnapshotSink, VerifiedSnapshot};
 use super::state_machine::Snapshots;
 use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue};
-use super::voters;
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId};
 use crate::image::MetadataImage;
@@ -265,7 +266,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         let records = |entry: LogEntry| match entry.payload {
             EntryPayload::Normal(decision) => (entry.log_id.index, decision.0),
             EntryPayload::Membership(membership) => {
-                (entry.log_id.index, encode_records(&[voters::record(&membership)]))
+                (entry.log_id.index, encode_records(&[membership::record(&membership)]))
             }
             EntryPayload::Blank => (entry.log_id.index, Bytes::new()),
         };

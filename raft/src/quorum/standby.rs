@@ -27,11 +27,11 @@
 
 use super::formation::Standing;
 use super::formation_task::FormationHandle;
+use super::membership::votes;
 use super::observer::{MetadataObserver, ObserverConfig};
 use super::publication::Publication;
 use super::snapshot_store::SnapshotStore;
 use super::transport::QuorumTransport;
-use super::voters::votes;
 use crate::ids::{ClusterId, MetadataOffset};
 use crate::image::MetadataImage;
 use openraft::AsyncRuntime;

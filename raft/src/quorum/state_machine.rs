@@ -14,10 +14,10 @@
 //! which nothing of it is made current any more: the next run may have a newer snapshot, and may have purged its log up to there.
 
 use super::disk_failure::DiskFailure;
+use super::membership;
 use super::snapshot_store::{SnapshotBlob, SnapshotMetadata, SnapshotStore, SnapshotWriter, VerifiedSnapshot};
 use super::storage_thread::StorageExecution;
 use super::types::{CommittedLeader, LogEntry, LogIndexId, QuorumNode, StoredMembershipConfig, TypeConfig};
-use super::voters;
 use crate::delta::MetadataLoader;
 use crate::ids::{ClusterId, MetadataOffset, QuorumNodeId};
 use crate::image::{MetadataImage, SnapshotError, read_snapshot, write_snapshot};
@@ -152,7 +152,7 @@ impl<Rt> StateMachine<Rt> {
         for (entry, _) in &batch {
             let records = match &entry.payload {
                 EntryPayload::Normal(decision) => decode_records(&decision.0).map_err(|e| fatal(entry.log_id, e))?,
-                EntryPayload::Membership(membership) => vec![voters::record(membership)],
+                EntryPayload::Membership(membership) => vec![membership::record(membership)],
                 EntryPayload::Blank => Vec::new(),
             };
             decoded.push((offset_of(entry.log_id.index), records));

@@ -1,15 +1,15 @@
 //! The voters: as metadata, and how an operator changes them.
 //!
 //! Raft keeps its members in entries of its own. Who reads the log as records (the image, and so every broker) is told of each as
-//! [`MetadataRecord::Voters`], made of the entry itself: one log, one truth, and nothing that could fall behind.
+//! `MetadataRecord::Voters`, made of the entry itself: one log, one truth, and nothing that could fall behind.
 //!
 //! # A change
 //!
-//! By joint consensus, on the active controller, one at a time ([`Changing`]). A new voter first follows the log as a learner until it has written what there is: one that writes
+//! By joint consensus, on the active controller, one at a time (`Changing`). A new voter first follows the log as a learner until it has written what there is: one that writes
 //! nothing would hold up everything from the change on. One joint change then takes it in, and an earlier identity of the same node, whose disk is gone, out.
 //!
 //! The two steps of a change are Raft entries, and whoever asks for the second one may be gone by then: with the leader, or with a time-out. Between them both sets have to
-//! agree to everything, so whoever is the active controller brings what it finds half done to its end ([`finish_changes`]).
+//! agree to everything, so whoever is the active controller brings what it finds half done to its end (`joint_consensus`).
 //!
 //! Refused is what would leave the cluster without a majority that answers: the last voter's removal, and a set of which too many are silent.
 //! A leader that is to go hands over first; its successor removes it.
@@ -21,54 +21,22 @@
 
 use super::error::QuorumError;
 use super::formation::{Report, Standing};
-use super::formation_task::{Raft, ask_one};
-use super::quorum::{CATCH_UP, Leadership, MetadataQuorum, OUT_OF_SIGHT};
-use super::types::{MembershipConfig, QuorumNode, TypeConfig};
+use super::joint_consensus::{UNCONFIRMED, change_failed, finish, intended};
+use super::membership::{votes, without_vote};
+use super::network::ask_one;
+use super::quorum::{CATCH_UP, MetadataQuorum, OUT_OF_SIGHT};
+use super::raft_handle::Raft;
+use super::types::QuorumNode;
 use crate::ids::{DirectoryId, NodeId, QuorumNodeId};
-use crate::image::MetadataImage;
-use crate::record::{MetadataRecord, Voter};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{AsyncRuntime, ChangeMembers};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedMutexGuard, watch};
-
-/// One change of the voters at a time.
-pub(super) type Changing = Arc<tokio::sync::Mutex<()>>;
+use tokio::sync::OwnedMutexGuard;
 
 /// Within this time the new voters must have confirmed a change.
 const CONFIRM: Duration = Duration::from_secs(10);
-const UNCONFIRMED: &str = "it is made and not confirmed yet by a majority of the voters before and after it: nothing else can be decided until they answer. \
-                           See that they run; the change then comes to its end by itself";
-/// Between two looks for a change that is half done.
-const LOOK: Duration = Duration::from_millis(500);
-
-/// What a membership says to those who read records. Between two sets both vote.
-pub(super) fn record(membership: &MembershipConfig) -> MetadataRecord {
-    let voter = |id| {
-        let address = membership.get_node(&id).map(|node| node.address.clone());
-        Voter { id, address: address.unwrap_or_default() }
-    };
-    MetadataRecord::Voters(membership.voter_ids().map(voter).collect())
-}
-
-/// Whether this directory votes, by this image.
-pub(super) fn votes(image: &MetadataImage, id: QuorumNodeId) -> bool {
-    image.cluster.voters().iter().any(|voter| voter.id == id)
-}
-
-/// What a node without a vote says of itself, and what to do.
-pub(super) fn without_vote(me: QuorumNodeId) -> String {
-    let node = me.node_id;
-    format!(
-        "node {node} has no vote in the metadata quorum: its directory, {me}, is new, wiped, rebuilt or removed. \
-         It follows as an observer. A voter rejoins by itself after `rookery quorum rebuild`; otherwise \
-         `rookery quorum add {node}` makes it a voter"
-    )
-}
 
 /// A node that could vote and does not.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -279,52 +247,4 @@ async fn forget_learners<Rt: AsyncRuntime>(
     }
     let forgotten = raft.change_membership(ChangeMembers::RemoveNodes(left), false).await;
     forgotten.map(|_| ()).map_err(|error| change_failed(&error))
-}
-
-/// Brings changes to their end that were left half done, while this node is the active controller.
-pub(super) async fn finish_changes<Rt: AsyncRuntime>(
-    raft: Raft<Rt>,
-    leadership: watch::Receiver<Leadership>,
-    changing: Changing,
-) -> Result<(), String> {
-    loop {
-        Rt::sleep(LOOK).await;
-        if !leadership.borrow().active || intended(&raft).1 {
-            continue;
-        }
-        let Ok(_one_at_a_time) = changing.try_lock() else { continue };
-        if let Err(error) = finish(&raft).await {
-            tracing::warn!(%error, "the change of the metadata quorum's voters does not come to its end yet");
-        }
-    }
-}
-
-async fn finish<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Result<(), QuorumError> {
-    let (voters, is_settled) = intended(raft);
-    if is_settled {
-        return Ok(());
-    }
-    tracing::info!(?voters, "a change of the metadata quorum's voters was left half done: it goes on");
-    let finished = raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await;
-    finished.map(|_| ()).map_err(|error| change_failed(&error))
-}
-
-/// The voters that there are, or will be when the last change has come to its end; and whether it has.
-fn intended<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> (BTreeSet<QuorumNodeId>, bool) {
-    let metrics = raft.metrics();
-    let metrics = metrics.borrow_watched();
-    let sets = metrics.membership_config.get_joint_config();
-    (sets.last().cloned().unwrap_or_default(), sets.len() == 1)
-}
-
-/// A change that lost its leader goes on with the next one.
-fn change_failed<Rt: AsyncRuntime>(error: &RaftError<TypeConfig<Rt>, ClientWriteError<TypeConfig<Rt>>>) -> QuorumError {
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_))
-        | RaftError::Fatal(_) => QuorumError::NotController(None),
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
-            QuorumError::Voters(UNCONFIRMED.into())
-        }
-        other => QuorumError::Voters(other.to_string()),
-    }
 }

@@ -1,0 +1,75 @@
+//! Completes a change of voters that stopped between the two entries of joint consensus.
+//!
+//! `voters` starts such changes. If its caller times out or the leader changes, the active
+//! controller writes the second entry from here.
+
+use super::error::QuorumError;
+use super::raft_handle::Raft;
+use super::status::Leadership;
+use super::types::TypeConfig;
+use crate::ids::QuorumNodeId;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::{AsyncRuntime, ChangeMembers};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// One change of the voters at a time.
+pub(super) type Changing = Arc<tokio::sync::Mutex<()>>;
+
+pub(super) const UNCONFIRMED: &str = "it is made and not confirmed yet by a majority of the voters before and after it: nothing else can be decided until they answer. \
+                           See that they run; the change then comes to its end by itself";
+/// Between two looks for a change that is half done.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Brings changes to their end that were left half done, while this node is the active controller.
+pub(super) async fn finish_changes<Rt: AsyncRuntime>(
+    raft: Raft<Rt>,
+    leadership: watch::Receiver<Leadership>,
+    changing: Changing,
+) -> Result<(), String> {
+    loop {
+        Rt::sleep(LOOK).await;
+        if !leadership.borrow().active || intended(&raft).1 {
+            continue;
+        }
+        let Ok(_one_at_a_time) = changing.try_lock() else { continue };
+        if let Err(error) = finish(&raft).await {
+            tracing::warn!(%error, "the change of the metadata quorum's voters does not come to its end yet");
+        }
+    }
+}
+
+pub(super) async fn finish<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Result<(), QuorumError> {
+    let (voters, is_settled) = intended(raft);
+    if is_settled {
+        return Ok(());
+    }
+    tracing::info!(?voters, "a change of the metadata quorum's voters was left half done: it goes on");
+    let finished = raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await;
+    finished.map(|_| ()).map_err(|error| change_failed(&error))
+}
+
+/// The voters that there are, or will be when the last change has come to its end; and whether it has.
+pub(super) fn intended<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> (BTreeSet<QuorumNodeId>, bool) {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let sets = metrics.membership_config.get_joint_config();
+    (sets.last().cloned().unwrap_or_default(), sets.len() == 1)
+}
+
+/// A change that lost its leader goes on with the next one.
+pub(super) fn change_failed<Rt: AsyncRuntime>(
+    error: &RaftError<TypeConfig<Rt>, ClientWriteError<TypeConfig<Rt>>>,
+) -> QuorumError {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_))
+        | RaftError::Fatal(_) => QuorumError::NotController(None),
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
+            QuorumError::Voters(UNCONFIRMED.into())
+        }
+        other => QuorumError::Voters(other.to_string()),
+    }
+}

@@ -1,0 +1,30 @@
+//! Raft's membership as metadata: the record that lists the voters, and lookups in it.
+
+use super::types::MembershipConfig;
+use crate::ids::QuorumNodeId;
+use crate::image::MetadataImage;
+use crate::record::{MetadataRecord, Voter};
+
+/// What a membership says to those who read records. Between two sets both vote.
+pub(super) fn record(membership: &MembershipConfig) -> MetadataRecord {
+    let voter = |id| {
+        let address = membership.get_node(&id).map(|node| node.address.clone());
+        Voter { id, address: address.unwrap_or_default() }
+    };
+    MetadataRecord::Voters(membership.voter_ids().map(voter).collect())
+}
+
+/// Whether this directory votes, by this image.
+pub(super) fn votes(image: &MetadataImage, id: QuorumNodeId) -> bool {
+    image.cluster.voters().iter().any(|voter| voter.id == id)
+}
+
+/// What a node without a vote says of itself, and what to do.
+pub(super) fn without_vote(me: QuorumNodeId) -> String {
+    let node = me.node_id;
+    format!(
+        "node {node} has no vote in the metadata quorum: its directory, {me}, is new, wiped, rebuilt or removed. \
+         It follows as an observer. A voter rejoins by itself after `rookery quorum rebuild`; otherwise \
+         `rookery quorum add {node}` makes it a voter"
+    )
+}

@@ -1,0 +1,419 @@
+//! One run of a voter: Raft and its background tasks, from opening the metadata log to closing it.
+//!
+//! [`Run::start`] builds the parts and spawns each task under a supervisor. A task that fails or
+//! panics sets [`Leadership::failure`], and the node stops acting as controller. The states of a
+//! run are listed in `quorum`, whose handle outlives it.
+
+use super::config::QuorumConfig;
+use super::controller_task::{ControllerTask, Office, QUEUE, Submission};
+use super::disk_failure::DiskFailure;
+use super::election_backoff::ElectionBackoff;
+use super::error::{LeaderHint, QuorumError};
+use super::formation::{Formation, Standing};
+use super::formation_task::FormationTask;
+use super::joint_consensus::{Changing, finish_changes};
+use super::lease::{Held, Lease};
+use super::log_store::{LogStore, meta};
+use super::network::{Network, Peers};
+use super::publication::Publication;
+use super::raft_handle::Raft;
+use super::service::Service;
+use super::snapshot_store::SnapshotStore;
+use super::standby::{SILENT, Standby};
+use super::state_machine::{Snapshots, StateMachine, offset_of};
+use super::status::Leadership;
+use super::storage::{MetaKey, QuorumStorage, QuorumStorageError, SavedState};
+use super::storage_thread::StorageThread;
+use super::transport::QuorumTransport;
+use super::types::TypeConfig;
+use crate::controller::Controller;
+use crate::delta::MetadataLoader;
+use crate::ids::{ClusterId, MetadataOffset, QuorumNodeId};
+use crate::image::MetadataImage;
+use futures_util::FutureExt;
+use openraft::async_runtime::{Instant as _, Select2, Select3, WatchReceiver as _};
+use openraft::{AsyncRuntime, RaftMetrics, ServerState};
+use parking_lot::{Mutex, RwLock};
+use std::future::pending;
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// A disk that has not answered for so long hangs: before leaderships move away from it, so that this node learns of that at once. What it
+/// costs a disk that is only slow is a few questions to another voter.
+const HANGS: Duration = Duration::from_millis(500);
+/// Between two looks at the disk.
+const DISK_CHECK: Duration = Duration::from_millis(50);
+
+/// What every run has in common.
+#[derive(Clone)]
+pub(super) struct Surroundings {
+    pub(super) config: QuorumConfig,
+    pub(super) snapshots: Arc<dyn SnapshotStore>,
+    pub(super) transport: Arc<dyn QuorumTransport>,
+    pub(super) publication: Arc<Publication>,
+    pub(super) leadership: watch::Sender<Leadership>,
+}
+
+/// Raft and its tasks on one open of the disk.
+pub(super) struct Run<Rt: AsyncRuntime> {
+    pub(super) service: Service<Rt>,
+    pub(super) submissions: mpsc::Sender<Submission>,
+    pub(super) disk: DiskFailure,
+    pub(super) stop: CancellationToken,
+    pub(super) tasks: Mutex<Vec<Rt::JoinHandle<()>>>,
+    /// The last term in which this node, its leader, has asked another one to take over.
+    pub(super) handed_over: watch::Sender<Option<u64>>,
+    pub(super) stand_in: Mutex<Option<StandIn<Rt>>>,
+    /// Held by whoever changes the voters.
+    pub(super) changing: Changing,
+    /// For the observer of a node that hears nothing itself: somebody knows more than whom it asks.
+    pub(super) another: Arc<AtomicBool>,
+    /// `standby` says so: a node that was removed does not.
+    pub(super) may_stand: Arc<AtomicBool>,
+    /// The last term in which it was told that this voter stands in: behind a cut it tries again and again.
+    pub(super) stood_in: AtomicU64,
+}
+
+/// Who stands for election in the place of a dead leader, and when; perhaps over.
+pub(super) struct StandIn<Rt: AsyncRuntime> {
+    pub(super) at: Instant,
+    pub(super) task: Rt::JoinHandle<()>,
+}
+
+impl<Rt: AsyncRuntime> Run<Rt> {
+    pub(super) async fn start(
+        surroundings: Surroundings,
+        storage: Box<dyn QuorumStorage>,
+        controller: Controller,
+    ) -> Result<Self, QuorumError> {
+        let Surroundings { config, snapshots, transport, publication, leadership } = surroundings;
+        let raft_config = Arc::new(config.openraft()?);
+        let disk = DiskFailure::default();
+        let (log, saved) = LogStore::<Rt>::open(storage, config.execution, disk.clone()).await?;
+        let standing = standing(&saved)?;
+        let held = Snapshots::open(snapshots.clone(), config.execution, disk.clone()).map_err(|e| match e.kind() {
+            // Trying again does not mend it.
+            io::ErrorKind::InvalidData => QuorumStorageError::Corrupt(e.to_string()).into(),
+            _ => QuorumError::Snapshot(e.to_string()),
+        })?;
+        let lease = Lease::new(&config);
+        let peers = Arc::new(Peers {
+            me: config.me,
+            transport: transport.clone(),
+            cluster_id: RwLock::new(standing.cluster_id().unwrap_or(ClusterId::NONE)),
+            timeouts: config.timeouts(),
+            sessions: AtomicU64::new(0),
+            // Who never voted has promised nothing.
+            may_vote: AtomicBool::new(!saved.meta.contains_key(&MetaKey::Vote)),
+            backoff: Mutex::new(ElectionBackoff::new(lease.length)),
+        });
+        let (image_tx, image) = watch::channel(MetadataImage::empty());
+        let mut loader = MetadataLoader::new(MetadataImage::empty());
+        loader.add_publisher(publication.clone());
+        let machine = StateMachine::<Rt>::new(loader, held.clone(), image_tx);
+        let network = Network::<Rt>::new(peers.clone());
+        let raft = Raft::<Rt>::new(config.me, raft_config, network, log.clone(), machine)
+            .await
+            .map_err(|e| QuorumError::Stopped(e.to_string()))?;
+        let formation = Formation::new(config.me, config.voters.clone(), standing, config.new_cluster_id);
+        let voters = config.voters.clone();
+        let times = (config.formation_retry, config.formation_patience);
+        let (forming, formation) =
+            FormationTask::new(formation, voters, peers.clone(), log.clone(), raft.clone(), times);
+        let stop = CancellationToken::new();
+        // Nobody else writes to it now: the tasks of the run before have ended.
+        leadership.send_replace(Leadership::default());
+        let published = publication.image();
+        let (changing, another) = (Changing::default(), Arc::<AtomicBool>::default());
+        let may_stand = Arc::new(AtomicBool::new(true));
+        let standby = Standby {
+            formation: formation.clone(),
+            observer: config.observer(),
+            transport,
+            snapshots,
+            publication,
+            applied: image.clone(),
+            another: another.clone(),
+            is_told: is_told(peers.clone(), raft.clone(), log.storage().clone()),
+            log_end: log_end(&raft),
+            let_stand: let_stand(raft.clone(), may_stand.clone()),
+        };
+        let (submissions, queue) = mpsc::channel(QUEUE);
+        let controller_task = ControllerTask::<Rt> {
+            raft: raft.clone(),
+            peers: peers.clone(),
+            image: image.clone(),
+            leadership: leadership.subscribe(),
+            queue,
+            controller,
+            tick: config.controller_tick,
+            wall_clock: config.wall_clock,
+            stop: stop.clone(),
+            began: openraft::async_runtime::Instant::now(),
+            office: Office::Lost,
+        };
+        let handed_over = watch::Sender::new(None);
+        let watching = watch_leadership(raft.clone(), lease, handed_over.subscribe(), leadership.clone());
+        let voting = vote_after::<Rt>(lease.length, peers.clone());
+        let disk_watch = watch_disk::<Rt>(log.storage().clone(), raft.clone(), config.disk_stall_max);
+        let finishing = finish_changes::<Rt>(raft.clone(), leadership.subscribe(), changing.clone());
+        let tasks = vec![
+            Rt::spawn(supervise("formation", until::<Rt>(stop.clone(), forming.run()), leadership.clone())),
+            Rt::spawn(supervise("standby", standby.run::<Rt>(stop.clone()), leadership.clone())),
+            Rt::spawn(supervise("leadership", until::<Rt>(stop.clone(), watching), leadership.clone())),
+            Rt::spawn(supervise("lease", until::<Rt>(stop.clone(), lease.keep(raft.clone())), leadership.clone())),
+            Rt::spawn(supervise("voting", until::<Rt>(stop.clone(), voting), leadership.clone())),
+            Rt::spawn(supervise("disk", until::<Rt>(stop.clone(), disk_watch), leadership.clone())),
+            Rt::spawn(supervise("voters", until::<Rt>(stop.clone(), finishing), leadership.clone())),
+            Rt::spawn(supervise("controller", controller_task.run().map(Ok), leadership)),
+        ];
+        let service = Service::new(peers, raft, log, held, formation, image, published);
+        Ok(Self {
+            service,
+            submissions,
+            disk,
+            stop,
+            tasks: Mutex::new(tasks),
+            handed_over,
+            stand_in: Mutex::new(None),
+            changing,
+            another,
+            may_stand,
+            stood_in: AtomicU64::new(0),
+        })
+    }
+}
+
+/// Whether the log of this node is told what happens: it leads or has heard a leader lately, and its disk keeps up.
+fn is_told<Rt: AsyncRuntime>(
+    peers: Arc<Peers>,
+    raft: Raft<Rt>,
+    storage: StorageThread,
+) -> Box<dyn Fn() -> bool + Send + Sync> {
+    let began = Instant::now();
+    Box::new(move || {
+        let heard = peers.backoff.lock().heard().map_or(began, |(_, at)| at);
+        storage.stalled_for() <= HANGS && (heard.elapsed() < SILENT || raft.is_leader())
+    })
+}
+
+fn log_end<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Box<dyn Fn() -> MetadataOffset + Send + Sync> {
+    let metrics = raft.metrics();
+    Box::new(move || offset_of(metrics.borrow_watched().last_log_index.unwrap_or_default()))
+}
+
+/// By Raft's own time-outs, and in the place of a dead leader.
+fn let_stand<Rt: AsyncRuntime>(raft: Raft<Rt>, may_stand: Arc<AtomicBool>) -> Box<dyn Fn(bool) + Send + Sync> {
+    Box::new(move |stands| {
+        may_stand.store(stands, Ordering::Relaxed);
+        raft.runtime_config().elect(stands);
+    })
+}
+
+/// Lets this node take part in elections when whatever it promised before it started is over.
+async fn vote_after<Rt: AsyncRuntime>(lease: Duration, peers: Arc<Peers>) -> Result<(), String> {
+    Rt::sleep(lease).await;
+    peers.may_vote.store(true, Ordering::Release);
+    Ok(())
+}
+
+/// Until the disk under a leader hangs. Others can do what needs a disk only when the leader lets go: a leader with a disk that
+/// hangs still commits what a majority of the others has written, but it could not even give its vote to a successor. A follower's disk
+/// holds no other voter up (its own broker follows the others meanwhile: `MetadataQuorum::disk_stall`), and the only voter has no successor.
+async fn watch_disk<Rt: AsyncRuntime>(
+    storage: StorageThread,
+    raft: Raft<Rt>,
+    stall_max: Duration,
+) -> Result<(), String> {
+    let metrics = raft.metrics();
+    drop(raft);
+    let mut was_too_long = false;
+    loop {
+        Rt::sleep(DISK_CHECK).await;
+        let stalled = storage.stalled_for();
+        // Twice in a row: in a process that was stopped a write seems to have taken as long as that.
+        if !std::mem::replace(&mut was_too_long, stalled > stall_max) || stalled <= stall_max {
+            continue;
+        }
+        let leads_others = {
+            let metrics = metrics.borrow_watched();
+            metrics.state == ServerState::Leader && metrics.membership_config.voter_ids().count() > 1
+        };
+        if leads_others {
+            let why = format!("its disk hangs: a write has not come back for {stalled:?}");
+            let why = QuorumStorageError::Io(why);
+            storage.abandon(&why);
+            return Err(why.to_string());
+        }
+    }
+}
+
+/// Runs `work` until it ends or the node stops.
+pub(super) async fn until<Rt: AsyncRuntime>(
+    stop: CancellationToken,
+    work: impl Future<Output = Result<(), String>> + Send,
+) -> Result<(), String> {
+    match Rt::select2(Box::pin(stop.cancelled()), Box::pin(work)).await {
+        Select2::First(()) => Ok(()),
+        Select2::Second(outcome) => outcome,
+    }
+}
+
+/// A task that fails or panics ends this node's part in the quorum, visibly: a voter without its controller must not stay in office.
+async fn supervise(
+    name: &str,
+    work: impl Future<Output = Result<(), String>> + Send,
+    leadership: watch::Sender<Leadership>,
+) {
+    // Unwind safe: nothing of the task is used afterwards.
+    match AssertUnwindSafe(work).catch_unwind().await {
+        Ok(Ok(())) => {}
+        Ok(Err(why)) => fail(&leadership, &why),
+        Err(_) => fail(&leadership, &format!("the {name} task panicked")),
+    }
+}
+
+/// The first failure stays.
+fn fail(leadership: &watch::Sender<Leadership>, why: &str) {
+    leadership.send_modify(|leadership| {
+        (leadership.active, leadership.in_office) = (false, false);
+        leadership.failure.get_or_insert_with(|| why.to_owned());
+    });
+}
+
+impl SavedState {
+    /// Whether this is the log of a voter, which names the other voters.
+    pub fn is_of_voter(&self) -> bool {
+        matches!(standing(self), Ok(Standing::Formed(_)))
+    }
+}
+
+/// What the disk says this node is.
+fn standing(saved: &SavedState) -> Result<Standing, QuorumStorageError> {
+    let kept: Standing = meta(saved, MetaKey::Formation)?.unwrap_or_default();
+    let has_raft_state = saved.log.is_some() || saved.meta.keys().any(|key| *key != MetaKey::Formation);
+    match kept {
+        // A log without a cluster: somebody else's directory, or half of one.
+        Standing::Empty if has_raft_state => {
+            Err(QuorumStorageError::Corrupt("there is a log, but no word of its cluster".into()))
+        }
+        // The process ended between the first write of Raft and keeping that it had begun.
+        Standing::Prepared(set) if has_raft_state => Ok(Standing::Formed(set.cluster_id)),
+        other => Ok(other),
+    }
+}
+
+/// Mirrors openraft's metrics, as far as they concern leadership, until Raft ends; and the end of a lease, and that the leadership was given away, of which nobody tells.
+async fn watch_leadership<Rt: AsyncRuntime>(
+    raft: Raft<Rt>,
+    lease: Lease,
+    mut handed_over: watch::Receiver<Option<u64>>,
+    leadership: watch::Sender<Leadership>,
+) -> Result<(), String> {
+    let mut metrics = raft.metrics();
+    drop(raft);
+    let mut waiting: Option<(u64, Rt::Instant)> = None;
+    loop {
+        let (mut now, held) = {
+            let metrics = metrics.borrow_and_update();
+            (leadership_of(&metrics), lease.held(&metrics))
+        };
+        let at = Rt::Instant::now();
+        let ends = match held {
+            Held::Since(answered) => [lease.length, lease.patience()].map(|length| answered + length),
+            Held::Not | Held::Always => [at; 2],
+        };
+        let is_given_away = *handed_over.borrow_and_update() == Some(now.term);
+        let entitled = now.active && held != Held::Not && !is_given_away;
+        [now.active, now.in_office] = ends.map(|end| entitled && (held == Held::Always || at < end));
+        let before = leadership.borrow().clone();
+        if before.active && !now.active && now.in_office {
+            tracing::debug!(term = now.term, "this leader's lease has lapsed: its controller stands by");
+        }
+        match waiting {
+            Some((term, since)) if !entitled || now.active || term != now.term => {
+                let (waited, again) = (at - since, now.active && term == now.term);
+                tracing::info!(term, ?waited, again, "this leader no longer waits for a majority");
+                waiting = None;
+            }
+            None if entitled && !now.in_office && before.in_office && before.term == now.term => {
+                let within = lease.patience();
+                tracing::warn!(
+                    term = now.term,
+                    ?within,
+                    "no majority has answered this leader for longer than its lease: its controller resigns"
+                );
+                waiting = Some((now.term, at));
+            }
+            _ => {}
+        }
+        let next = match held {
+            Held::Since(_) => ends.into_iter().find(|end| entitled && at < *end),
+            Held::Not | Held::Always => None,
+        };
+        leadership.send_if_modified(|old| {
+            if old.failure.is_some() {
+                // A task of ours has failed; Raft knows nothing of that.
+                now.failure.clone_from(&old.failure);
+                (now.active, now.in_office) = (false, false);
+            }
+            let changed = *old != now;
+            if changed {
+                *old = now;
+            }
+            changed
+        });
+        let over = async {
+            match next {
+                Some(end) => Rt::sleep_until(end).await,
+                None => pending().await,
+            }
+        };
+        let (metrics, handed_over) = (Box::pin(metrics.changed()), Box::pin(handed_over.changed()));
+        match Rt::select3(metrics, handed_over, Box::pin(over)).await {
+            Select3::First(Ok(())) | Select3::Second(Ok(())) | Select3::Third(()) => {}
+            Select3::First(Err(_)) | Select3::Second(Err(_)) => return Err("it was stopped".to_owned()),
+        }
+    }
+}
+
+/// As if every leader held its lease.
+fn leadership_of<Rt: AsyncRuntime>(metrics: &RaftMetrics<TypeConfig<Rt>>) -> Leadership {
+    let membership = metrics.membership_config.membership();
+    let hint = |id: QuorumNodeId| LeaderHint { id, node: membership.get_node(&id).cloned().unwrap_or_default() };
+    let applied_term = metrics.last_applied.map(|id| id.leader_id.term);
+    let failure = metrics.running_state.as_ref().err().map(ToString::to_string);
+    let active =
+        failure.is_none() && metrics.state == ServerState::Leader && applied_term == Some(metrics.current_term);
+    Leadership {
+        term: metrics.current_term,
+        leader: metrics.current_leader.map(hint),
+        active,
+        in_office: active,
+        voters: metrics.membership_config.voter_ids().map(hint).collect(),
+        failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_voter_whose_controller_panicked_stayed_in_office() {
+        let (leadership, seen) = watch::channel(Leadership { active: true, ..Leadership::default() });
+        let panics = async { panic!("planted") };
+        supervise("controller", panics, leadership.clone()).await;
+        assert_eq!(seen.borrow().failure.as_deref(), Some("the controller task panicked"));
+        assert!(!seen.borrow().active);
+        supervise("standby", async { Err("later".to_owned()) }, leadership.clone()).await;
+        assert_eq!(seen.borrow().failure.as_deref(), Some("the controller task panicked"), "the first failure stays");
+        supervise("formation", async { Ok(()) }, leadership).await;
+    }
+}
