@@ -1,16 +1,20 @@
-//! The metadata quorum: what must be agreed on is a record in one Raft log.
+//! Rookery's metadata quorum and controller, the counterpart of Kafka's KRaft.
 //!
-//! | room | what it does |
+//! All cluster metadata is stored as records in one Raft log. The active controller turns requests
+//! into records, the quorum commits them, and every node replays them into an immutable image.
+//!
+//! | module | contents |
 //! |---|---|
-//! | [`ids`] | identities and epochs, named once for the whole house |
-//! | [`record`] | `MetadataRecord`s: the facts in the log, and their bytes |
-//! | [`image`] | `MetadataImage`: everything the log says, immutable, shared by `Arc`; its snapshot |
-//! | [`delta`] | `MetadataDelta`: what a batch of records changed; `MetadataLoader` and `MetadataPublisher`s |
-//! | [`controller`] | the active controller's decisions: records out of requests |
-//! | [`planted`] | mistakes that tests can switch on, one at a time |
-//! | [`quorum`] | openraft behind a `MetadataQuorum` handle: log, network, formation, observers |
+//! | [`ids`] | identifiers and epochs, shared with the broker |
+//! | [`record`] | `MetadataRecord` and its encoding |
+//! | [`image`] | `MetadataImage`, the metadata at one log offset, and its snapshot format |
+//! | [`delta`] | `MetadataDelta`, the changes between two images; the loader and its publishers |
+//! | [`controller`] | the active controller, a state machine without I/O |
+//! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
+//! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
 //!
-//! This package knows neither RocksDB nor Kafka's messages: its thousands of simulated runs build without C++.
+//! The crate depends on neither RocksDB nor Kafka's wire protocol, so its simulations build without
+//! a C++ compiler.
 #![warn(missing_docs)]
 
 pub mod controller;

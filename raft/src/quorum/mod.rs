@@ -1,46 +1,54 @@
-//! The metadata quorum: openraft behind a handle of our own.
+//! The metadata quorum: replicates the metadata log with openraft.
 //!
-//! In: requests for the active controller, bytes from peers, a disk, a transport, a clock (the runtime's). Out: committed metadata records as
-//! [`MetadataImage`](crate::image::MetadataImage)s, to publishers and to whoever looks; bytes for peers. Never: an openraft type outside this room, a socket, a RocksDB, a
-//! decision about the cluster (that is [`crate::controller`], which this room only calls).
+//! The caller supplies a disk ([`QuorumStorage`], [`SnapshotStore`]) and a [`QuorumTransport`], and
+//! passes in controller requests and messages from peers. The quorum publishes committed records as
+//! [`MetadataImage`](crate::image::MetadataImage)s. It opens no socket or database, keeps
+//! openraft's data types private, and leaves decisions about the cluster to [`crate::controller`].
 //!
-//! | who | what it is | talks to |
-//! |---|---|---|
-//! | [`MetadataQuorum`] | the handle of a voter | everything below |
-//! | `controller_task` | the log's single writer, while this node is the active controller | openraft, `Controller` |
-//! | `state_machine` | committed entries → image → publishers; snapshots | `MetadataLoader`, [`SnapshotStore`] |
-//! | `lease` | the leader's heartbeats, and how long its answers count | openraft |
-//! | `election_backoff` | how long a silent leader is borne with, where elections follow each other | `network`, `service` |
-//! | `log_store`, `storage_thread`, `disk_failure` | openraft's log over one thread that blocks, and what becomes of it when its disk fails | [`QuorumStorage`] |
-//! | `formation`, `formation_task` | how the cluster comes into being exactly once | peers |
-//! | `standby`, `publication` | how a node follows from outside while it has no vote or hears no leader, and one line of images from both its sources | an observer |
-//! | `voters` | who votes, as metadata; adding and removing voters | openraft |
-//! | `network`, `service`, `wire` | asking and answering peers | [`QuorumTransport`] |
-//! | [`MetadataObserver`] | how a broker that is no voter follows | voters |
+//! | files | job |
+//! |---|---|
+//! | `quorum`, `config` | [`MetadataQuorum`], the handle of a voter, and its settings |
+//! | `observer` | [`MetadataObserver`], with which a node without a vote follows the log |
+//! | `run` | starts and supervises a voter's tasks, once each time its log is opened |
+//! | `controller_task` | the only writer of records, while this node is the active controller |
+//! | `state_machine`, `snapshot_store` | applies committed entries; builds and installs snapshots |
+//! | `lease`, `election_backoff` | heartbeats, the leader's lease, delays between elections |
+//! | `formation`, `formation_task` | forms a new cluster exactly once |
+//! | `voters`, `joint_consensus`, `membership` | adds and removes voters; publishes the voter set |
+//! | `standby`, `publication` | observes the log while a controller node has no vote or no leader |
+//! | `log_store`, `storage_thread`, `disk_failure` | openraft's log, on one blocking thread |
+//! | `network`, `service`, `wire`, `codec` | client, server and encoding of peer messages |
+//! | `status`, `description` | [`Leadership`], [`QuorumStatus`] and the DescribeQuorum response |
+//! | `types`, `raft_handle` | openraft's type parameters and aliases |
 //!
-//! # What the rest relies on
+//! # Invariants
 //!
-//! 1. **One leader in a term**, and the term is the controller epoch (`leader_id_std`).
-//! 2. **Synced before said**: a vote, an entry, a truncation and a purge are on disk before openraft hears that they are. After a failed
-//!    write the storage takes no more; the way back is [`MetadataQuorum::stop`] and [`MetadataQuorum::reopen`], in the same process.
-//! 3. **An identity is a disk**: every request names the directory it means; a wiped node is another node. It votes again only by
-//!    [`MetadataQuorum::add_voter`].
-//! 4. **One batch of decisions, one entry, one term**; a new controller decides nothing before it has applied its own term's
-//!    first entry (`controller_task` has the argument).
-//! 5. **At most one active controller** at any moment, but for a hand-over, in which the old one answers nothing any more (`lease`).
-//! 6. **What cannot be replayed stops the node**, visibly ([`MetadataQuorum::failure`]).
+//! 1. **A term has one leader**, and the term is the controller epoch (`leader_id_std`).
+//! 2. **Writes are synced before they are acknowledged** to openraft: votes, entries, truncations
+//!    and purges. After a failed write the storage accepts no more. The node recovers in the same
+//!    process with [`MetadataQuorum::stop`] and [`MetadataQuorum::reopen`].
+//! 3. **A voter is identified by its disk.** Every Raft request names the target's directory id, so
+//!    a wiped node is a different node. It votes again only after [`MetadataQuorum::add_voter`].
+//! 4. **A batch of decisions is one entry, in the term that decided it.** A new controller decides
+//!    nothing until it has applied the first entry of its own term (`controller_task`).
+//! 5. **At most one controller is active**, except during a leadership transfer, in which the old
+//!    one no longer responds to requests (`lease`).
+//! 6. **An entry that cannot be replayed stops the node**; [`MetadataQuorum::failure`] says why.
 //!
-//! A voter whose log has gone back under the same identity (a disk that lied about a sync, a restored copy) breaks 2, and no leader can undo that. The
-//! one that notices says so and sends the entries again (`allow_log_reversion`): every later leader would do that unknowingly, and until then
-//! what is committed would be on one disk less, and that node without metadata.
+//! A voter that loses synced entries but keeps its identity (a disk that ignores syncs, a restored
+//! backup) violates invariant 2. The leader that detects this logs an error and sends the entries
+//! again (`allow_log_reversion`). Any later leader would resend them anyway, and until then they
+//! would have one copy fewer and the voter would have no metadata.
 //!
-//! A restarted leader must be elected again (`enable_leader_restore` off: it lacks its soft state). A leader that no majority answers stands by, and falls
-//! silent long enough for the others to elect (`lease`).
+//! A restarted leader must win a new election, because it has lost the controller's soft state
+//! (`enable_leader_restore` is off). A leader that cannot reach a majority stops serving requests,
+//! and pauses its heartbeats long enough for the others to elect a successor (`lease`).
 //!
 //! # Simulation
 //!
-//! Everything is generic over openraft's `AsyncRuntime`; storage runs on its thread or, with [`StorageExecution::Inline`], in the caller. The tests of this
-//! room run whole quorums on one thread, on virtual time, with seeded randomness. Iteration is over ordered maps.
+//! The module is generic over openraft's `AsyncRuntime` and iterates only over ordered maps. With
+//! [`StorageExecution::Inline`], storage calls run in the caller. So the tests run whole quorums on
+//! one thread, with virtual time and seeded randomness.
 
 mod codec;
 mod config;
