@@ -3,8 +3,8 @@
 //! The answer comes when the change is committed, also where a client would be content with less (`ack_when_committed`).
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
-use super::errors::{is_other_cluster, quorum_code};
+use super::errors::quorum_code;
+use super::request::{bounded_timeout, is_other_cluster};
 use crate::broker::{Changed, VoterChange};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;

@@ -1,8 +1,8 @@
 //! AlterPartitionReassignments (key 45, KIP-455, KIP-860): replicas move to other brokers, or a move ends where it began.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
 use super::errors::{channel_code, controller_code};
+use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_partition_reassignments::{

@@ -3,7 +3,7 @@
 //! A broker has one directory, so nothing moves: the request succeeds for a replica that is in it.
 
 use super::Handlers;
-use super::describe_log_dirs::log_dir;
+use super::request::log_dir;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,

@@ -3,8 +3,8 @@
 //! Each resource succeeds or fails on its own.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
 use super::errors::{channel_code, controller_code};
+use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_legal_topic_name};

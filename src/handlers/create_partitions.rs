@@ -1,8 +1,8 @@
 //! CreatePartitions (key 37): more partitions for topics that are there.
 
 use super::Handlers;
-use super::create_topics::{bounded_timeout, named_twice};
 use super::errors::{channel_code, controller_code};
+use super::request::{bounded_timeout, named_twice};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult};

@@ -2,8 +2,8 @@
 
 use super::Handlers;
 use super::config_changes::{OFFSETS_POLICY, check_offsets_policy};
-use super::describe_configs::source_number;
 use super::errors::{channel_code, controller_code};
+use super::request::{bounded_timeout, named_twice, source_number};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult};
@@ -15,23 +15,7 @@ use rookery_raft::controller::{
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::config_def::TOPIC_CONFIGS;
 use rookery_raft::image::topic_configs::{ConfigSource, SourcedValue};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// Partitions may take a moment; clients send 30 s or more. A time-out of 0 is answered as fast as the controller can.
-const TIMEOUT_MIN: Duration = Duration::from_secs(1);
-const TIMEOUT_MAX: Duration = Duration::from_secs(120);
-
-/// How long a client's `timeout_ms` lets a change take.
-pub fn bounded_timeout(timeout_ms: i32) -> Duration {
-    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
-}
-
-/// What a request names more than once.
-pub fn named_twice<T: Ord>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
-    let mut seen = BTreeSet::new();
-    named.filter_map(|one| seen.replace(one)).collect()
-}
+use std::collections::BTreeMap;
 
 pub async fn handle(handlers: &Handlers, request: CreateTopicsRequest) -> CreateTopicsResponse {
     // Kafka refuses a name that is there twice; the others of the request are created.

@@ -1,7 +1,7 @@
 //! DeleteRecords (key 21, KIP-107): everything below an offset goes, on every replica.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
+use super::request::bounded_timeout;
 use crate::replica::RecordsDeleted;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;

@@ -1,8 +1,8 @@
 //! DeleteTopics (key 20): by name, or by id from version 6 on.
 
 use super::Handlers;
-use super::create_topics::{bounded_timeout, named_twice};
 use super::errors::{channel_code, controller_code};
+use super::request::{bounded_timeout, named_twice};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::delete_topics::{DeletableTopicResult, DeleteTopicState};

@@ -3,7 +3,7 @@
 use super::Handlers;
 use super::authorized_operations::ON_CLUSTER;
 use super::endpoints::endpoint;
-use super::metadata::controller;
+use super::request::controller;
 use crate::net::ConnectionInfo;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;

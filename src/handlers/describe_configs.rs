@@ -3,6 +3,7 @@
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{Refusal, invalid};
+use super::request::source_number;
 use crate::config::{Source, definitions};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -21,17 +22,6 @@ use std::collections::BTreeMap;
 const BROKER_LOGGER_CONFIG: i8 = 6;
 const CLIENT_METRICS_CONFIG: i8 = 7;
 const GROUP_CONFIG: i8 = 8;
-
-/// Kafka's number of a `ConfigEntry.ConfigSource`.
-pub fn source_number(source: ConfigSource) -> i8 {
-    match source {
-        ConfigSource::Topic => 1,
-        ConfigSource::DynamicBroker => 2,
-        ConfigSource::DynamicCluster => 3,
-        ConfigSource::StaticBroker => 4,
-        ConfigSource::Default => 5,
-    }
-}
 
 pub fn handle(handlers: &Handlers, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let image = handlers.broker.image();

@@ -4,6 +4,7 @@
 //! inside of a chunk of the time index (64 KiB, or one larger batch) still counts. What RocksDB needs beside it does not.
 
 use super::Handlers;
+use super::request::log_dir;
 use crate::replica::Partition;
 use crate::storage::{self, disk_space::FileSystemSpace};
 use rookery_protocol::codec::SmolStr;
@@ -15,14 +16,7 @@ use rookery_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
-
-/// The path by which clients know this broker's one log directory.
-pub fn log_dir(handlers: &Handlers) -> PathBuf {
-    let data_dir = &handlers.broker.config.data_dir;
-    std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone())
-}
 
 pub async fn handle(handlers: &Handlers, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let data_dir = handlers.broker.config.data_dir.clone();

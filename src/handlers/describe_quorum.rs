@@ -3,8 +3,8 @@
 //! Kafka's offsets name the next entry, the metadata log's the last one. Times come as ages from the controller and get this node's clock here.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
 use super::errors::channel_code;
+use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_quorum::{

@@ -1,8 +1,8 @@
 //! ElectLeaders (key 43, KIP-183, KIP-460): the preferred leader again, or any at all at the price of committed records.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
 use super::errors::{channel_code, controller_code};
+use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::elect_leaders::{PartitionResult, ReplicaElectionResult, TopicPartitions};

@@ -1,6 +1,5 @@
 //! Errors of the rooms below as Kafka's error codes: the one place where they meet.
 
-use super::Handlers;
 use crate::broker::{ChannelError, QuorumChangeError};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::ControllerError;
@@ -47,12 +46,6 @@ pub fn quorum_code(error: &QuorumChangeError) -> ErrorCode {
         QuorumChangeError::NoController(_) | QuorumChangeError::Interrupted(_) => ErrorCode::RequestTimedOut,
         QuorumChangeError::Failed(_) => ErrorCode::InvalidRequest,
     }
-}
-
-/// Whether a client means another cluster than this one; it need not name any.
-pub fn is_other_cluster(handlers: &Handlers, asked: Option<&str>) -> bool {
-    let ours = handlers.broker.image().cluster.cluster_id().map(|id| id.to_string());
-    asked.is_some_and(|asked| Some(asked) != ours.as_deref())
 }
 
 /// The code of a request that did not get its answer.

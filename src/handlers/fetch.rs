@@ -3,10 +3,7 @@
 use super::endpoints::{alive_endpoint, leader_of};
 use super::{Handlers, RequestContext};
 use crate::memory::Held;
-use crate::replica::{
-    ConsumerFetch, FetchBounds, FetchNews, FetchSessionCache, NamedPartition, NamedTopic, PartitionRead,
-};
-use parking_lot::Mutex;
+use crate::replica::{ConsumerFetch, FetchBounds, FetchNews, NamedPartition, NamedTopic, PartitionRead};
 use rookery_protocol::codec::{Records, SmolStr};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{
@@ -16,25 +13,8 @@ use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use uuid::Uuid;
-
-/// Consumers' fetch sessions of this broker.
-pub struct FetchSessions {
-    // Held for arithmetic only, never over a read.
-    cache: Mutex<FetchSessionCache>,
-    began: Instant,
-}
-
-/// A session used within this time is safe from eviction by another.
-const SESSION_IDLE_MIN: Duration = Duration::from_secs(120);
-
-impl FetchSessions {
-    /// So many at most, in so many bytes.
-    pub fn new(slots: usize, bytes: usize) -> Self {
-        Self { cache: Mutex::new(FetchSessionCache::new(slots, bytes, SESSION_IDLE_MIN)), began: Instant::now() }
-    }
-}
 
 /// Version 13 and above names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;

@@ -6,7 +6,7 @@ use super::config_changes::{
     OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, code_and_message, invalid, is_offsets_topic,
     no_value, repeated,
 };
-use super::create_topics::named_twice;
+use super::request::named_twice;
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use rookery_raft::controller::{ConfigChange, ConfigOp, ControllerRequest, IncrementalAlterConfigsRequest as Alter};

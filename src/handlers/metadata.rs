@@ -3,6 +3,7 @@
 use super::Handlers;
 use super::authorized_operations::{ON_CLUSTER, ON_TOPIC};
 use super::endpoints::{alive_endpoint, endpoint, numbers, offline_replicas};
+use super::request::controller;
 use crate::net::ConnectionInfo;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -86,13 +87,6 @@ pub async fn handle(
         response.cluster_authorized_operations = ON_CLUSTER;
     }
     response
-}
-
-/// A node that clients may ask for changes: the active controller if it is a broker too, else any (all forward).
-pub fn controller(handlers: &Handlers, image: &MetadataImage) -> i32 {
-    let alive = |id: &_| image.cluster.broker(*id).is_some_and(|b| !b.fenced);
-    let active = handlers.broker.controller().filter(alive);
-    active.or_else(|| image.cluster.brokers().find(|b| !b.fenced).map(|b| b.id())).map_or(-1, |id| id.0)
 }
 
 /// Whom the answer will name as leaders.

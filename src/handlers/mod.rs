@@ -32,6 +32,7 @@ mod elect_leaders;
 mod endpoints;
 mod errors;
 mod fetch;
+mod fetch_sessions;
 mod find_coordinator;
 mod groups;
 mod heartbeat;
@@ -52,6 +53,7 @@ mod offset_for_leader_epoch;
 mod produce;
 mod record_validation;
 mod remove_raft_voter;
+mod request;
 mod sync_group;
 mod unregister_broker;
 mod update_features;
@@ -76,7 +78,7 @@ pub struct Handlers {
     pub(crate) broker: Arc<Broker>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: Arc<GroupCoordinator<ReplicaLog>>,
-    pub(crate) fetch_sessions: Arc<fetch::FetchSessions>,
+    pub(crate) fetch_sessions: Arc<fetch_sessions::FetchSessions>,
     memory: Arc<memory::Memory>,
     producers: Option<Arc<ProducerAdmission>>,
 }
@@ -108,7 +110,8 @@ impl Handlers {
     /// Handlers over the rooms below.
     pub fn new(broker: Arc<Broker>, replicas: Arc<ReplicaManager>, groups: Arc<GroupCoordinator<ReplicaLog>>) -> Self {
         let limits = &broker.config.limits;
-        let fetch_sessions = Arc::new(fetch::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
+        let fetch_sessions =
+            Arc::new(fetch_sessions::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
         let memory = Arc::new(memory::Memory::new(&limits.memory));
         Self { broker, replicas, groups, fetch_sessions, memory, producers: None }
     }

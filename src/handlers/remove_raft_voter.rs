@@ -1,7 +1,8 @@
 //! RemoveRaftVoter (key 81, KIP-853): a voter of the metadata quorum votes no more.
 
 use super::Handlers;
-use super::errors::{is_other_cluster, quorum_code};
+use super::errors::quorum_code;
+use super::request::is_other_cluster;
 use crate::broker::VoterChange;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;

@@ -1,8 +1,8 @@
 //! UnregisterBroker (key 64): forgets a broker that does not come back.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
 use super::errors::channel_code;
+use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use rookery_raft::controller::ControllerRequest;

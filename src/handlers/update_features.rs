@@ -1,8 +1,8 @@
 //! UpdateFeatures (key 57, KIP-584): finalises levels of features, all that are asked for or none.
 
 use super::Handlers;
-use super::create_topics::bounded_timeout;
 use super::errors::channel_code;
+use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult};
