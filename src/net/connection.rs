@@ -9,12 +9,12 @@ use super::request_clock::{RequestClock, waited_for_room};
 use super::{ConnectionInfo, Handled, Reply, RequestHandler};
 use crate::memory::{self, Held};
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::poll_immediate;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -64,16 +64,19 @@ enum Ended {
     Io(#[from] io::Error),
 }
 
-/// Serve the connection until the client leaves, misbehaves, or a stop is asked for.
+/// Serves the connection until the client leaves or misbehaves, or `stop` is cancelled.
+///
+/// `input` and `output` are the halves of any stream. The caller splits it, because a TCP stream
+/// splits without the lock that [`tokio::io::split`] needs for other streams.
 pub async fn run(
-    mut stream: TcpStream,
+    input: impl AsyncRead + Unpin,
+    mut output: impl AsyncWrite + Unpin,
     info: &Arc<ConnectionInfo>,
     handler: &dyn RequestHandler,
     budget: &RequestBudget,
     limits: &ConnectionLimits,
     stop: CancellationToken,
 ) {
-    let (input, mut output) = stream.split();
     let activity = Activity::new();
     let (queue, mut responses) = mpsc::channel::<Answered>(IN_FLIGHT_MAX);
     let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, input);
@@ -104,7 +107,10 @@ pub async fn run(
         result = memory::track_holdings(both(read, write)) => result,
         () = drained => Ok(()),
     };
-    let _ = output.shutdown().await;
+    // A buffering stream writes during shutdown, so a client that does not read can block it.
+    // Release the memory of the queued requests first.
+    drop(responses);
+    let _ = timeout(DRAIN_MAX, output.shutdown()).await;
     match result {
         Ok(()) => tracing::debug!(peer = %info.peer, "connection closed"),
         Err(Ended::Io(error)) => tracing::debug!(peer = %info.peer, %error, "connection lost"),
@@ -239,7 +245,7 @@ async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) 
 }
 
 async fn write_response(
-    output: &mut (impl AsyncWriteExt + Unpin),
+    output: &mut (impl AsyncWrite + Unpin),
     mut handled: Handled,
     clock: &RequestClock,
     idle_max: Duration,
@@ -266,20 +272,20 @@ async fn write_response(
     }
 }
 
-/// Writes up to [`WRITE_STEP_BYTES`], or a little more.
-async fn write_step(
-    output: &mut (impl AsyncWriteExt + Unpin),
-    outgoing: &mut Outgoing,
-    pace: Pace,
-) -> Result<(), Ended> {
+/// Writes up to [`WRITE_STEP_BYTES`], or a little more, and flushes them.
+async fn write_step(output: &mut (impl AsyncWrite + Unpin), outgoing: &mut Outgoing, pace: Pace) -> Result<(), Ended> {
     let rest = outgoing.remaining().saturating_sub(WRITE_STEP_BYTES);
+    let too_slow = |cause| Ended::SlowResponse { after: pace.elapsed(), cause };
     while outgoing.remaining() > rest {
-        let written = pace.transfer(0, output.write_buf(outgoing)).await;
-        if written.map_err(|cause| Ended::SlowResponse { after: pace.elapsed(), cause })?? == 0 {
+        if pace.transfer(0, output.write_buf(outgoing)).await.map_err(too_slow)?? == 0 {
             return Err(Ended::Io(io::ErrorKind::WriteZero.into()));
         }
     }
-    Ok(())
+    // A TLS stream may keep bytes until it is flushed. A TCP stream does not and skips the timer.
+    match poll_immediate(output.flush()).await {
+        Some(flushed) => Ok(flushed?),
+        None => Ok(pace.transfer(0, output.flush()).await.map_err(too_slow)??),
+    }
 }
 
 #[cfg(test)]

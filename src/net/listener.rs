@@ -160,7 +160,7 @@ async fn accept_all(
         // Before accept: at the bound, new clients wait in the backlog and nothing is spent on them.
         config.admission.room().await;
         config.admission.due().await;
-        let (stream, peer) = match listener.accept().await {
+        let (mut stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(listener = %name, %error, "cannot accept a connection");
@@ -185,7 +185,8 @@ async fn accept_all(
         let (handler, budget, limits, stop) = (handler.clone(), config.budget.clone(), limits.clone(), stop.clone());
         tasks.spawn(async move {
             let _open = Open::begin(place);
-            connection::run(stream, &info, handler.as_ref(), &budget, &limits, stop).await;
+            let (input, output) = stream.split();
+            connection::run(input, output, &info, handler.as_ref(), &budget, &limits, stop).await;
         });
     }
 }

@@ -7,7 +7,10 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_protocol::codec::Encoder;
+use tokio::io::{BufWriter, DuplexStream};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 /// Answers with the frame; `p` parks until released and holds nothing meanwhile, `k` keeps its part of the budget, `n` has no answer, `x` closes, `!` panics, `h` answers with more than any socket
@@ -95,12 +98,12 @@ async fn start_with(idle_max: Duration) -> Fixture {
     Fixture { echo, address, budget, stop, tracker }
 }
 
-async fn send(stream: &mut TcpStream, body: &[u8]) {
+async fn send(stream: &mut (impl AsyncWrite + Unpin), body: &[u8]) {
     stream.write_all(&(body.len() as u32).to_be_bytes()).await.unwrap();
     stream.write_all(body).await.unwrap();
 }
 
-async fn receive(stream: &mut TcpStream) -> Vec<u8> {
+async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
     let mut body = vec![0; stream.read_u32().await.unwrap() as usize];
     stream.read_exact(&mut body).await.unwrap();
     body
@@ -398,4 +401,41 @@ async fn a_refused_request_closes_the_connection_and_a_stop_ends_all() {
     f.tracker.close();
     f.tracker.wait().await;
     assert_eq!(other.read(&mut [0; 1]).await.unwrap(), 0);
+}
+
+/// Bytes that the in-memory stream carries before the client has to read.
+const PIPE_BYTES: usize = 1 << 10;
+
+/// Serves an in-memory stream that, like a TLS stream, keeps written bytes until it is flushed.
+fn serve_buffering_stream() -> (DuplexStream, JoinHandle<()>) {
+    let (client, server) = tokio::io::duplex(PIPE_BYTES);
+    let task = tokio::spawn(async move {
+        let (input, output) = tokio::io::split(BufWriter::with_capacity(16 * PIPE_BYTES, server));
+        let info = Arc::new(ConnectionInfo { id: 1, peer: ([127, 0, 0, 1], 1).into(), listener: "T".into() });
+        let limits = ConnectionLimits { frame_bytes_max: LARGE, idle_max: LONG, backlog: Backlog::new(1 << 20) };
+        let budget = RequestBudget::new(16 << 20);
+        run(input, output, &info, &Echo::default(), &budget, &limits, CancellationToken::new()).await;
+    });
+    (client, task)
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_response_is_flushed_through_a_buffering_stream() {
+    let (mut client, task) = serve_buffering_stream();
+    for length in [1, 4 * PIPE_BYTES, LARGE] {
+        let body = vec![b'a'; length];
+        send(&mut client, &body).await;
+        assert_eq!(timeout(LONG / 2, receive(&mut client)).await.expect("flushed"), body);
+    }
+    drop(client);
+    timeout(LONG / 2, task).await.expect("the connection ends with its stream").unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_blocks_flush_and_shutdown_is_disconnected() {
+    let (mut client, task) = serve_buffering_stream();
+    let began = Instant::now();
+    send(&mut client, &[b'a'; 4 * PIPE_BYTES]).await;
+    timeout(2 * LONG, task).await.expect("both waits are bounded").unwrap();
+    assert!(began.elapsed() >= LONG, "a client that delays no other has until the idle limit");
 }
