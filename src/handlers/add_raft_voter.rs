@@ -3,6 +3,7 @@
 //! The answer comes when the change is committed, also where a client would be content with less (`ack_when_committed`).
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::quorum_code;
 use super::request::{bounded_timeout, is_other_cluster};
 use crate::broker::{Changed, VoterChange};
@@ -12,7 +13,11 @@ use rookery_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::record::Address;
 
-pub async fn handle(handlers: &Handlers, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: AddRaftVoterRequest,
+) -> AddRaftVoterResponse {
     let refused = |code: ErrorCode, why: String| AddRaftVoterResponse {
         error_code: code.code(),
         error_message: Some(SmolStr::new(why)),

@@ -4,12 +4,17 @@ use super::Handlers;
 use super::config_changes::{
     OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, invalid, is_offsets_topic, no_value,
 };
+use super::context::RequestContext;
 use rookery_protocol::messages::alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use rookery_raft::controller::{AlterConfigsRequest as Alter, ControllerRequest};
 use std::collections::BTreeMap;
 
-pub async fn handle(handlers: &Handlers, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
     let wanted = request.resources.iter().map(|resource| Wanted {
         resource_type: resource.resource_type,

@@ -1,6 +1,7 @@
 //! AlterPartitionReassignments (key 45, KIP-455, KIP-860): replicas move to other brokers, or a move ends where it began.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
@@ -22,6 +23,7 @@ const REPLICAS_MAX: usize = 100_000;
 
 pub async fn handle(
     handlers: &Handlers,
+    _context: &mut RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let of_partition = |p: &ReassignablePartition| 1 + p.replicas.as_ref().map_or(0, Vec::len);

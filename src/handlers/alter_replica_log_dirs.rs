@@ -3,6 +3,7 @@
 //! A broker has one directory, so nothing moves: the request succeeds for a replica that is in it.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::request::log_dir;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::alter_replica_log_dirs::{
@@ -12,7 +13,11 @@ use rookery_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirs
 use rookery_raft::ids::TopicIdPartition;
 use std::path::Path;
 
-pub fn handle(handlers: &Handlers, request: &AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
     let image = handlers.broker.image();
     let own_dir = log_dir(handlers);
     let has_failed = handlers.replicas.store_failure().borrow().is_some();

@@ -1,6 +1,11 @@
-//! ApiVersions (key 18): what this broker speaks. The first request of every client.
+//! ApiVersions (key 18): the supported versions and features. The first request of every client.
+//!
+//! It runs in order, because it records the client's software in the session.
 
 use super::Handlers;
+use super::context::RequestContext;
+use super::outcome::Outcome;
+use crate::broker::Broker;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::api_versions::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
@@ -8,7 +13,11 @@ use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use rookery_protocol::versions::APIS;
 use rookery_raft::image::supported_features;
 
-pub fn handle(handlers: &Handlers, version: i16, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+/// The session keeps this many characters of the software's name and of its version. No memory pool
+/// covers a session, so it must stay small.
+const SOFTWARE_CHARS_MAX: usize = 64;
+
+pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: ApiVersionsRequest) -> Outcome {
     // Kafka's rule for the two fields that version 3 added (KIP-511).
     let named = |text: &str| {
         let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
@@ -16,13 +25,26 @@ pub fn handle(handlers: &Handlers, version: i16, request: &ApiVersionsRequest) -
             && text.ends_with(|c: char| c.is_ascii_alphanumeric())
             && text.chars().all(inner)
     };
-    if version >= 3 && !(named(&request.client_software_name) && named(&request.client_software_version)) {
-        return ApiVersionsResponse { error_code: ErrorCode::InvalidRequest.code(), ..Default::default() };
+    let refused = |error: ErrorCode| ApiVersionsResponse { error_code: error.code(), ..Default::default() }.into();
+    if context.version >= 3 {
+        let name = request.client_software_name.as_str();
+        let version = request.client_software_version.as_str();
+        if !(named(name) && named(version)) {
+            return refused(ErrorCode::InvalidRequest);
+        }
+        let software = format!("{name:.SOFTWARE_CHARS_MAX$}/{version:.SOFTWARE_CHARS_MAX$}");
+        context.session_mut().client_software = Some(software.into());
     }
-    let image = handlers.broker.image();
-    if let Err(error) = check_destination(handlers, request) {
-        return ApiVersionsResponse { error_code: error.code(), ..Default::default() };
+    if let Err(error) = check_destination(handlers, &request) {
+        return refused(error);
     }
+    // Built in the writer, so that it reflects an UpdateFeatures request pipelined before it.
+    let broker = handlers.broker.clone();
+    Outcome::Pending(Box::pin(async move { versions_and_features(&broker).into() }))
+}
+
+fn versions_and_features(broker: &Broker) -> ApiVersionsResponse {
+    let image = broker.image();
     let finalized = image.features.iter().map(|(name, level)| FinalizedFeatureKey {
         name: SmolStr::new(name),
         max_version_level: level,

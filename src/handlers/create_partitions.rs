@@ -1,6 +1,7 @@
 //! CreatePartitions (key 37): more partitions for topics that are there.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::{bounded_timeout, named_twice};
 use rookery_protocol::codec::SmolStr;
@@ -13,7 +14,11 @@ use rookery_raft::controller::{
 };
 use rookery_raft::ids::NodeId;
 
-pub async fn handle(handlers: &Handlers, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
     // Kafka refuses a name that is there twice, and says so once.
     let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let refused = |error: ErrorCode, message: &str| (error, Some(SmolStr::new(message)));

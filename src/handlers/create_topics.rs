@@ -2,6 +2,7 @@
 
 use super::Handlers;
 use super::config_changes::{OFFSETS_POLICY, check_offsets_policy};
+use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::{bounded_timeout, named_twice, source_number};
 use rookery_protocol::codec::SmolStr;
@@ -17,7 +18,11 @@ use rookery_raft::image::config_def::TOPIC_CONFIGS;
 use rookery_raft::image::topic_configs::{ConfigSource, SourcedValue};
 use std::collections::BTreeMap;
 
-pub async fn handle(handlers: &Handlers, request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
     // Kafka refuses a name that is there twice; the others of the request are created.
     let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());

@@ -1,6 +1,7 @@
 //! DeleteRecords (key 21, KIP-107): everything below an offset goes, on every replica.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::request::bounded_timeout;
 use crate::replica::RecordsDeleted;
 use rookery_protocol::codec::SmolStr;
@@ -11,7 +12,11 @@ use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::BTreeMap;
 
-pub async fn handle(handlers: &Handlers, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     let image = handlers.broker.image();
     // Each partition once; the last offset that is named for it counts, as in Kafka.
     let mut asked: BTreeMap<SmolStr, BTreeMap<i32, i64>> = BTreeMap::new();

@@ -1,6 +1,7 @@
 //! DeleteTopics (key 20): by name, or by id from version 6 on.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::{bounded_timeout, named_twice};
 use rookery_protocol::codec::SmolStr;
@@ -10,7 +11,12 @@ use rookery_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, TopicRef};
 use rookery_raft::ids::TopicId;
 
-pub async fn handle(handlers: &Handlers, version: i16, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    let version = context.version;
     let asked: Vec<DeleteTopicState> = if version >= 6 {
         request.topics
     } else {

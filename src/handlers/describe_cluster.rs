@@ -2,9 +2,9 @@
 
 use super::Handlers;
 use super::authorized_operations::ON_CLUSTER;
+use super::context::RequestContext;
 use super::endpoints::endpoint;
 use super::request::controller;
-use crate::net::ConnectionInfo;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_cluster::DescribeClusterBroker;
@@ -14,10 +14,10 @@ use rookery_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub fn handle(
+pub async fn handle(
     handlers: &Handlers,
-    connection: &ConnectionInfo,
-    request: &DescribeClusterRequest,
+    context: &mut RequestContext,
+    request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let image = handlers.broker.image();
     let mut response = DescribeClusterResponse {
@@ -41,7 +41,7 @@ pub fn handle(
         .cluster
         .brokers()
         .filter(|b| request.include_fenced_brokers || !b.fenced)
-        .filter_map(|b| endpoint(b, &connection.listener))
+        .filter_map(|b| endpoint(b, &context.connection.listener))
         .map(|e| DescribeClusterBroker {
             broker_id: e.node_id,
             host: e.host,

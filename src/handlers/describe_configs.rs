@@ -3,6 +3,7 @@
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{Refusal, invalid};
+use super::context::RequestContext;
 use super::request::source_number;
 use crate::config::{Source, definitions};
 use rookery_protocol::codec::SmolStr;
@@ -23,7 +24,11 @@ const BROKER_LOGGER_CONFIG: i8 = 6;
 const CLIENT_METRICS_CONFIG: i8 = 7;
 const GROUP_CONFIG: i8 = 8;
 
-pub fn handle(handlers: &Handlers, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
     let image = handlers.broker.image();
     // Every topic once, and as much again as a request may name.
     let configs_max = image.topics.len() * TOPIC_CONFIGS.len() + handlers.memory.entries_max(ApiKey::DescribeConfigs);

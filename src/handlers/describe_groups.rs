@@ -2,6 +2,7 @@
 
 use super::Handlers;
 use super::authorized_operations::ON_GROUP;
+use super::context::RequestContext;
 use super::groups::{code_of, shared, text, text_option};
 use crate::coordinator::CoordinatorError;
 use crate::coordinator::group::DescribedGroup as Described;
@@ -10,12 +11,16 @@ use rookery_protocol::messages::describe_groups::{DescribedGroup, DescribedGroup
 use rookery_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use std::collections::BTreeSet;
 
-pub async fn handle(handlers: &Handlers, version: i16, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
     // Each group once: a few bytes of a request are all its members in the answer.
     let mut seen = BTreeSet::new();
     let ids = request.groups.iter().filter(|id| seen.insert(*id)).map(shared).collect();
     let groups = handlers.groups.describe_groups(ids).await;
-    let mut groups: Vec<_> = groups.into_iter().map(|g| describe(version, g)).collect();
+    let mut groups: Vec<_> = groups.into_iter().map(|g| describe(context.version, g)).collect();
     if request.include_authorized_operations {
         for group in groups.iter_mut().filter(|g| g.error_code == 0) {
             group.authorized_operations = ON_GROUP;

@@ -4,6 +4,7 @@
 //! inside of a chunk of the time index (64 KiB, or one larger batch) still counts. What RocksDB needs beside it does not.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::request::log_dir;
 use crate::replica::Partition;
 use crate::storage::{self, disk_space::FileSystemSpace};
@@ -18,7 +19,11 @@ use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub async fn handle(handlers: &Handlers, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
     let data_dir = handlers.broker.config.data_dir.clone();
     let path = log_dir(handlers);
     let mut result = DescribeLogDirsResult { log_dir: SmolStr::new(path.to_string_lossy()), ..Default::default() };

@@ -1,6 +1,7 @@
 //! DescribeProducers (key 61, KIP-664): who has written to a partition, as the replica that is asked knows it.
 
 use super::Handlers;
+use super::context::RequestContext;
 use crate::replica::Role;
 use crate::storage::producer_state::ProducerEntry;
 use rookery_protocol::codec::SmolStr;
@@ -12,7 +13,11 @@ use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub fn handle(handlers: &Handlers, request: DescribeProducersRequest) -> DescribeProducersResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: DescribeProducersRequest,
+) -> DescribeProducersResponse {
     let image = handlers.broker.image();
     // Each partition once: a few bytes of a request are many producers of the answer.
     let mut asked: BTreeMap<SmolStr, BTreeSet<i32>> = BTreeMap::new();

@@ -3,6 +3,7 @@
 //! Kafka's offsets name the next entry, the metadata log's the last one. Times come as ages from the controller and get this node's clock here.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::channel_code;
 use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
@@ -23,7 +24,11 @@ const TIMEOUT_MS: i32 = 15_000;
 /// Directory ids and the voters' addresses came with version 2 (KIP-853).
 const DIRECTORIES_FROM: i16 = 2;
 
-pub async fn handle(handlers: &Handlers, version: i16, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
     let is_the_log = |topic: &RequestTopicData| {
         topic.topic_name == CLUSTER_METADATA_TOPIC
             && topic.partitions.len() == 1
@@ -42,7 +47,7 @@ pub async fn handle(handlers: &Handlers, version: i16, request: DescribeQuorumRe
         ..Default::default()
     };
     match handlers.broker.ask_controller(ControllerRequest::DescribeQuorum, bounded_timeout(TIMEOUT_MS)).await {
-        Ok(ControllerResponse::DescribeQuorum(quorum)) => described(version, &quorum),
+        Ok(ControllerResponse::DescribeQuorum(quorum)) => described(context.version, &quorum),
         Ok(_) => failed(ErrorCode::UnknownServerError, "unexpected answer".to_owned()),
         Err(error) => failed(channel_code(&error), error.to_string()),
     }

@@ -2,6 +2,7 @@
 
 use super::Handlers;
 use super::authorized_operations::ON_TOPIC;
+use super::context::RequestContext;
 use super::endpoints::{numbers, offline_replicas};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -13,7 +14,11 @@ use rookery_protocol::topics::{is_internal, is_legal_topic_name};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use std::collections::BTreeSet;
 
-pub fn handle(handlers: &Handlers, request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
     let image = handlers.broker.image();
     let room_max = handlers.broker.config.limits.described_partitions;
     let mut room = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, room_max);

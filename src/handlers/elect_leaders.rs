@@ -1,6 +1,7 @@
 //! ElectLeaders (key 43, KIP-183, KIP-460): the preferred leader again, or any at all at the price of committed records.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
@@ -19,7 +20,12 @@ const KINDS_FROM: i16 = 1;
 /// Partitions one request may name; all of them are one decision.
 const PARTITIONS_MAX: usize = 100_000;
 
-pub async fn handle(handlers: &Handlers, version: i16, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: ElectLeadersRequest,
+) -> ElectLeadersResponse {
+    let version = context.version;
     // Kafka's `ElectionType`.
     let election = match request.election_type {
         0 => ElectionRequest::Preferred,

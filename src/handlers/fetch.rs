@@ -1,8 +1,8 @@
 //! Fetch (key 1): records for consumers, with incremental sessions (KIP-227).
 
+use super::Handlers;
+use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
-use super::{Handlers, RequestContext};
-use crate::memory::Held;
 use crate::replica::{ConsumerFetch, FetchBounds, FetchNews, NamedPartition, NamedTopic, PartitionRead};
 use rookery_protocol::codec::{Records, SmolStr};
 use rookery_protocol::error::ErrorCode;
@@ -27,13 +27,8 @@ const READ_COMMITTED: i8 = 1;
 /// A fetch is never parked longer than this, whatever it asks for.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// The answer, and the memory that its records take.
-pub async fn handle(
-    handlers: &Handlers,
-    context: &RequestContext,
-    request: FetchRequest,
-) -> (FetchResponse, Option<Held>) {
-    let refused = |error_code| (FetchResponse { error_code, ..Default::default() }, None);
+pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: FetchRequest) -> FetchResponse {
+    let refused = |error_code| FetchResponse { error_code, ..Default::default() };
     if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
         // Brokers of this cluster have connections of their own; a foreign one must not count as a follower.
         return refused(ErrorCode::InvalidRequest.code());
@@ -57,8 +52,9 @@ pub async fn handle(
         Err(error) => return refused(error.kafka_code()),
     };
 
+    let max_wait_ms = handlers.memory.wait_ms(&context.memory.entries, request.max_wait_ms);
     let bounds = FetchBounds {
-        max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX),
+        max_wait: Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(handlers.broker.config.limits.fetch_bytes),
     };
@@ -95,11 +91,12 @@ pub async fn handle(
         node_endpoints: endpoints(&image, context, leaders),
         ..Default::default()
     };
-    (response, Some(answer.memory))
+    context.memory.hold_records(answer.memory, record_bytes(&response));
+    response
 }
 
 /// The bytes of records in a response.
-pub fn record_bytes(response: &FetchResponse) -> usize {
+fn record_bytes(response: &FetchResponse) -> usize {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.filter_map(|partition| partition.records.as_ref()).map(Records::len).sum()
 }

@@ -15,7 +15,7 @@ pub struct FetchSessions {
 const SESSION_IDLE_MIN: Duration = Duration::from_secs(120);
 
 impl FetchSessions {
-    /// So many at most, in so many bytes.
+    /// A cache of at most `slots` sessions and `bytes` bytes.
     pub fn new(slots: usize, bytes: usize) -> Self {
         Self { cache: Mutex::new(FetchSessionCache::new(slots, bytes, SESSION_IDLE_MIN)), began: Instant::now() }
     }

@@ -1,6 +1,7 @@
 //! FindCoordinator (key 10): which broker coordinates a group. One key before version 4, several since.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::endpoints::alive_endpoint;
 use crate::coordinator::group::partition_of;
 use crate::net::ConnectionInfo;
@@ -17,10 +18,10 @@ const TRANSACTION: i8 = 1;
 
 pub async fn handle(
     handlers: &Handlers,
-    connection: &ConnectionInfo,
-    version: i16,
+    context: &mut RequestContext,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
+    let version = context.version;
     let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
     if request.key_type == GROUP && handlers.broker.image().topics.by_name(GROUP_METADATA_TOPIC).is_none() {
         // The first group of a cluster: the topic is made in the background, the client asks again.
@@ -30,7 +31,7 @@ pub async fn handle(
     let named = |image: &MetadataImage| groups.iter().filter_map(|key| leader(image, key)).collect();
     let image = handlers.broker.settled_image(named).await;
     let mut coordinators: Vec<_> =
-        keys.into_iter().map(|key| find(&image, connection, version, request.key_type, key)).collect();
+        keys.into_iter().map(|key| find(&image, &context.connection, version, request.key_type, key)).collect();
     if version >= 4 {
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }

@@ -1,11 +1,16 @@
 //! Heartbeat (key 12) of a group's member.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::groups::{code_of, shared, shared_option};
 use crate::coordinator::group::HeartbeatRequest as Heartbeat;
 use rookery_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-pub async fn handle(handlers: &Handlers, request: HeartbeatRequest) -> HeartbeatResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: HeartbeatRequest,
+) -> HeartbeatResponse {
     let heartbeat = Heartbeat {
         group_id: shared(&request.group_id),
         generation: request.generation_id,

@@ -6,12 +6,17 @@ use super::config_changes::{
     OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, code_and_message, invalid, is_offsets_topic,
     no_value, repeated,
 };
+use super::context::RequestContext;
 use super::request::named_twice;
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use rookery_raft::controller::{ConfigChange, ConfigOp, ControllerRequest, IncrementalAlterConfigsRequest as Alter};
 
-pub async fn handle(handlers: &Handlers, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
     let validate_only = request.validate_only;
     // Log levels belong to this node; all other configs go to the controller.
     let (loggers, stored): (Vec<_>, Vec<_>) =

@@ -1,11 +1,16 @@
 //! InitProducerId (key 22): an id for an idempotent producer. Transactions are not there yet.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::channel_code;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-pub async fn handle(handlers: &Handlers, request: InitProducerIdRequest) -> InitProducerIdResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
     let refused = |error: ErrorCode| InitProducerIdResponse {
         error_code: error.code(),
         producer_id: -1,

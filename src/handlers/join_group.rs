@@ -1,12 +1,13 @@
 //! JoinGroup (key 11).
 
+use super::Handlers;
+use super::context::RequestContext;
 use super::groups::{client_host, code_of, shared, shared_option, text, text_option};
-use super::{Handlers, RequestContext};
 use crate::coordinator::group::{JoinGroupRequest as Join, JoinProtocol};
 use rookery_protocol::messages::join_group::JoinGroupResponseMember;
 use rookery_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
-pub async fn handle(handlers: &Handlers, context: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
+pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let version = context.version;
     let join = Join {
         group_id: shared(&request.group_id),

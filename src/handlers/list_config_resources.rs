@@ -2,6 +2,7 @@
 
 use super::Handlers;
 use super::broker_loggers::BROKER_LOGGER;
+use super::context::RequestContext;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::list_config_resources::ConfigResource;
@@ -13,9 +14,13 @@ use std::collections::BTreeSet;
 const ALL: [i8; 5] =
     [Type::Topic as i8, Type::Broker as i8, BROKER_LOGGER, Type::ClientMetrics as i8, Type::Group as i8];
 
-pub fn handle(handlers: &Handlers, version: i16, request: &ListConfigResourcesRequest) -> ListConfigResourcesResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
     let asked: BTreeSet<i8> = match request.resource_types.as_slice() {
-        _ if version == 0 => BTreeSet::from([Type::ClientMetrics as i8]),
+        _ if context.version == 0 => BTreeSet::from([Type::ClientMetrics as i8]),
         [] => BTreeSet::from(ALL),
         some => some.iter().copied().collect(),
     };

@@ -1,12 +1,17 @@
 //! ListGroups (key 16): the groups that this broker coordinates; administrators ask every broker.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::groups::{code_of, text};
 use crate::coordinator::group::ListGroupsFilter;
 use rookery_protocol::messages::list_groups::ListedGroup;
 use rookery_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
-pub async fn handle(handlers: &Handlers, request: ListGroupsRequest) -> ListGroupsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: ListGroupsRequest,
+) -> ListGroupsResponse {
     let filter = ListGroupsFilter {
         states: request.states_filter.iter().map(ToString::to_string).collect(),
         types: request.types_filter.iter().map(ToString::to_string).collect(),

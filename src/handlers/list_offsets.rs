@@ -1,6 +1,7 @@
 //! ListOffsets (key 2): ends of partitions, and offsets by time.
 
 use super::Handlers;
+use super::context::RequestContext;
 use crate::replica::{FoundOffset, OffsetSpec};
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
@@ -15,7 +16,12 @@ const EPOCHS_FROM: i16 = 4;
 /// Older versions do not know OFFSET_NOT_AVAILABLE (KIP-207).
 const NOT_AVAILABLE_FROM: i16 = 5;
 
-pub async fn handle(handlers: &Handlers, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
+    let version = context.version;
     let image = handlers.broker.image();
     let topics = request.topics.into_iter().map(|topic| {
         let id = image.topics.id_of(&topic.name);

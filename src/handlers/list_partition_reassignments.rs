@@ -1,6 +1,7 @@
 //! ListPartitionReassignments (key 46, KIP-455): which replicas are moving. From the metadata that this broker has applied.
 
 use super::Handlers;
+use super::context::RequestContext;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsTopics, OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -11,7 +12,11 @@ use rookery_raft::image::{PartitionRegistration, TopicImage};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub fn handle(handlers: &Handlers, request: &ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
     let image = handlers.broker.image();
     let topics = match &request.topics {
         None => image.topics.iter_by_name().filter_map(|topic| of_topic(topic, topic.iter())).collect(),

@@ -2,6 +2,7 @@
 
 use super::Handlers;
 use super::authorized_operations::{ON_CLUSTER, ON_TOPIC};
+use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, endpoint, numbers, offline_replicas};
 use super::request::controller;
 use crate::net::ConnectionInfo;
@@ -22,10 +23,11 @@ const NO_NAME_FROM: i16 = 12;
 
 pub async fn handle(
     handlers: &Handlers,
-    connection: &ConnectionInfo,
-    version: i16,
+    context: &mut RequestContext,
     mut request: MetadataRequest,
 ) -> MetadataResponse {
+    let connection = &context.connection;
+    let version = context.version;
     if let Some(topics) = &mut request.topics {
         // Java's admin client asks by id with an empty name, not with none.
         for topic in topics.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {

@@ -1,6 +1,7 @@
 //! OffsetCommit (key 8). Topics come by name, or by id from version 10 on.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::groups::{code_of, shared, shared_option};
 use crate::coordinator::CoordinatorError;
 use crate::coordinator::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest as Commit, PartitionErrors};
@@ -14,7 +15,12 @@ use rookery_raft::image::{MetadataImage, TopicImage};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-pub async fn handle(handlers: &Handlers, version: i16, request: OffsetCommitRequest) -> OffsetCommitResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let version = context.version;
     let image = handlers.broker.image();
     let mut topics = Vec::with_capacity(request.topics.len());
     // Partitions that do not exist are refused one by one, as Kafka does; the rest goes to the coordinator.

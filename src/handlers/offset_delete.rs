@@ -1,6 +1,7 @@
 //! OffsetDelete (key 47, KIP-496): offsets that a group has committed, for partitions that it does not read any more.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::groups::{code_of, shared};
 use crate::coordinator::group::OffsetDeleteRequest as Delete;
 use rookery_protocol::error::ErrorCode;
@@ -8,7 +9,11 @@ use rookery_protocol::messages::offset_delete::{OffsetDeleteResponsePartition, O
 use rookery_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use std::collections::HashMap;
 
-pub async fn handle(handlers: &Handlers, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
     let image = handlers.broker.image();
     // Partitions that do not exist are refused one by one; the rest goes to the coordinator, also if that is nothing: it knows the group.
     let mut topics = Vec::new();

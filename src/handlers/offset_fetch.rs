@@ -6,6 +6,7 @@
 //! gets it for each partition, beside the group's error, which is all that other clients look at.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::groups::{code_of, shared, text};
 use crate::coordinator::CoordinatorError;
 use crate::coordinator::group::{FetchTopic, FetchedTopic, OffsetFetchRequest as FetchOffsets};
@@ -27,7 +28,12 @@ struct Asked {
     partitions: BTreeMap<TopicName, BTreeSet<i32>>,
 }
 
-pub async fn handle(handlers: &Handlers, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    let version = context.version;
     let image = handlers.broker.image();
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());

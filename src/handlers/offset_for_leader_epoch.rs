@@ -1,6 +1,7 @@
 //! OffsetForLeaderEpoch (key 23, KIP-320): where an epoch ends, for consumers that check whether their log was cut.
 
 use super::Handlers;
+use super::context::RequestContext;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderPartition, OffsetForLeaderTopicResult,
@@ -8,7 +9,11 @@ use rookery_protocol::messages::offset_for_leader_epoch::{
 use rookery_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 
-pub fn handle(handlers: &Handlers, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
     let image = handlers.broker.image();
     let topics = request.topics.into_iter().map(|topic| {
         let id = image.topics.id_of(&topic.topic);

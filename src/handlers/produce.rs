@@ -10,12 +10,13 @@
 //! requests of others. What waits is a place for each partition, of some [`WAITING_BYTES`], and is counted so: as what is left of the frame,
 //! and where that is too little, in the [pool of produces](super::memory).
 
+use super::Handlers;
+use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
 use super::memory::WAITING_BYTES;
+use super::outcome::{Completion, Outcome};
 use super::record_validation::{RecordRules, RecordValidator};
-use super::{Handlers, RequestContext};
-use crate::memory::Held;
-use crate::net::Handled;
+use crate::broker::Broker;
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
 use crate::storage::{AppendInfo, AppendOrigin};
 use futures_util::FutureExt;
@@ -122,16 +123,12 @@ macro_rules! by_durability {
     };
 }
 
-pub async fn handle(
-    handlers: &Handlers,
-    context: RequestContext,
-    request: ProduceRequest,
-    (mut of_frame, of_entries): (Held, Held),
-) -> Handled {
+pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: ProduceRequest) -> Outcome {
+    let version = context.version;
     let began = tokio::time::Instant::now();
     let image = handlers.broker.image();
     let acks = RequiredAcks::try_from(request.acks);
-    let by_id = context.version >= TOPIC_IDS_FROM;
+    let by_id = version >= TOPIC_IDS_FROM;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     // That of the slowest topic.
@@ -152,7 +149,7 @@ pub async fn handle(
                     Err(unknown.clone().into())
                 }
                 (Ok(acks), Ok(known)) => {
-                    append(handlers, &image, &mut validator, context.version, (known, &named), *acks, data).await
+                    append(handlers, &image, &mut validator, version, (known, &named), *acks, data).await
                 }
             };
             if let Err(Refusal { records, .. }) = &mut appended {
@@ -171,18 +168,18 @@ pub async fn handle(
     }
     by_durability!("rookery_produce_append_seconds", fsync).record(began.elapsed().as_secs_f64());
     if request.acks == 0 {
-        return without_answer(
-            topics.into_iter().flat_map(|(.., partitions)| partitions).map(|(.., appended)| appended),
-        );
+        let partitions = topics.into_iter().flat_map(|(.., partitions)| partitions);
+        return Outcome::Done(without_answer(partitions.map(|(.., appended)| appended)));
     }
-    of_frame.keep(WAITING_BYTES * topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>());
-    let (handlers, appended) = (handlers.clone(), tokio::time::Instant::now());
-    Handled::Later(
+    context.memory.frame.keep(WAITING_BYTES * topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>());
+    let broker = handlers.broker.clone();
+    let connection = context.connection.clone();
+    let appended = tokio::time::Instant::now();
+    Outcome::Pending(
         async move {
-            let _until_answered = (of_frame, of_entries);
             let waiting_since = tokio::time::Instant::now();
             let responses = join_all(topics.into_iter().map(|(name, topic_id, id, partitions)| {
-                let (handlers, context) = (&handlers, &context);
+                let broker = &broker;
                 async move {
                     let answers = partitions.into_iter().map(|(index, timeout, appended)| async move {
                         let deadline = waiting_since + timeout;
@@ -193,7 +190,7 @@ pub async fn handle(
                                 Err(_) => Err(ErrorCode::RequestTimedOut.into()),
                             },
                         };
-                        partition_response(handlers, context.version, id, index, outcome)
+                        partition_response(broker, version, id, index, outcome)
                     });
                     let partition_responses = join_all(answers).await;
                     TopicProduceResponse {
@@ -208,8 +205,8 @@ pub async fn handle(
             if began.elapsed() > SLOW {
                 tracing::debug!(took = ?began.elapsed(), appended = ?(appended - began), "a slow produce");
             }
-            let node_endpoints = endpoints(&handlers, &context, &responses);
-            context.reply(ProduceResponse { responses, node_endpoints, ..Default::default() }.into())
+            let node_endpoints = endpoints(&broker, &connection.listener, &responses);
+            ProduceResponse { responses, node_endpoints, ..Default::default() }.into()
         }
         .boxed(),
     )
@@ -306,7 +303,7 @@ fn rules(
 }
 
 /// With acks=0 the client hears nothing, unless something went wrong: then the connection closes, and it looks again.
-fn without_answer(partitions: impl Iterator<Item = Appended>) -> Handled {
+fn without_answer(partitions: impl Iterator<Item = Appended>) -> Completion {
     let mut failed = BTreeSet::new();
     for appended in partitions {
         if let Err(refusal) = appended {
@@ -314,16 +311,16 @@ fn without_answer(partitions: impl Iterator<Item = Appended>) -> Handled {
         }
     }
     match failed.first() {
-        None => Handled::NoReply,
+        None => Completion::NoResponse,
         Some(code) => {
             let name = ErrorCode::from_code(*code).map_or("an error", ErrorCode::name);
-            Handled::Close(format!("a produce request with acks=0 failed with {name}"))
+            Completion::Close(format!("a produce request with acks=0 failed with {name}"))
         }
     }
 }
 
 fn partition_response(
-    handlers: &Handlers,
+    broker: &Broker,
     version: i16,
     id: Option<TopicId>,
     index: i32,
@@ -344,27 +341,26 @@ fn partition_response(
             base_offset: -1,
             record_errors: refusal.records,
             error_message: refusal.message.map(SmolStr::new),
-            current_leader: hint(handlers, version, id, index, refusal.code),
+            current_leader: hint(broker, version, id, index, refusal.code),
             ..Default::default()
         },
     }
 }
 
 /// KIP-951: whoever asked the wrong broker learns the right one at once.
-fn hint(handlers: &Handlers, version: i16, id: Option<TopicId>, index: i32, code: i16) -> LeaderIdAndEpoch {
+fn hint(broker: &Broker, version: i16, id: Option<TopicId>, index: i32, code: i16) -> LeaderIdAndEpoch {
     let asks_elsewhere =
         [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code).contains(&code);
     match id {
         Some(topic_id) if asks_elsewhere && version >= HINTS_FROM => {
-            let (leader_id, leader_epoch) =
-                leader_of(&handlers.broker.image(), TopicIdPartition { topic_id, partition: index });
+            let (leader_id, leader_epoch) = leader_of(&broker.image(), TopicIdPartition { topic_id, partition: index });
             LeaderIdAndEpoch { leader_id, leader_epoch }
         }
         _ => LeaderIdAndEpoch::default(),
     }
 }
 
-fn endpoints(handlers: &Handlers, context: &RequestContext, responses: &[TopicProduceResponse]) -> Vec<NodeEndpoint> {
+fn endpoints(broker: &Broker, listener: &str, responses: &[TopicProduceResponse]) -> Vec<NodeEndpoint> {
     let hinted: BTreeSet<i32> = responses
         .iter()
         .flat_map(|t| &t.partition_responses)
@@ -374,7 +370,7 @@ fn endpoints(handlers: &Handlers, context: &RequestContext, responses: &[TopicPr
     if hinted.is_empty() {
         return Vec::new();
     }
-    let image = handlers.broker.image();
-    let found = hinted.into_iter().filter_map(|id| alive_endpoint(&image, NodeId(id), &context.connection.listener));
+    let image = broker.image();
+    let found = hinted.into_iter().filter_map(|id| alive_endpoint(&image, NodeId(id), listener));
     found.map(|e| NodeEndpoint { node_id: e.node_id, host: e.host, port: e.port, rack: e.rack }).collect()
 }

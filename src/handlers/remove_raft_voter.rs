@@ -1,6 +1,7 @@
 //! RemoveRaftVoter (key 81, KIP-853): a voter of the metadata quorum votes no more.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::quorum_code;
 use super::request::is_other_cluster;
 use crate::broker::VoterChange;
@@ -9,7 +10,11 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 
-pub async fn handle(handlers: &Handlers, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
     let refused = |code: ErrorCode, why: String| RemoveRaftVoterResponse {
         error_code: code.code(),
         error_message: Some(SmolStr::new(why)),

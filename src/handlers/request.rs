@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Partitions may take a moment; clients send 30 s or more. A time-out of 0 is answered as fast as the controller can.
+/// The controller gets this long even if the request has a timeout of 0. Clients send 30 s or more.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 
-/// How long a client's `timeout_ms` lets a change take.
+/// A request's `timeout_ms`, limited to between [`TIMEOUT_MIN`] and [`TIMEOUT_MAX`].
 pub fn bounded_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
 }
@@ -22,13 +22,14 @@ pub fn named_twice<T: Ord>(named: impl Iterator<Item = T>) -> BTreeSet<T> {
     named.filter_map(|one| seen.replace(one)).collect()
 }
 
-/// Whether a client means another cluster than this one; it need not name any.
+/// Whether a request names a cluster id that differs from this cluster's.
 pub fn is_other_cluster(handlers: &Handlers, asked: Option<&str>) -> bool {
     let ours = handlers.broker.image().cluster.cluster_id().map(|id| id.to_string());
     asked.is_some_and(|asked| Some(asked) != ours.as_deref())
 }
 
-/// A node that clients may ask for changes: the active controller if it is a broker too, else any (all forward).
+/// The controller id for clients: the active controller if it is also a broker, otherwise any
+/// unfenced broker, because every broker forwards admin requests.
 pub fn controller(handlers: &Handlers, image: &MetadataImage) -> i32 {
     let alive = |id: &_| image.cluster.broker(*id).is_some_and(|b| !b.fenced);
     let active = handlers.broker.controller().filter(alive);

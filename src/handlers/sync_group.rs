@@ -1,12 +1,17 @@
 //! SyncGroup (key 14).
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::groups::{code_of, shared, shared_option, text_option};
 use crate::coordinator::group::SyncGroupRequest as Sync;
 use bytes::Bytes;
 use rookery_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
-pub async fn handle(handlers: &Handlers, request: SyncGroupRequest) -> SyncGroupResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: SyncGroupRequest,
+) -> SyncGroupResponse {
     let sync = Sync {
         group_id: shared(&request.group_id),
         generation: request.generation_id,

@@ -1,6 +1,8 @@
 //! Every API and version that is advertised, through the bytes: what a handler answers can be written in the version it was
 //! asked in, and read again.
 
+#[path = "dispatch_tests.rs"]
+mod dispatch_tests;
 #[path = "produce_tests.rs"]
 mod produce_tests;
 
@@ -9,29 +11,31 @@ use crate::broker::{ControllerChannel, Departures, Metadata, MetadataCell, Produ
 use crate::config::{ServerConfig, Settings};
 use crate::coordinator::GroupElections;
 use crate::coordinator::group::GroupConfig;
-use crate::net::RequestBudget;
+use crate::net::{ConnectionInfo, Handled, RequestBudget, RequestHandler};
 use crate::peer::{
     AddressBook, ClosedReason, Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity,
     PeerPool,
 };
 use crate::replica::testing::*;
 use crate::storage::MemoryStore;
-use futures_util::future::{pending, ready};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, pending, ready};
 use parking_lot::Mutex;
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
-use rookery_protocol::codec::Records;
+use rookery_protocol::codec::{Records, SmolStr};
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{
-    self as wire, AlterPartitionReassignmentsRequest, ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeClusterRequest, DescribeConfigsRequest,
-    DescribeGroupsRequest, DescribeLogDirsRequest, DescribeProducersRequest, DescribeTopicPartitionsRequest,
-    ElectLeadersRequest, FetchRequest, FindCoordinatorRequest, HeartbeatRequest, IncrementalAlterConfigsRequest,
-    InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, ListOffsetsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
-    OffsetForLeaderEpochRequest, ProduceRequest, Request, SyncGroupRequest, request_frame,
+    self as wire, AlterPartitionReassignmentsRequest, ApiKey, ApiVersionsRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeGroupsRequest, DescribeLogDirsRequest, DescribeProducersRequest,
+    DescribeTopicPartitionsRequest, ElectLeadersRequest, FetchRequest, FindCoordinatorRequest, HeartbeatRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
+    ListOffsetsRequest, ListPartitionReassignmentsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetFetchRequest, OffsetForLeaderEpochRequest, ProduceRequest, Request, SyncGroupRequest, request_frame,
 };
-use rookery_protocol::versions::APIS;
+use rookery_protocol::versions::{self, APIS};
 use rookery_raft::controller::{
     ControllerError, ControllerRequest, ControllerResponse, ElectedLeader, ElectionRequest, LogProgress, NewPartitions,
     PartitionReassignment, QuorumDescription, TopicCreated, TopicDeleted, TopicRef,
@@ -172,6 +176,7 @@ fn reassigned(asked: &PartitionReassignment) -> Result<(), ControllerError> {
 struct Fixture {
     handlers: Handlers,
     connection: Arc<ConnectionInfo>,
+    metadata: Arc<Standing>,
     departures: Arc<Departures>,
     budget: RequestBudget,
     answered: Mutex<BTreeSet<(i16, i16)>>,
@@ -220,16 +225,24 @@ impl Fixture {
         let producer_ids = ProducerIds::new(channel.clone(), registration);
         let config = Arc::new(ServerConfig::new(Settings::default()).expect("the defaults are sound"));
         let departures = Departures::new();
-        let broker = Broker::new(config, quorum, metadata, channel, producer_ids, departures.clone());
+        let broker = Broker::new(config, quorum, metadata.clone(), channel, producer_ids, departures.clone());
         let peer = "127.0.0.1:1".parse().expect("an address");
         Self {
             handlers: Handlers::new(broker, replicas, groups),
             connection: Arc::new(ConnectionInfo { id: 1, peer, listener: "PLAINTEXT".into() }),
+            metadata,
             departures,
             budget: RequestBudget::new(8 << 20),
             answered: Mutex::default(),
             _stop: stop.drop_guard(),
         }
+    }
+
+    /// Gives the handlers, but not the replicas, an image in which a config is set or deleted.
+    fn set_config(&self, resource: ConfigResource, name: &str, value: Option<&str>) {
+        let mut log = Log(self.metadata.image());
+        log.entry(&[MetadataRecord::Config { resource, name: name.into(), value: value.map(Into::into) }]);
+        self.metadata.0.send_replace(log.0);
     }
 
     /// The answer, out of its bytes; `None` where there is none by design.

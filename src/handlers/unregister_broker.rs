@@ -1,6 +1,7 @@
 //! UnregisterBroker (key 64): forgets a broker that does not come back.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::channel_code;
 use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
@@ -11,7 +12,11 @@ use rookery_raft::ids::NodeId;
 // The request has no time-out of its own.
 const TIMEOUT_MS: i32 = 15_000;
 
-pub async fn handle(handlers: &Handlers, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: UnregisterBrokerRequest,
+) -> UnregisterBrokerResponse {
     let unregister = ControllerRequest::UnregisterBroker { id: NodeId(request.broker_id) };
     match handlers.broker.ask_controller(unregister, bounded_timeout(TIMEOUT_MS)).await {
         Ok(_) => UnregisterBrokerResponse { error_message: None, ..Default::default() },

@@ -1,6 +1,7 @@
 //! UpdateFeatures (key 57, KIP-584): finalises levels of features, all that are asked for or none.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::channel_code;
 use super::request::bounded_timeout;
 use rookery_protocol::codec::SmolStr;
@@ -9,7 +10,12 @@ use rookery_protocol::messages::update_features::{FeatureUpdateKey, UpdatableFea
 use rookery_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use rookery_raft::controller::{ControllerRequest, FeatureDirection, FeatureUpdate, UpdateFeaturesRequest as Update};
 
-pub async fn handle(handlers: &Handlers, version: i16, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: UpdateFeaturesRequest,
+) -> UpdateFeaturesResponse {
+    let version = context.version;
     let refused = |error: ErrorCode, why: &str| UpdateFeaturesResponse {
         error_code: error.code(),
         error_message: Some(SmolStr::new(format!(

@@ -6,7 +6,7 @@ use super::budget::{FRAME_STEP_BYTES, RequestBudget, TINY_BYTES};
 use super::outgoing::Outgoing;
 use super::pace::{Pace, TooSlow};
 use super::request_clock::{RequestClock, waited_for_room};
-use super::{ConnectionInfo, Handled, Reply, RequestHandler};
+use super::{ConnectionInfo, Handled, Reply, RequestHandler, Session};
 use crate::memory::{self, Held};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::poll_immediate;
@@ -45,6 +45,12 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// What became of a request, and that the connection is not idle, and it is part of the backlog, until it is answered.
 type Answered<'a> = (Handled, RequestClock, Due<'a>, Option<Unanswered<'a>>);
 
+/// The fixed and the mutable state of a connection.
+struct Client<'a> {
+    info: &'a Arc<ConnectionInfo>,
+    session: Arc<Session>,
+}
+
 /// Why a connection ended, where that is worth a line.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
@@ -77,13 +83,14 @@ pub async fn run(
     limits: &ConnectionLimits,
     stop: CancellationToken,
 ) {
+    let mut client = Client { info, session: Arc::default() };
     let activity = Activity::new();
     let (queue, mut responses) = mpsc::channel::<Answered>(IN_FLIGHT_MAX);
     let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, input);
 
     let read = async {
         let result = tokio::select! {
-            result = read_requests(&mut input, info, handler, budget, limits, &activity, &queue) => result,
+            result = read_requests(&mut input, &mut client, handler, budget, limits, &activity, &queue) => result,
             () = stop.cancelled() => Ok(()),
         };
         drop(queue); // the writer ends once all that is due is written
@@ -115,7 +122,10 @@ pub async fn run(
         Ok(()) => tracing::debug!(peer = %info.peer, "connection closed"),
         Err(Ended::Io(error)) => tracing::debug!(peer = %info.peer, %error, "connection lost"),
         Err(reason @ Ended::Idle(_)) => tracing::debug!(peer = %info.peer, %reason, "connection closed"),
-        Err(reason) => tracing::warn!(peer = %info.peer, listener = %info.listener, %reason, "connection closed"),
+        Err(reason) => {
+            let client_software = client.session.client_software.as_deref();
+            tracing::warn!(peer = %info.peer, listener = %info.listener, client_software, %reason, "connection closed");
+        }
     }
 }
 
@@ -139,7 +149,7 @@ async fn has_left(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> 
 
 async fn read_requests<'a>(
     input: &mut (impl AsyncBufRead + Unpin),
-    info: &Arc<ConnectionInfo>,
+    client: &mut Client<'_>,
     handler: &dyn RequestHandler,
     budget: &RequestBudget,
     limits: &'a ConnectionLimits,
@@ -154,7 +164,7 @@ async fn read_requests<'a>(
         metrics::counter!("rookery_net_request_bytes_total").increment(length as u64 + 4);
         // Long polls and heartbeats are tiny, and are no load while they wait.
         let admitted = if length > TINY_BYTES { Some(limits.backlog.admit(length).await) } else { None };
-        let handled = match handler.handle(info, frame, held).await {
+        let handled = match handler.handle_in_session(client.info, &mut client.session, frame, held).await {
             Handled::NoReply => continue,
             Handled::Close(reason) => return Err(Ended::Refused(reason)),
             handled => handled,

@@ -1,30 +1,38 @@
 //! Kafka listeners: sockets in, frames to the handlers, responses out in request order.
 //!
-//! In: TCP connections. Out: whole frames to a [`RequestHandler`]; its responses back on the wire. This room knows
-//! lengths and bytes, never what a request means; only which kind it is, to time it.
+//! This module accepts connections (`listener.rs`), passes whole frames to a [`RequestHandler`] and
+//! writes its responses (`connection.rs`). It never decodes a request; it reads only the API key,
+//! for metrics.
 //!
 //! # A connection
 //!
 //! ```text
-//!  socket → reader: length, budget, body → handler.handle(frame, held)    one at a time, in order
+//!  stream → reader: length, budget, body → handler        one frame at a time, in order
 //!                                              │ Handled (a response, or a future of it)
 //!                                              ▼ bounded queue
-//!  socket ← writer: awaits each in order, writes vectored
+//!  stream ← writer: awaits each in order, writes vectored, flushes
 //! ```
 //!
-//! - [`RequestHandler::handle`] is called for one frame after the other: what must happen in order (an append) happens
-//!   before it returns; what takes time (replication, a long poll) goes into the returned future. So a producer with five
-//!   requests in flight has them appended in order and waits for them together.
-//! - Responses leave in request order; a future is not polled before those ahead of it are written, so a client that
-//!   does not read makes this node hold one response, not many.
-//! - Bytes of responses are their makers' to account for: what a [`Reply`] holds is dropped when it has been written.
-//! - Bytes of requests are taken from one [`RequestBudget`] for the whole node, half of it for frames of up to 1 MiB and half for
-//!   larger ones. A small frame takes all its bytes when its length is known. A large one takes its first MiB, and when that has arrived
-//!   all of itself. So a length prefix alone takes little. Where there is no room, a frame is not read on.
-//! - What a frame has taken goes to the handler with it, which holds it as long as it holds the frame's bytes or what it made of
-//!   them: an append has its own copy when it returns, and then waits for replication at nobody's cost; everything else
-//!   holds it until there is an answer.
-//! - While too much waits for its answer, a connection has one request of more than 8 KiB at a time, and then waits for its turn (`backlog.rs`).
+//! - A connection runs over any `AsyncRead + AsyncWrite` stream. Only the listener knows TCP.
+//! - It has a fixed [`ConnectionInfo`] and a mutable [`Session`].
+//! - The reader awaits [`RequestHandler::handle_in_session`] before it reads the next frame. Work
+//!   that must keep its order (an append, a session change) happens in that call. Waits
+//!   (replication, a long poll) go into [`Handled::Later`]. So five pipelined Produce requests are
+//!   appended in order and replicated together.
+//! - Responses leave in request order. The writer polls a future only after it has written all
+//!   earlier responses, so a client that does not read makes the node hold one response, not many.
+//!
+//! # Memory and back-pressure
+//!
+//! - Frames reserve memory from the node's [`RequestBudget`]: half of it is for frames of up to
+//!   1 MiB, half for larger ones. A small frame reserves its size once its length is known. A large
+//!   one reserves 1 MiB, and its full size once that has arrived, so a length prefix alone reserves
+//!   little. The reader pauses while the budget is exhausted.
+//! - The handler receives the reservation with the frame. Produce releases most of it after the
+//!   append, which copies the records. Other requests keep it until their response is ready.
+//! - The handler accounts for responses. The writer drops [`Reply::held`] after the last flush.
+//! - While too many request bytes await a response, a connection may have only one request of more
+//!   than 8 KiB in flight, and beyond that it waits for its turn (`backlog.rs`).
 //!
 //! # What one client can take from others
 //!
@@ -45,6 +53,7 @@ mod listener;
 mod outgoing;
 mod pace;
 mod request_clock;
+mod session;
 
 pub use admission::{Admission, ConnectionBounds};
 pub use backlog::Backlog;
@@ -52,6 +61,7 @@ pub use budget::RequestBudget;
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
 #[cfg(feature = "rocksdb")] // for the command line
 pub(crate) use outgoing::Outgoing;
+pub use session::Session;
 
 use crate::memory::Held;
 use bytes::Bytes;
@@ -96,4 +106,16 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// Work on one frame (without its length prefix). `held` is what the budget counts for it: to be dropped when nothing refers to
     /// the frame's bytes, or to what was made of them, any more.
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionInfo>, frame: Bytes, held: Held) -> BoxFuture<'a, Handled>;
+
+    /// Like [`handle`](Self::handle), with the connection's session, which the handler may replace.
+    /// Listeners call this method. The default ignores the session.
+    fn handle_in_session<'a>(
+        &'a self,
+        connection: &'a Arc<ConnectionInfo>,
+        _session: &'a mut Arc<Session>,
+        frame: Bytes,
+        held: Held,
+    ) -> BoxFuture<'a, Handled> {
+        self.handle(connection, frame, held)
+    }
 }

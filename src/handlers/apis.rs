@@ -1,0 +1,129 @@
+//! The table of APIs: which module handles each one, and in which [`Order`].
+//!
+//! The table is exhaustive: an [`ApiKey`] that it does not list is a compile error.
+
+use super::Handlers;
+use super::context::{Order, RequestContext};
+use super::outcome::{Completion, Outcome};
+use rookery_protocol::messages::{ApiKey, RequestKind};
+
+macro_rules! apis {
+    (
+        in_order { $($in_order:ident => $in_order_module:ident,)* }
+        deferred { $($deferred:ident => $deferred_module:ident,)* }
+        unsupported { $($unsupported:ident,)* }
+    ) => {
+        /// When the API's handler runs, or `None` if it has no handler.
+        pub fn order(key: ApiKey) -> Option<Order> {
+            match key {
+                $(ApiKey::$in_order)|* => Some(Order::InOrder),
+                $(ApiKey::$deferred)|* => Some(Order::Deferred),
+                $(ApiKey::$unsupported)|* => None,
+            }
+        }
+
+        /// Runs the request's handler.
+        pub async fn call(handlers: &Handlers, context: &mut RequestContext, request: RequestKind) -> Outcome {
+            match request {
+                $(RequestKind::$in_order(request) => {
+                    super::$in_order_module::handle(handlers, context, request).await.into()
+                })*
+                // Boxed, so that Produce does not pay for the largest of these futures.
+                $(RequestKind::$deferred(request) => {
+                    Box::pin(super::$deferred_module::handle(handlers, context, request)).await.into()
+                })*
+                $(RequestKind::$unsupported(_))|* => {
+                    Outcome::Done(Completion::Close(format!("{} has no handler", request.key().name())))
+                }
+            }
+        }
+    };
+}
+
+apis! {
+    in_order {
+        ApiVersions => api_versions,
+        Produce => produce,
+    }
+    deferred {
+        AddRaftVoter => add_raft_voter,
+        AlterConfigs => alter_configs,
+        AlterPartitionReassignments => alter_partition_reassignments,
+        AlterReplicaLogDirs => alter_replica_log_dirs,
+        CreatePartitions => create_partitions,
+        CreateTopics => create_topics,
+        DeleteGroups => delete_groups,
+        DeleteRecords => delete_records,
+        DeleteTopics => delete_topics,
+        DescribeCluster => describe_cluster,
+        DescribeConfigs => describe_configs,
+        DescribeGroups => describe_groups,
+        DescribeLogDirs => describe_log_dirs,
+        DescribeProducers => describe_producers,
+        DescribeQuorum => describe_quorum,
+        DescribeTopicPartitions => describe_topic_partitions,
+        ElectLeaders => elect_leaders,
+        Fetch => fetch,
+        FindCoordinator => find_coordinator,
+        Heartbeat => heartbeat,
+        IncrementalAlterConfigs => incremental_alter_configs,
+        InitProducerId => init_producer_id,
+        JoinGroup => join_group,
+        LeaveGroup => leave_group,
+        ListConfigResources => list_config_resources,
+        ListGroups => list_groups,
+        ListOffsets => list_offsets,
+        ListPartitionReassignments => list_partition_reassignments,
+        Metadata => metadata,
+        OffsetCommit => offset_commit,
+        OffsetDelete => offset_delete,
+        OffsetFetch => offset_fetch,
+        OffsetForLeaderEpoch => offset_for_leader_epoch,
+        RemoveRaftVoter => remove_raft_voter,
+        SyncGroup => sync_group,
+        UnregisterBroker => unregister_broker,
+        UpdateFeatures => update_features,
+    }
+    unsupported {
+        AddOffsetsToTxn,
+        AddPartitionsToTxn,
+        AlterClientQuotas,
+        AlterShareGroupOffsets,
+        AlterUserScramCredentials,
+        ConsumerGroupDescribe,
+        ConsumerGroupHeartbeat,
+        CreateAcls,
+        CreateDelegationToken,
+        DeleteAcls,
+        DeleteShareGroupOffsets,
+        DeleteShareGroupState,
+        DescribeAcls,
+        DescribeClientQuotas,
+        DescribeDelegationToken,
+        DescribeShareGroupOffsets,
+        DescribeTransactions,
+        DescribeUserScramCredentials,
+        EndTxn,
+        ExpireDelegationToken,
+        GetTelemetrySubscriptions,
+        InitializeShareGroupState,
+        ListTransactions,
+        PushTelemetry,
+        ReadShareGroupState,
+        ReadShareGroupStateSummary,
+        RenewDelegationToken,
+        SaslAuthenticate,
+        SaslHandshake,
+        ShareAcknowledge,
+        ShareFetch,
+        ShareGroupDescribe,
+        ShareGroupHeartbeat,
+        StreamsGroupDescribe,
+        StreamsGroupHeartbeat,
+        StreamsGroupTopologyDescriptionUpdate,
+        TxnOffsetCommit,
+        UnregisterController,
+        WriteShareGroupState,
+        WriteTxnMarkers,
+    }
+}

@@ -1,0 +1,23 @@
+//! The mutable state of one client connection.
+//!
+//! The connection's reader owns the current [`Session`] as an `Arc` and lends it to the handler for
+//! one frame at a time. A request keeps a clone of the `Arc`, and a change replaces the reader's.
+//! So no lock is needed, and a change applies to exactly the requests that are read after it.
+
+use crate::principal::Principal;
+use std::sync::Arc;
+
+/// What the broker has learned about the client of a connection. It starts anonymous.
+#[derive(Clone, Debug)]
+pub struct Session {
+    /// The identity on whose behalf requests run.
+    pub(crate) principal: Principal,
+    /// `NAME/VERSION` of the client library, from its last valid ApiVersions request (KIP-511).
+    pub(crate) client_software: Option<Arc<str>>,
+}
+
+impl Default for Session {
+    fn default() -> Self {
+        Self { principal: Principal::anonymous(), client_software: None }
+    }
+}
