@@ -11,6 +11,7 @@
 //! | `context.rs`, `outcome.rs` | what every handler receives and returns |
 //! | `memory.rs` | the memory that requests and responses may hold |
 //! | `produce.rs`, `fetch.rs`, … | one handler each; they never import each other |
+//! | `produce_config.rs`, `record_validation.rs` | typed topic configs, and the checks they set |
 //! | `request.rs`, `errors.rs`, `endpoints.rs`, `groups.rs`, `config_changes.rs` | shared helpers |
 //!
 //! # Order
@@ -102,6 +103,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod outcome;
 mod produce;
+mod produce_config;
 mod record_validation;
 mod remove_raft_voter;
 mod request;
@@ -123,6 +125,7 @@ pub struct Handlers {
     pub(crate) groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub(crate) fetch_sessions: Arc<fetch_sessions::FetchSessions>,
     memory: Arc<memory::Memory>,
+    produce_configs: Arc<produce_config::ProduceConfigCache>,
     producers: Option<Arc<ProducerAdmission>>,
 }
 
@@ -133,7 +136,8 @@ impl Handlers {
         let fetch_sessions =
             Arc::new(fetch_sessions::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
         let memory = Arc::new(memory::Memory::new(&limits.memory));
-        Self { broker, replicas, groups, fetch_sessions, memory, producers: None }
+        let produce_configs = Arc::new(produce_config::ProduceConfigCache::new(broker.config.topic_configs.clone()));
+        Self { broker, replicas, groups, fetch_sessions, memory, produce_configs, producers: None }
     }
 
     /// Makes Produce refuse the producer ids that `producers` does not admit.

@@ -15,6 +15,7 @@ use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
 use super::memory::WAITING_BYTES;
 use super::outcome::{Completion, Outcome};
+use super::produce_config::ProduceConfig;
 use super::record_validation::{RecordRules, RecordValidator};
 use crate::broker::Broker;
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
@@ -34,11 +35,9 @@ use rookery_protocol::messages::produce::{
 use rookery_protocol::messages::{ProduceRequest, ProduceResponse};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
-use rookery_raft::image::config_def::DURABILITY_OS;
-use rookery_raft::image::topic_configs::TopicConfigs;
-use rookery_raft::image::{MetadataImage, TopicImage};
+use rookery_raft::image::TopicImage;
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Version 13 and above names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -137,8 +136,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
-        let found = named.find(&image).cloned();
-        fsync |= found.as_ref().is_ok_and(|topic| image.durability(&topic.name) != DURABILITY_OS);
+        let found = named.find(&image).map(|topic| (topic, handlers.produce_configs.get(&image, topic)));
+        fsync |= found.as_ref().is_ok_and(|(_, config)| config.fsync);
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let index = data.index;
@@ -148,8 +147,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
                     without_replica(handlers, &named, &data, ReplicaError::UnknownTopicOrPartition);
                     Err(unknown.clone().into())
                 }
-                (Ok(acks), Ok(known)) => {
-                    append(handlers, &image, &mut validator, version, (known, &named), *acks, data).await
+                (Ok(acks), Ok((known, config))) => {
+                    append(handlers, config, &mut validator, version, (known, &named), *acks, data).await
                 }
             };
             if let Err(Refusal { records, .. }) = &mut appended {
@@ -158,13 +157,13 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
                 records.shrink_to_fit();
                 record_errors_left = record_errors_left.saturating_sub(records.len());
             }
-            let state = found.as_ref().ok().and_then(|topic| topic.partition(index));
+            let state = found.as_ref().ok().and_then(|(topic, _)| topic.partition(index));
             let awaits_followers =
                 matches!(acks, Ok(RequiredAcks::All)) && state.is_some_and(|state| state.isr.len() > 1);
             let timeout = if awaits_followers { timeout } else { timeout.max(LOCAL_TIMEOUT_MIN) };
             partitions.push((index, timeout, appended));
         }
-        topics.push((topic.name, topic.topic_id, found.ok().map(|t| t.id), partitions));
+        topics.push((topic.name, topic.topic_id, found.ok().map(|(topic, _)| topic.id), partitions));
     }
     by_durability!("rookery_produce_append_seconds", fsync).record(began.elapsed().as_secs_f64());
     if request.acks == 0 {
@@ -228,7 +227,7 @@ fn without_replica(
 
 async fn append(
     handlers: &Handlers,
-    image: &MetadataImage,
+    config: &ProduceConfig,
     validator: &mut RecordValidator<'_>,
     version: i16,
     (topic, named): (&TopicImage, &NamedTopic),
@@ -246,14 +245,9 @@ async fn append(
     let Some(partition) = handlers.replicas.partition(id) else {
         return Err(without_replica(handlers, named, &data, ReplicaError::NotLeaderOrFollower));
     };
-    let configs = &handlers.broker.config.topic_configs;
-    let timestamp_type = match configs.text(image, &topic.name, "message.timestamp.type") {
-        "LogAppendTime" => TimestampType::LogAppendTime,
-        _ => TimestampType::CreateTime,
-    };
-    let rules = rules(configs, image, topic, timestamp_type);
+    let timestamp_type = config.timestamp_type;
     let records = data.records.map(|r| r.into_bytes()).unwrap_or_default();
-    let header_rules = ProduceRules { batch_bytes_max: rules.batch_bytes_max, ..Default::default() };
+    let header_rules = ProduceRules { batch_bytes_max: config.batch_bytes_max, ..Default::default() };
     let batch = RecordBatch::from_produce(records, &header_rules)?;
     if batch.header().is_transactional() {
         return Err(Refusal::new(ErrorCode::InvalidTxnState, "this version has no transactions yet"));
@@ -267,7 +261,7 @@ async fn append(
             "a producer may not set the timestamp type LogAppendTime",
         ));
     }
-    let rules = RecordRules::new(rules, configs, image, &topic.name);
+    let rules = RecordRules::new(config);
     let batch = validator.validate(batch, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
     let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
@@ -279,27 +273,6 @@ async fn append(
     let appended = partition.append_as_leader(batch.into_bytes(), how)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
     Ok(appended)
-}
-
-/// What the topic's configs ask of a batch.
-fn rules(
-    configs: &TopicConfigs,
-    image: &MetadataImage,
-    topic: &TopicImage,
-    timestamp_type: TimestampType,
-) -> ProduceRules {
-    let number = |name| configs.number(image, &topic.name, name);
-    let now =
-        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX));
-    let oldest = now.saturating_sub(number("message.timestamp.before.max.ms"));
-    let newest = now.saturating_add(number("message.timestamp.after.max.ms"));
-    ProduceRules {
-        batch_bytes_max: usize::try_from(number("max.message.bytes")).unwrap_or(0),
-        // The broker sets the time itself: what the client says does not count.
-        timestamps: if timestamp_type == TimestampType::LogAppendTime { i64::MIN..=i64::MAX } else { oldest..=newest },
-        keys_required: image.is_compacted(&topic.name),
-        ..Default::default()
-    }
 }
 
 /// With acks=0 the client hears nothing, unless something went wrong: then the connection closes, and it looks again.

@@ -155,3 +155,20 @@ async fn the_timeout_limits_only_the_wait_for_followers() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_config_change_applies_to_the_next_request() {
+    let f = topic_with(&[]);
+    assert_eq!(produce(&f, batch(&[1000])).await.0, "NONE");
+    for (resource, name, value, error) in [
+        (ConfigResource::topic("t"), "max.message.bytes", "10", "MESSAGE_TOO_LARGE"),
+        (ConfigResource::broker(ME), "message.max.bytes", "10", "MESSAGE_TOO_LARGE"),
+        (ConfigResource::cluster(), "log.message.timestamp.before.max.ms", "1", "INVALID_TIMESTAMP"),
+        (ConfigResource::cluster(), "log.cleanup.policy", "compact", "INVALID_RECORD"),
+    ] {
+        for (value, expected) in [(Some(value), error), (None, "NONE")] {
+            f.set_config(resource.clone(), name, value);
+            assert_eq!(produce(&f, compressed(Compression::None, &[1000], 1)).await.0, expected, "{name}={value:?}");
+        }
+    }
+}

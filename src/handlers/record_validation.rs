@@ -4,12 +4,11 @@
 //! The others go to the node's [`Unpackers`]. The connection waits meanwhile, because its appends
 //! must keep their order.
 
+use super::produce_config::ProduceConfig;
 use crate::replica::Unpackers;
-use rookery_protocol::batch::{BatchError, InvalidRecords, ProduceRules, RecordBatch, ValidatedBatch};
+use rookery_protocol::batch::{BatchError, InvalidRecords, ProduceRules, RecordBatch, TimestampType, ValidatedBatch};
 use rookery_protocol::compression::{Compression, DecompressionLimits};
-use rookery_raft::image::MetadataImage;
-use rookery_raft::image::topic_configs::TopicConfigs;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The largest uncompressed batch that is validated on the connection's task.
 const INLINE_BYTES: usize = 2 << 20;
@@ -31,21 +30,25 @@ pub struct RecordRules {
 }
 
 impl RecordRules {
-    /// Adds the topic's compression configs to `rules`.
-    pub fn new(rules: ProduceRules, configs: &TopicConfigs, image: &MetadataImage, topic: &str) -> Self {
-        let number = |name| configs.number(image, topic, name);
-        let codec = match configs.text(image, topic, "compression.type") {
-            "producer" => None,
-            "uncompressed" => Some(Compression::None),
-            name => Compression::ALL.into_iter().find(|codec| codec.name() == name),
+    /// The rules for a batch that arrives at this moment.
+    pub fn new(config: &ProduceConfig) -> Self {
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX));
+        let timestamps = match config.timestamp_type {
+            // The broker overwrites the producer's timestamps.
+            TimestampType::LogAppendTime => i64::MIN..=i64::MAX,
+            TimestampType::CreateTime => {
+                now.saturating_sub(config.timestamp_before_max_ms)..=now.saturating_add(config.timestamp_after_max_ms)
+            }
         };
-        let level = match codec {
-            Some(Compression::Gzip) => i32::try_from(number("compression.gzip.level")).ok().filter(|level| *level >= 0),
-            Some(Compression::Zstd) => i32::try_from(number("compression.zstd.level")).ok(),
-            _ => None,
+        let rules = ProduceRules {
+            batch_bytes_max: config.batch_bytes_max,
+            timestamps,
+            keys_required: config.is_compacted,
+            ..Default::default()
         };
-        let record_bytes_max = usize::try_from(number("max.decompressed.message.bytes")).unwrap_or(0);
-        Self { rules, record_bytes_max, codec, level }
+        Self { rules, record_bytes_max: config.record_bytes_max, codec: config.codec, level: config.level }
     }
 
     fn validate(&self, batch: RecordBatch, limits: DecompressionLimits) -> Result<ValidatedBatch, InvalidRecords> {
