@@ -109,3 +109,22 @@ fn lowering_or_cancelling_suspends_growth_until_an_operator_raises_the_factor() 
         assert_eq!(grow(&mut cluster, 3), [3; 2], "{target:?}");
     }
 }
+
+#[test]
+fn replacing_all_configs_of_the_topic_keeps_growth_suspended() {
+    let (mut cluster, ids) = joined(3);
+    ensure(&mut cluster, 3);
+    for id in ids {
+        cluster.move_to(id, None).expect("accepted");
+    }
+    let topic = ConfigResource::topic(OFFSETS);
+    cluster.set_config(topic.clone(), "retention.ms", ConfigOp::Set("5".into())).expect("valid");
+
+    let configs = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
+    let request = AlterConfigsRequest { resources: vec![(topic.clone(), configs)], validate_only: false };
+    cluster.ask(ControllerRequest::AlterConfigs(request)).expect("accepted");
+
+    let names: Vec<_> = cluster.image.configs.of(&topic).expect("it has configs").keys().collect();
+    assert_eq!(names, ["cleanup.policy", "replication.growth.suspended"]);
+    assert_eq!(grow(&mut cluster, 3), [1; 2]);
+}
