@@ -79,6 +79,8 @@ mod quorum;
 #[cfg(feature = "rocksdb")]
 mod quorum_rebuild;
 #[cfg(feature = "rocksdb")]
+mod reassign_checks;
+#[cfg(feature = "rocksdb")]
 mod reclaim;
 #[cfg(feature = "rocksdb")]
 mod refusals;
