@@ -38,8 +38,10 @@ pub mod partition;
 mod producer_admission;
 mod replica_lane;
 pub mod replica_manager;
+mod replicas;
 #[cfg(test)]
 mod simulation;
+mod table;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod traffic;

@@ -11,9 +11,11 @@ use super::fetch_clock::FetchClock;
 use super::fetch_session::{Asked, FetchContext};
 use super::read_ahead::Served;
 use crate::memory::Held;
+use crate::replica::context::ReplicaContext;
 use crate::replica::error::ReplicaError;
 use crate::replica::partition::consumer_read::ConsumerRead;
-use crate::replica::replica_manager::ReplicaManager;
+use crate::replica::table::PartitionTable;
+use crate::replica::traffic::TopicTraffic;
 use crate::storage::ReadLimit;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
@@ -61,9 +63,16 @@ pub struct ConsumerFetchAnswer {
     pub memory: Held,
 }
 
-impl ReplicaManager {
+/// Serves the Fetch requests of consumers.
+pub(in crate::replica) struct ConsumerFetches {
+    pub context: Arc<ReplicaContext>,
+    pub table: Arc<PartitionTable>,
+    pub traffic: Arc<TopicTraffic>,
+}
+
+impl ConsumerFetches {
     /// Serve a consumer's fetch, waiting as it asks.
-    pub async fn consumer_fetch(self: &Arc<Self>, fetch: &FetchContext, bounds: FetchBounds) -> ConsumerFetchAnswer {
+    pub async fn serve(self: &Arc<Self>, fetch: &FetchContext, bounds: FetchBounds) -> ConsumerFetchAnswer {
         let mut clock = FetchClock::start();
         let deadline = tokio::time::sleep(bounds.max_wait);
         tokio::pin!(deadline);
@@ -72,7 +81,7 @@ impl ReplicaManager {
         loop {
             let mut memory = self.context.config.answer_budget.reserve(least, bounds.max_bytes).await;
             let room = memory.bytes().min(bounds.max_bytes);
-            let all = !self.context.is_heard(self.clock.now());
+            let all = !self.context.is_heard(self.context.clock.now());
             let asked = fetch.asked(all);
             // Nothing to wait for, or no room for more than there is already.
             let mut is_over = asked.is_none();
@@ -137,7 +146,7 @@ impl ReplicaManager {
         let served = reads.iter().filter_map(|of| {
             let found = of.read.as_ref().ok().filter(|found| found.size > 0)?;
             let (read, max_bytes) = (found.from_disk?, of.asked.fetch.max_bytes.min(room));
-            Some(Served { read, log: self.partition(read.place.id)?.log(), size: found.size, max_bytes })
+            Some(Served { read, log: self.table.get(read.place.id)?.log(), size: found.size, max_bytes })
         });
         self.context.read_ahead.go_on(served, &self.context.config.answer_budget);
     }
@@ -157,7 +166,7 @@ impl ReplicaManager {
         room: usize,
         may_block: bool,
     ) -> Result<Vec<PartitionRead>, Vec<Asked>> {
-        let (table, image) = (self.table.load(), self.image.load());
+        let (table, image) = (self.table.load(), self.table.image.load());
         let (mut left, mut nothing_yet) = (room, true);
         let mut reads = Vec::with_capacity(asked.len());
         for Asked { name, fetch, .. } in &asked {

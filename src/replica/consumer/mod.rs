@@ -7,6 +7,7 @@
 //! | [`readers`] | wakes the fetches that wait on a partition |
 //! | [`read_ahead`] | prefetches from disk for consumers that are catching up |
 //! | [`answer_budget`] | bounds the memory of all fetch responses |
+//! | `list_offsets` | ListOffsets, with a limit on concurrent searches by time |
 //! | `fetch_clock` | metrics for the time a fetch reads and waits |
 //!
 //! Nothing here decides which records a consumer may see:
@@ -16,5 +17,6 @@ pub mod answer_budget;
 pub mod fetch;
 mod fetch_clock;
 pub mod fetch_session;
+pub(super) mod list_offsets;
 pub mod read_ahead;
 pub mod readers;

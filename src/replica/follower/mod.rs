@@ -3,6 +3,7 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `streams` | starts and stops streams, and assigns partitions to them |
 //! | [`fetch_task`] | runs one stream: sends requests and applies responses to the partitions |
 //! | [`fetcher`] | decides what a stream requests next; pure |
 //! | `throttle` | the rate limit for replicas that are catching up (KIP-73) |
@@ -11,4 +12,5 @@
 
 pub mod fetch_task;
 pub mod fetcher;
+pub(super) mod streams;
 pub(super) mod throttle;

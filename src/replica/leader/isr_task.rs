@@ -13,9 +13,9 @@
 //! still be committed. One request is in flight; a controller takes the tries of one broker in the order they were sent;
 //! and once a newer controller has answered, nothing that an older one took in can be committed any more.
 
-use super::replica_service::Replicas;
 use crate::planted::planted;
 use crate::replica::partition::Partition;
+use crate::replica::replicas::Replicas;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError, IsrChange};

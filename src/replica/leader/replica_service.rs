@@ -18,7 +18,6 @@ use crate::replica::error::ReplicaError;
 use crate::replica::message::{
     FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
-use crate::replica::partition::Partition;
 use crate::storage::{self, ReadLimit};
 use parking_lot::Mutex;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
@@ -28,22 +27,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
+pub use crate::replica::replicas::Replicas;
+
 /// Of one answer, for all partitions together in which the follower is catching up; the last batch may exceed it.
 const COPY_BYTES: usize = 2 << 20;
-
-/// Where the replicas of this broker are found.
-pub trait Replicas: Send + Sync {
-    /// The replica of a partition, if this broker has one.
-    fn replica(&self, id: TopicIdPartition) -> Option<Arc<Partition>>;
-    /// So many bytes of a partition were copied from its leader: for how long it is left alone, because it is throttled.
-    fn pause_after_copying(&self, _id: TopicIdPartition, _bytes: usize, _now: Duration) -> Duration {
-        Duration::ZERO
-    }
-    /// Bytes that there is memory for in each answer, to this broker or from it; never 0. One batch goes through however large it is.
-    fn answer_bytes_max(&self) -> usize {
-        usize::MAX
-    }
-}
 
 /// One follower broker's session with this broker.
 pub struct SessionSlot {
@@ -59,6 +46,47 @@ pub struct SessionSlot {
     /// The partition whose turn to be copied it was last.
     copied: Mutex<Option<TopicIdPartition>>,
     wake: Notify,
+}
+
+/// The session of each follower broker. It holds no partition, so partitions can hold it to wake
+/// their followers.
+#[derive(Default)]
+pub(crate) struct FollowerSessions(Mutex<BTreeMap<NodeId, Arc<SessionSlot>>>);
+
+impl FollowerSessions {
+    fn get(&self, broker: NodeId) -> Option<Arc<SessionSlot>> {
+        self.0.lock().get(&broker).cloned()
+    }
+
+    /// See [`ReplicaService::wake`].
+    pub fn wake(&self, id: TopicIdPartition, followers: impl IntoIterator<Item = NodeId>) {
+        for broker in followers {
+            if let Some(slot) = self.get(broker)
+                && slot.session.lock().mark_ready(id)
+            {
+                slot.wake.notify_one();
+            }
+        }
+    }
+
+    /// See [`ReplicaService::mark_quiet`].
+    pub fn mark_quiet(&self, id: TopicIdPartition, followers: impl IntoIterator<Item = NodeId>) {
+        for broker in followers {
+            if let Some(slot) = self.get(broker) {
+                slot.session.lock().mark_quiet(id);
+            }
+        }
+    }
+
+    /// See [`ReplicaService::call_back`].
+    pub fn call_back(&self, followers: impl IntoIterator<Item = NodeId>) {
+        for broker in followers {
+            if let Some(slot) = self.get(broker) {
+                slot.session.lock().call_back();
+                slot.wake.notify_one();
+            }
+        }
+    }
 }
 
 /// What a pass over the marked partitions found.
@@ -77,7 +105,7 @@ pub struct ReplicaService {
     cluster: ClusterId,
     context: Arc<ReplicaContext>,
     replicas: Arc<dyn Replicas>,
-    sessions: Mutex<BTreeMap<NodeId, Arc<SessionSlot>>>,
+    sessions: Arc<FollowerSessions>,
     /// Session ids of two lives of this process should not meet: starts at a number that the caller drew.
     next_session: AtomicU64,
     max_wait: Duration,
@@ -95,7 +123,12 @@ impl ReplicaService {
         (max_wait, max_bytes): (Duration, usize),
     ) -> Self {
         let next_session = AtomicU64::new(session_seed | 1);
-        Self { cluster, context, replicas, sessions: Mutex::default(), next_session, max_wait, max_bytes }
+        Self { cluster, context, replicas, sessions: Arc::default(), next_session, max_wait, max_bytes }
+    }
+
+    /// Makes a new service keep its sessions in `sessions`.
+    pub(crate) fn with_sessions(self, sessions: Arc<FollowerSessions>) -> Self {
+        Self { sessions, ..self }
     }
 
     /// Takes in what a fetch says, and counts it.
@@ -103,7 +136,7 @@ impl ReplicaService {
         if request.cluster != self.cluster {
             return Err(ReplicaError::InconsistentClusterId);
         }
-        let known = self.sessions.lock().get(&request.broker).cloned();
+        let known = self.sessions.get(request.broker);
         if known.as_ref().is_some_and(|slot| slot.broker_epoch > request.broker_epoch) {
             return Err(ReplicaError::StaleBrokerEpoch);
         }
@@ -148,7 +181,7 @@ impl ReplicaService {
             copied: Mutex::new(None),
             wake: Notify::new(),
         });
-        self.sessions.lock().insert(request.broker, Arc::clone(&slot));
+        self.sessions.0.lock().insert(request.broker, Arc::clone(&slot));
         if let Some(replaced) = known {
             replaced.wake.notify_one();
         }
@@ -276,7 +309,7 @@ impl ReplicaService {
     /// What a follower has synced while its fetch is parked here; without positions, that it waits for the answer. An error tells it
     /// to say so again.
     pub fn progress(&self, progress: &ReplicaProgress) -> Result<(), ReplicaError> {
-        let slot = self.sessions.lock().get(&progress.broker).cloned().ok_or(ReplicaError::FetchSessionNotFound)?;
+        let slot = self.sessions.get(progress.broker).ok_or(ReplicaError::FetchSessionNotFound)?;
         let _taking_in = slot.taking_in.lock();
         if !slot.session.lock().is_current(progress.session, progress.broker_epoch) {
             return Err(ReplicaError::InvalidFetchSessionEpoch);
@@ -298,35 +331,17 @@ impl ReplicaService {
 
     /// Records were appended, or the term changed: these followers' parked fetches look.
     pub fn wake(&self, id: TopicIdPartition, followers: impl IntoIterator<Item = NodeId>) {
-        for broker in followers {
-            let slot = self.sessions.lock().get(&broker).cloned();
-            if let Some(slot) = slot
-                && slot.session.lock().mark_ready(id)
-            {
-                slot.wake.notify_one();
-            }
-        }
+        self.sessions.wake(id, followers);
     }
 
     /// The high watermark or the log start moved: told with the next answer.
     pub fn mark_quiet(&self, id: TopicIdPartition, followers: impl IntoIterator<Item = NodeId>) {
-        for broker in followers {
-            let slot = self.sessions.lock().get(&broker).cloned();
-            if let Some(slot) = slot {
-                slot.session.lock().mark_quiet(id);
-            }
-        }
+        self.sessions.mark_quiet(id, followers);
     }
 
     /// Somebody waits for what these followers are told with their next answer: it goes out now.
     pub fn call_back(&self, followers: impl IntoIterator<Item = NodeId>) {
-        for broker in followers {
-            let slot = self.sessions.lock().get(&broker).cloned();
-            if let Some(slot) = slot {
-                slot.session.lock().call_back();
-                slot.wake.notify_one();
-            }
-        }
+        self.sessions.call_back(followers);
     }
 
     /// Serves one fetch, however long it waits. Not cancelled half-way: what was collected would be lost for the session.
@@ -358,7 +373,7 @@ impl ReplicaService {
                 biased;
                 () = &mut deadline => force = true,
                 () = slot.wake.notified() => {
-                    let current = self.sessions.lock().get(&slot.broker).is_some_and(|now| Arc::ptr_eq(now, &slot));
+                    let current = self.sessions.get(slot.broker).is_some_and(|now| Arc::ptr_eq(&now, &slot));
                     if !current {
                         return ReplicaFetchResponse::refused(&ReplicaError::FetchSessionNotFound);
                     }

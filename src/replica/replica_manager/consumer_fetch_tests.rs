@@ -11,9 +11,10 @@ use crate::replica::testing::*;
 use crate::storage::MemoryStore;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
 use rookery_raft::ids::PartitionEpoch;
 use rookery_raft::record::{MetadataRecord, PartitionChange};
+use std::collections::BTreeSet;
 
 fn from(offset: i64) -> ConsumerFetch {
     ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: usize::MAX }

@@ -4,13 +4,14 @@
 //! term. Followers hear of a new log start at once, since somebody waits for it, and say their own only when it is on their disk: what was
 //! answered is gone for good, whichever of them leads next.
 
-use super::ReplicaManager;
 use crate::replica::error::ReplicaError;
+use crate::replica::leader::replica_service::FollowerSessions;
 use crate::replica::partition::Partition;
 use crate::replica::partition::leader_ops::Deletion;
+use crate::replica::table::{PartitionTable, followers_of};
 use crate::storage;
 use futures_util::future::join_all;
-use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -30,10 +31,15 @@ impl From<ReplicaError> for RecordsDeleted {
     }
 }
 
-impl ReplicaManager {
-    /// Deletes the records below an offset of each partition (−1: below the high watermark), each named once; the outcomes in the order
-    /// asked. Where a live replica does not follow in time it is RequestTimedOut, and the records go all the same.
-    pub async fn delete_records(
+/// Serves DeleteRecords.
+pub(super) struct RecordDeleter {
+    pub node: NodeId,
+    pub table: Arc<PartitionTable>,
+    pub sessions: Arc<FollowerSessions>,
+}
+
+impl RecordDeleter {
+    pub async fn delete(
         self: &Arc<Self>,
         asked: Vec<(TopicIdPartition, i64)>,
         timeout: Duration,
@@ -55,17 +61,15 @@ impl ReplicaManager {
 
     fn begin_deletion(&self, id: TopicIdPartition, offset: i64) -> Result<Deletion, ReplicaError> {
         let leads = |partition: &Arc<Partition>| partition.stands_in(LeaderEpoch::NONE);
-        let partition = self.partition(id).filter(leads).ok_or(ReplicaError::NotLeaderOrFollower)?;
-        let image = self.image.load();
+        let partition = self.table.get(id).filter(leads).ok_or(ReplicaError::NotLeaderOrFollower)?;
+        let image = self.table.image.load();
         let topic = image.topics.by_id(id.topic_id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
         if image.is_compacted(&topic.name) && !image.is_retention_bound(&topic.name) {
             return Err(ReplicaError::OnlyCompacted);
         }
         let deletion = partition.delete_records_as_leader(offset)?;
-        if deletion.is_awaited()
-            && let Some(service) = self.service()
-        {
-            service.call_back(self.followers_of(id));
+        if deletion.is_awaited() {
+            self.sessions.call_back(followers_of(&self.table.image.load(), id, self.node));
         }
         Ok(deletion)
     }

@@ -28,7 +28,7 @@
 //! | leader, follower | given up | see above ([`Partition::give_up`]): offline, resigned, its log takes and tells nothing any more |
 //! | given up | replaced | the metadata have a **newer leader epoch** than the last one in which it took part, in which another leads and this replica is in neither ISR nor ELR: the log is deleted, and an empty one follows |
 //!
-//! Meanwhile the controller is told ([`ReplicaManager::log_news`]) until the metadata say so. It takes the replica out of ISR and ELR, and out of its directory:
+//! Meanwhile the controller is told ([`LogNews`]) until the metadata say so. It takes the replica out of ISR and ELR, and out of its directory:
 //! that is [`DirectoryId::LOST`] then, in which no election takes it, not even an unclean one, and no ISR. And it
 //! gives the partition a new leader epoch also where the leader stays. So whatever the leader had heard of the old log, and
 //! every proposal built on it, is of an older epoch and counts no more; in the new one this replica speaks only with its empty log. That it has
@@ -38,14 +38,17 @@
 //!
 //! # Who changes what
 //!
-//! One task mends ([`ReplicaManager::mend`]). Logs are replaced behind `publishing`, like every change of the table. What is damaged is known by the
-//! logs alone; nothing is remembered here but since when a batch waits.
+//! One task repairs. The reconciler replaces logs, as it makes every change to the table. Only the
+//! logs know what is damaged; this module only remembers how long each batch has waited.
 
-use super::ReplicaManager;
-use crate::peer::Lane;
+use super::reconcile::Reconciler;
+use super::signals::Signals;
+use crate::peer::{Lane, PeerPool};
+use crate::replica::context::ReplicaContext;
 use crate::replica::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::replica::message::{BatchRequest, BatchResponse};
 use crate::replica::partition::{Partition, Role};
+use crate::replica::table::PartitionTable;
 use crate::storage::{self, RepairError, StorageError};
 use bytes::Bytes;
 use rookery_raft::ids::{DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
@@ -63,7 +66,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_secs(1);
 const AGAIN_NOWHERE: Duration = Duration::from_secs(30);
 /// Batches read for other replicas at once.
-pub(super) const BATCHES_MAX: usize = 2;
+const BATCHES_MAX: usize = 2;
 
 /// What is damaged on this broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -107,12 +110,43 @@ enum Mended {
     Nowhere,
 }
 
-impl ReplicaManager {
+/// Repairs this broker's logs, and serves intact batches to other brokers.
+pub(super) struct Repair {
+    context: Arc<ReplicaContext>,
+    table: Arc<PartitionTable>,
+    reconciler: Arc<Reconciler>,
+    signals: Arc<Signals>,
+    pool: PeerPool,
+    /// Marked while there are [`LogNews`] for the controller.
+    given_up: watch::Sender<()>,
+    /// Limits concurrent reads for other replicas.
+    batches: Semaphore,
+}
+
+impl Repair {
+    pub fn new(
+        context: Arc<ReplicaContext>,
+        table: Arc<PartitionTable>,
+        reconciler: Arc<Reconciler>,
+        signals: Arc<Signals>,
+        pool: PeerPool,
+    ) -> Self {
+        Self {
+            context,
+            table,
+            reconciler,
+            signals,
+            pool,
+            given_up: watch::Sender::new(()),
+            batches: Semaphore::new(BATCHES_MAX),
+        }
+    }
+
     /// Mends what is damaged, for ever.
-    pub(super) async fn keep_mending(self: Arc<Self>) {
+    pub(super) async fn run(&self) {
         let mut waiting = Waiting::default();
         loop {
-            let found = self.damage_found.notified();
+            let found = self.signals.damage_found.notified();
             let pause = self.mend(&mut waiting).await;
             tokio::select! {
                 () = found => {}
@@ -122,7 +156,7 @@ impl ReplicaManager {
     }
 
     /// One round over everything that is damaged; when to try again, if something is left.
-    pub(super) async fn mend(self: &Arc<Self>, waiting: &mut Waiting) -> Option<Duration> {
+    pub(super) async fn mend(&self, waiting: &mut Waiting) -> Option<Duration> {
         let mut pause: Option<Duration> = None;
         let mut sooner = |at: Duration| pause = Some(pause.map_or(at, |pause: Duration| pause.min(at)));
         let table = self.table.load_full();
@@ -131,7 +165,7 @@ impl ReplicaManager {
             self.give_up_unreadable(partition);
             for damage in partition.log().damaged() {
                 let key = (*id, damage.last_offset);
-                let since = *waiting.0.get(&key).unwrap_or(&self.clock.now());
+                let since = *waiting.0.get(&key).unwrap_or(&self.context.clock.now());
                 match self.mend_one(partition, damage.last_offset, since).await {
                     Mended::Done => {}
                     Mended::Later => {
@@ -149,7 +183,7 @@ impl ReplicaManager {
             }
         }
         waiting.0 = still;
-        self.replace_lost();
+        self.reconciler.replace_failed_logs(|registration, since| self.is_replaceable(registration, since));
         if !self.log_news().is_empty() {
             self.given_up.send_replace(());
             sooner(AGAIN);
@@ -175,7 +209,7 @@ impl ReplicaManager {
         }
     }
 
-    async fn mend_one(self: &Arc<Self>, partition: &Arc<Partition>, last_offset: i64, since: Duration) -> Mended {
+    async fn mend_one(&self, partition: &Arc<Partition>, last_offset: i64, since: Duration) -> Mended {
         let log = partition.log();
         let looked = storage::blocking({
             let log = log.clone();
@@ -191,7 +225,7 @@ impl ReplicaManager {
             return Mended::Later;
         }
         if last_offset >= partition.high_watermark() {
-            let is_stuck = self.clock.now().saturating_sub(since) > self.config.replica.lag_max;
+            let is_stuck = self.context.clock.now().saturating_sub(since) > self.context.config.lag_max;
             if role == Role::Leader && is_stuck && !log.is_cached(last_offset) && self.has_others(partition.id()) {
                 partition.give_up("a batch that is not committed yet is damaged");
             }
@@ -227,8 +261,8 @@ impl ReplicaManager {
         leader_epoch: LeaderEpoch,
         last_offset: i64,
     ) -> Option<Result<Bytes, i16>> {
-        let cluster = self.image.load().cluster.cluster_id()?;
-        let (broker, broker_epoch) = (self.config.node, self.context.broker_epoch());
+        let cluster = self.table.image.load().cluster.cluster_id()?;
+        let (broker, broker_epoch) = (self.context.node, self.context.broker_epoch());
         let request = BatchRequest { cluster, broker, broker_epoch, id, leader_epoch, last_offset };
         let answer = self.pool.call(source, Lane::Replication, KIND_BATCH, vec![request.encode()], ANSWER_MAX).await;
         let answer = answer.inspect_err(
@@ -246,11 +280,11 @@ impl ReplicaManager {
 
     /// Who may have a sound copy: the leader, the ISR, everybody else.
     fn sources(&self, id: TopicIdPartition) -> Vec<NodeId> {
-        let image = self.image.load();
+        let image = self.table.image.load();
         let Some(registration) = image.partition(id) else { return Vec::new() };
         let mut sources = Vec::new();
         for node in [registration.leader].iter().chain(&registration.isr).chain(&registration.replicas) {
-            if *node != self.config.node && *node != NodeId::NONE && !sources.contains(node) {
+            if *node != self.context.node && *node != NodeId::NONE && !sources.contains(node) {
                 sources.push(*node);
             }
         }
@@ -258,13 +292,13 @@ impl ReplicaManager {
     }
 
     fn has_others(&self, id: TopicIdPartition) -> bool {
-        self.image.load().partition(id).is_some_and(|registration| self.has_other_copies(registration))
+        self.table.image.load().partition(id).is_some_and(|registration| self.has_other_copies(registration))
     }
 
     /// Whether somebody else has what is here. Who is being added has hardly anything until it is in sync.
     fn has_other_copies(&self, partition: &PartitionRegistration) -> bool {
         let has_copy = |r: &NodeId| !partition.adding.contains(r) || partition.isr.contains(r);
-        partition.replicas.iter().any(|r| *r != self.config.node && has_copy(r))
+        partition.replicas.iter().any(|r| *r != self.context.node && has_copy(r))
     }
 
     /// One committed batch for a replica whose own is damaged.
@@ -283,7 +317,7 @@ impl ReplicaManager {
     }
 
     fn read_batch_for(&self, request: &BatchRequest) -> Result<Bytes, ReplicaError> {
-        let image = self.image.load_full();
+        let image = self.table.image.load_full();
         if image.cluster.cluster_id() != Some(request.cluster) {
             return Err(ReplicaError::InconsistentClusterId);
         }
@@ -292,7 +326,7 @@ impl ReplicaManager {
         if !is_replica || epoch != Some(request.broker_epoch) {
             return Err(ReplicaError::StaleBrokerEpoch);
         }
-        let partition = self.partition(request.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
+        let partition = self.table.get(request.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
         partition.committed_batch(request.leader_epoch, request.last_offset)
     }
 
@@ -328,12 +362,12 @@ impl ReplicaManager {
 
     /// What the controller has to be told of logs that were given up, and of those that followed them.
     pub fn log_news(&self) -> LogNews {
-        let (image, mut news) = (self.image.load(), LogNews::default());
+        let (image, mut news) = (self.table.image.load(), LogNews::default());
         for (id, partition) in self.table.load().iter() {
             let Some(registration) = image.partition(*id).filter(|p| self.has_other_copies(p)) else {
                 continue;
             };
-            let is_marked = registration.directory_of(self.config.node) == Some(DirectoryId::LOST);
+            let is_marked = registration.directory_of(self.context.node) == Some(DirectoryId::LOST);
             match partition.given_up() {
                 // Marked for an earlier log: the present leader may have heard of this one.
                 Some(since) if is_marked && registration.has_leader() && registration.leader_epoch <= since => {
@@ -350,40 +384,8 @@ impl ReplicaManager {
 
     /// Whether another leads, and nobody counts on what this replica has said up to an epoch.
     fn is_replaceable(&self, registration: &PartitionRegistration, since: LeaderEpoch) -> bool {
-        let me = self.config.node;
+        let me = self.context.node;
         let counts = registration.isr.contains(&me) || registration.elr.contains(&me) || registration.leader == me;
         registration.has_leader() && registration.leader_epoch > since && !counts
     }
-
-    /// Empty logs instead of those that were given up, where others have what they held.
-    fn replace_lost(&self) {
-        if self.table.load().values().all(|partition| partition.given_up().is_none()) {
-            return;
-        }
-        let _publishing = self.publishing.lock();
-        let image = self.image.load_full();
-        for (id, partition) in self.table.load_full().iter() {
-            let (Some(since), Some(registration)) = (partition.given_up(), image.partition(*id)) else { continue };
-            // It may still be in a session, and tell its position there.
-            self.unfollow(*id, None);
-            if !self.is_replaceable(registration, since) {
-                continue;
-            }
-            let directory = self.directory.load_full();
-            match directory.delete(id).and_then(|()| self.log_in(&directory, &image, *id)) {
-                Ok(log) => {
-                    tracing::warn!(partition = %id, leader = registration.leader.0, "a damaged log is copied anew");
-                    metrics::counter!("rookery_replica_copied_anew_total").increment(1);
-                    self.unfinished.lock().garbage = true;
-                    partition.store_reopened(log);
-                    self.apply(&image, *id, registration);
-                }
-                Err(error) => tracing::warn!(partition = %id, %error, "a damaged log is still there; trying again"),
-            }
-        }
-    }
-}
-
-pub(super) fn batches() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(BATCHES_MAX))
 }

@@ -5,11 +5,12 @@ use super::*;
 use crate::replica::consumer::fetch_session::ConsumerFetch;
 use crate::replica::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
 use crate::replica::message::{BatchRequest, DivergingEpoch, FetchPartition};
-use crate::replica::partition::FollowerState;
+use crate::replica::partition::{FollowerState, Role};
 use crate::replica::replica_manager::repair::{DamageCounts, LogNews};
 use crate::replica::testing::*;
-use crate::storage::{LocalPartitionId, LogStore, MemoryStore, ReadLimit};
+use crate::storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit};
 use bytes::Bytes;
+use rookery_raft::ids::DirectoryId;
 use rookery_raft::record::{MetadataRecord, PartitionChange};
 
 const EPOCHS: [i64; 2] = [5, 6];
@@ -53,12 +54,12 @@ impl Broker {
 
     async fn scrub(&self) -> u64 {
         self.manager.scrub_now();
-        self.manager.scrub_pass().await;
+        self.manager.maintenance.scrub.pass().await;
         self.manager.scrub_status().found.damaged
     }
 
     async fn mend(&mut self) {
-        self.manager.mend(&mut self.waiting).await;
+        self.manager.maintenance.repair.mend(&mut self.waiting).await;
         self.store.commit();
     }
 
@@ -279,7 +280,7 @@ async fn a_log_that_cannot_be_opened_counted_as_in_sync_and_was_never_copied_ane
     let manager = pair.follower.manager.clone();
     assert_eq!(pair.follower.partition().role().0, Role::Offline);
     assert!(
-        !manager.streams.lock().values().any(|stream| stream.has_room(P).is_some()),
+        !manager.reconciler.streams.lock().values().any(|stream| stream.has_room(P).is_some()),
         "it says nothing to its leader"
     );
     assert_eq!(manager.log_news().lost, [P]);
@@ -300,7 +301,10 @@ async fn a_log_that_cannot_be_opened_counted_as_in_sync_and_was_never_copied_ane
     let log = pair.follower.partition().log();
     assert_eq!((log.offsets().log_end, pair.follower.partition().high_watermark(), log.failure()), (0, 0, None));
     assert_eq!(manager.damage(), DamageCounts::default());
-    assert!(manager.streams.lock().values().any(|stream| stream.has_room(P).is_some()), "from the beginning");
+    assert!(
+        manager.reconciler.streams.lock().values().any(|stream| stream.has_room(P).is_some()),
+        "from the beginning"
+    );
 }
 
 #[tokio::test]

@@ -11,7 +11,8 @@
 //!
 //! `GET /admin/v1/scrub` shows where it is, what holds it up, and what the last whole pass found; so do the metrics `rookery_storage_scrub_*`.
 
-use super::ReplicaManager;
+use super::logs::Logs;
+use crate::replica::context::ReplicaContext;
 use crate::storage::{self, Scrubbed};
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
@@ -90,15 +91,17 @@ pub struct ScrubPosition {
 
 /// The scrub of one data directory.
 pub(super) struct Scrub {
+    context: Arc<ReplicaContext>,
+    logs: Arc<Logs>,
     config: ScrubConfig,
     status: Mutex<ScrubStatus>,
     asked: Notify,
 }
 
 impl Scrub {
-    pub(super) fn new(config: ScrubConfig) -> Self {
+    pub(super) fn new(config: ScrubConfig, context: Arc<ReplicaContext>, logs: Arc<Logs>) -> Self {
         let status = config.progress.as_deref().and_then(read_progress).unwrap_or_default();
-        Self { config, status: Mutex::new(status), asked: Notify::new() }
+        Self { context, logs, config, status: Mutex::new(status), asked: Notify::new() }
     }
 
     fn is_due(&self, now_ms: i64) -> bool {
@@ -118,78 +121,72 @@ impl Scrub {
             tracing::debug!(%error, "the progress of the scrub was not written down");
         }
     }
-}
 
-fn read_progress(path: &Path) -> Option<ScrubStatus> {
-    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
-}
-
-impl ReplicaManager {
     /// How far the scrub is.
-    pub fn scrub_status(&self) -> ScrubStatus {
-        self.scrub.status.lock().clone()
+    pub fn status(&self) -> ScrubStatus {
+        self.status.lock().clone()
     }
 
     /// Begin a pass now, unless one is under way; whether it was not.
-    pub fn scrub_now(&self) -> bool {
+    pub fn request_pass(&self) -> bool {
         let begins = {
-            let mut status = self.scrub.status.lock();
+            let mut status = self.status.lock();
             let begins = !status.running;
             if begins {
                 *status = begun(&status);
             }
             begins
         };
-        self.scrub.asked.notify_one();
+        self.asked.notify_one();
         begins
     }
 
     /// Scrubs whenever it is time, for ever.
-    pub(super) async fn keep_scrubbing(self: Arc<Self>) {
-        let is_new = *self.scrub.status.lock() == ScrubStatus::default();
-        if is_new && !self.scrub.config.interval.is_zero() {
+    pub(super) async fn run(&self) {
+        let is_new = *self.status.lock() == ScrubStatus::default();
+        if is_new && !self.config.interval.is_zero() {
             // The first pass comes an interval after the first start.
-            self.scrub.status.lock().finished_ms = self.clock.wall_ms();
-            self.scrub.write_down().await;
+            self.status.lock().finished_ms = self.context.clock.wall_ms();
+            self.write_down().await;
         }
         self.show_scrub();
         loop {
-            if self.scrub.is_due(self.clock.wall_ms()) {
+            if self.is_due(self.context.clock.wall_ms()) {
                 {
-                    let mut status = self.scrub.status.lock();
+                    let mut status = self.status.lock();
                     if !status.running {
                         *status = begun(&status);
                     }
                 }
-                self.scrub_pass().await;
+                self.pass().await;
             }
-            let never = self.scrub.config.interval.is_zero();
+            let never = self.config.interval.is_zero();
             tokio::select! {
-                () = self.scrub.asked.notified() => {}
+                () = self.asked.notified() => {}
                 () = sleep(IDLE), if !never => {}
             }
         }
     }
 
     /// From where it is to the end.
-    pub(super) async fn scrub_pass(self: &Arc<Self>) {
+    pub(super) async fn pass(&self) {
         self.show_scrub();
-        let from = self.scrub.status.lock().at;
+        let from = self.status.lock().at;
         let from = from.map(|at| (TopicIdPartition { topic_id: at.topic_id, partition: at.partition }, at.offset));
         let mut unwritten = 0;
         // Of the directory, not of the table: a start resumes a pass before it has caught up with the metadata.
         let logs: Vec<TopicIdPartition> =
-            self.directory.load().logs().iter().map(|log| log.topic_id_partition()).collect();
+            self.logs.directory().logs().iter().map(|log| log.topic_id_partition()).collect();
         for id in logs.into_iter().filter(|id| from.is_none_or(|(at, _)| *id >= at)) {
             let mut next = Some(from.filter(|(at, _)| *at == id).map_or(0, |(_, offset)| offset));
             while let Some(offset) = next {
                 self.wait_for_leisure().await;
-                let Some(log) = self.directory.load().get(&id) else { break };
+                let Some(log) = self.logs.directory().get(&id) else { break };
                 let step = match storage::blocking(move || log.scrub(offset, STEP_BYTES)).await {
                     Some(Ok(step)) => step,
                     Some(Err(error)) => {
                         tracing::warn!(partition = %id, offset, %error, "the scrub leaves this log out");
-                        self.scrub.status.lock().found.logs_unread += 1;
+                        self.status.lock().found.logs_unread += 1;
                         break;
                     }
                     None => return,
@@ -199,32 +196,32 @@ impl ReplicaManager {
                 unwritten += step.bytes;
                 if unwritten >= WRITTEN_DOWN_BYTES {
                     unwritten = 0;
-                    self.scrub.write_down().await;
+                    self.write_down().await;
                 }
                 if let Some(millis) =
-                    step.bytes.checked_mul(1000).and_then(|b| b.checked_div(self.scrub.config.bytes_per_second))
+                    step.bytes.checked_mul(1000).and_then(|b| b.checked_div(self.config.bytes_per_second))
                 {
                     sleep(Duration::from_millis(millis)).await;
                 }
             }
         }
         {
-            let mut status = self.scrub.status.lock();
-            (status.running, status.at, status.finished_ms) = (false, None, self.clock.wall_ms());
+            let mut status = self.status.lock();
+            (status.running, status.at, status.finished_ms) = (false, None, self.context.clock.wall_ms());
             status.last = Some(status.found.clone());
             let ScrubFound { batches, bytes, damaged, logs_unread } = status.found;
             tracing::info!(batches, bytes, damaged, logs_unread, "a scrub of the data directory has ended");
         }
         self.show_scrub();
         metrics::counter!("rookery_storage_scrub_passes_total").increment(1);
-        self.scrub.write_down().await;
+        self.write_down().await;
     }
 
     fn count(&self, id: TopicIdPartition, step: &Scrubbed) {
         metrics::counter!("rookery_storage_scrub_batches_total").increment(step.batches);
         metrics::counter!("rookery_storage_scrub_bytes_total").increment(step.bytes);
         metrics::counter!("rookery_storage_scrub_damaged_total").increment(step.damaged);
-        let mut status = self.scrub.status.lock();
+        let mut status = self.status.lock();
         status.found.batches += step.batches;
         status.found.bytes += step.bytes;
         status.found.damaged += step.damaged;
@@ -235,7 +232,7 @@ impl ReplicaManager {
 
     async fn wait_for_leisure(&self) {
         let hindrance = || {
-            let oldest = self.directory.load().store().oldest_unfinished_commit_age();
+            let oldest = self.logs.directory().store().oldest_unfinished_commit_age();
             match () {
                 () if self.context.disk_space() != DiskSpace::Ample => Some("the disk is short of space"),
                 () if oldest.is_some_and(|age| age > BUSY) => Some("the disk is busy"),
@@ -243,15 +240,15 @@ impl ReplicaManager {
             }
         };
         while let Some(why) = hindrance() {
-            self.scrub.status.lock().held_up = Some(why.to_owned());
+            self.status.lock().held_up = Some(why.to_owned());
             sleep(PAUSE).await;
         }
-        self.scrub.status.lock().held_up = None;
+        self.status.lock().held_up = None;
     }
 
     /// For metrics: when the last pass ended, and what it found.
     fn show_scrub(&self) {
-        let status = self.scrub.status.lock();
+        let status = self.status.lock();
         metrics::gauge!("rookery_storage_scrub_running").set(f64::from(u8::from(status.running)));
         if let Some(last) = &status.last {
             metrics::gauge!("rookery_storage_scrub_last_end_seconds").set(status.finished_ms as f64 / 1000.0);
@@ -260,6 +257,10 @@ impl ReplicaManager {
             metrics::gauge!("rookery_storage_scrub_last_logs_unread").set(last.logs_unread as f64);
         }
     }
+}
+
+fn read_progress(path: &Path) -> Option<ScrubStatus> {
+    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
 fn begun(before: &ScrubStatus) -> ScrubStatus {

@@ -1,13 +1,14 @@
 use super::*;
 use crate::replica::leader::replica_service::Collected;
 use crate::replica::message::{FetchPartition, ReplicaFetchRequest, SessionTurn};
-use crate::replica::partition::FollowerState;
 use crate::replica::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
+use crate::replica::partition::{FollowerState, Role};
 use crate::replica::testing::*;
 use crate::storage::memory_store::Fault;
-use crate::storage::{AppendOrigin, LogStore};
+use crate::storage::{AppendOrigin, LogClass, LogStore};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::ids::{DirectoryId, TopicId};
+use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS};
 use rookery_raft::record::{ConfigResource, MetadataRecord, PartitionChange};
 
 const THIRD_TOPIC: TopicId = TopicId(uuid::Uuid::from_u128(9));
@@ -76,8 +77,8 @@ async fn an_image_that_is_behind_deletes_nothing() {
 
     // Its next registration is on the way: what the image says now may be what the last one missed.
     second_life.registered(BrokerEpoch(9));
-    second_life.unfinished.lock().strays = true;
-    second_life.directory.load().get_or_create(Q, LogClass::of(false, -1, -1)).unwrap();
+    second_life.reconciler.unfinished.lock().strays = true;
+    second_life.directory().get_or_create(Q, LogClass::of(false, -1, -1)).unwrap();
     second_life.retry_unfinished();
     assert_eq!(on_disk(&store), [P, Q]);
     log.tell(&second_life, &[registration(ME, 9)]);
@@ -108,7 +109,7 @@ async fn a_producers_second_batch_was_taken_before_its_first_that_came_too_early
     // It would keep up to 100 MB for each partition that a request names.
     refuse(NamedTopic::Name("x".repeat(250).into()));
     refuse(NamedTopic::Id(OTHER_TOPIC));
-    assert_eq!(manager.early_refusals.len(), 2);
+    assert_eq!(manager.reconciler.early_refusals.len(), 2);
     log.tell(&manager, &alone("t", TOPIC));
     log.tell(&manager, &alone("u", OTHER_TOPIC));
     for id in [P, Q] {
@@ -180,11 +181,11 @@ async fn a_replica_follows_the_metadata_from_its_first_registration_to_its_end()
     log.tell(&manager, &[change_of(1, OTHER)]);
     assert_eq!(role(), Some((Role::Follower(FollowerState { leader: OTHER }), LeaderEpoch(1))));
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::NotLeaderOrFollower));
-    assert!(manager.streams.lock().contains_key(&OTHER), "it fetches");
+    assert!(manager.reconciler.streams.lock().contains_key(&OTHER), "it fetches");
 
     log.tell(&manager, &[change_of(2, ME)]);
     assert_eq!(role(), Some((Role::Leader, LeaderEpoch(2))));
-    assert!(manager.streams.lock().is_empty(), "it fetches from nobody");
+    assert!(manager.reconciler.streams.lock().is_empty(), "it fetches from nobody");
     assert_eq!(append(&manager, P, 2), Ok(1), "behind what it had");
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::FencedLeaderEpoch));
 
@@ -243,7 +244,7 @@ async fn a_store_that_failed_under_a_replica_that_had_left_was_never_opened_agai
     log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
     store.commit();
     assert!(manager.store_failure().borrow().is_none(), "nobody is left who could tell");
-    manager.look_after_store();
+    manager.reconciler.check_store();
     assert!(manager.store_failure().borrow().is_some());
     assert_eq!(manager.counts().offline, 1);
 }
@@ -264,10 +265,10 @@ async fn a_topic_both_compacted_and_deleted_kept_its_records_for_ever() {
         log.tell(&manager, &records);
         append(&manager, P, 0).unwrap(); // a record of second 1
         store.commit();
-        manager.retain();
+        manager.maintenance.retention.retain();
         assert_eq!(manager.partition(P).unwrap().log().offsets().log_start, 0, "{policy}: too young to go");
         clock.advance(Duration::from_secs(7));
-        manager.retain();
+        manager.maintenance.retention.retain();
         assert_eq!(manager.partition(P).unwrap().log().offsets().log_start, log_start, "{policy}");
     }
 }
@@ -283,9 +284,9 @@ async fn retention_never_deletes_committed_offsets() {
     append(&manager, P, 0).unwrap();
     append(&manager, Q, 0).unwrap();
     store.commit();
-    manager.retain();
+    manager.maintenance.retention.retain();
     clock.advance(Duration::from_hours(8 * 24));
-    manager.retain();
+    manager.maintenance.retention.retain();
     assert_eq!([P, Q].map(|id| manager.partition(id).unwrap().log().offsets().log_start), [1, 0]);
 }
 
@@ -348,6 +349,7 @@ async fn the_last_room_is_for_the_clusters_own_topics() {
     log.tell(&manager, &topic("__consumer_offsets", OTHER_TOPIC, OTHER));
     let followed = || {
         manager
+            .reconciler
             .streams
             .lock()
             .get(&OTHER)
@@ -482,4 +484,52 @@ fn first_answers(
         other => panic!("{other:?}"),
     };
     [next(), next()]
+}
+
+#[tokio::test]
+async fn dropping_a_stopped_manager_frees_its_partitions() {
+    let (store, mut log) = (store(), Log::new());
+    let manager = start(&store);
+    log.register(&manager, 1);
+    log.tell(&manager, &topic("led", TOPIC, ME));
+    log.tell(&manager, &topic("followed", OTHER_TOPIC, OTHER));
+    let partitions = [P, Q].map(|id| Arc::downgrade(&manager.partition(id).unwrap()));
+    manager.stop_fetching();
+    drop(manager);
+    tokio::task::yield_now().await; // the cancelled fetch task ends
+    assert_eq!(partitions.map(|partition| partition.strong_count()), [0, 0]);
+}
+
+#[tokio::test]
+async fn a_replica_is_throttled_while_it_is_listed_and_out_of_sync() {
+    let (store, mut log) = (store(), Log::new());
+    let manager = start(&store);
+    log.register(&manager, 1);
+    let config = |resource, name: &str, value: &str| MetadataRecord::Config {
+        resource,
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    let list = |value| config(ConfigResource::topic("t"), FOLLOWER_THROTTLED_REPLICAS, value);
+    let assign = |epoch, replicas: &[NodeId]| {
+        MetadataRecord::PartitionChange(PartitionChange {
+            replicas: Some(replicas.iter().copied().collect()),
+            directories: Some(replicas.iter().map(|_| DirectoryId::NONE).collect()),
+            isr: Some([OTHER].into_iter().collect()),
+            ..change(epoch)
+        })
+    };
+    log.tell(&manager, &topic("t", TOPIC, OTHER));
+    log.tell(&manager, &[config(ConfigResource::broker(ME), FOLLOWER_THROTTLED_RATE, "1000")]);
+    for (step, record, is_throttled) in [
+        ("listed, but in sync", list("0:1"), false),
+        ("out of sync", assign(1, &[ME, OTHER]), true),
+        ("reassigned away", assign(2, &[OTHER]), false),
+        ("assigned after it was listed", assign(3, &[ME, OTHER]), true),
+        ("another broker is listed", list("0:2"), false),
+        ("all are listed", list("*"), true),
+    ] {
+        log.tell(&manager, &[record]);
+        assert_eq!(!manager.pause_after_copying(P, 1 << 20, Duration::ZERO).is_zero(), is_throttled, "{step}");
+    }
 }

@@ -3,7 +3,7 @@
 use super::world::PARTITION;
 use crate::replica::leader::isr_task::{Consequence, consequence};
 use crate::replica::leader::state::{BrokerView, IsrProposal, PartitionState};
-use crate::replica::replica_manager::{broker_views, partition_state};
+use crate::replica::replica_manager::reconcile::{broker_views, partition_state};
 use rookery_raft::controller::{
     AlterPartitionRequest, BrokerHeartbeatRequest, Controller as Decider, ControllerConfig, ControllerError,
     ControllerRequest, ControllerResponse, DiskSpace, FormRequest, IsrChange, RegisterBrokerRequest,

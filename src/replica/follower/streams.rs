@@ -1,0 +1,107 @@
+//! This broker's fetch streams: one [`FetchTask`] per leader broker.
+//!
+//! A stream starts with its first partition, and ends with its last or with the broker epoch. Only
+//! the reconciler changes the streams, under its `publishing` lock. The map's own lock is held for
+//! map operations only, and is taken before a fetcher's lock.
+
+use super::fetch_task::{FetchSurroundings, FetchTask};
+use super::fetcher::FetchPosition;
+use crate::replica::context::ReplicaContext;
+use crate::replica::partition::Role;
+use crate::replica::table::PartitionTable;
+use parking_lot::{Mutex, MutexGuard};
+use rookery_protocol::topics::is_internal;
+use rookery_raft::controller::DiskSpace;
+use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicIdPartition};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The handles of the running streams, by leader. They hold no partition, so partitions can hold
+/// them to report syncs.
+#[derive(Default)]
+pub(crate) struct FetchTasks(Mutex<BTreeMap<NodeId, FetchTask>>);
+
+impl FetchTasks {
+    /// Notifies the stream from `leader` that the partition is on disk up to `synced`.
+    pub fn synced(&self, leader: NodeId, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
+        if let Some(stream) = self.0.lock().get(&leader) {
+            stream.synced(id, leader_epoch, synced);
+        }
+    }
+}
+
+pub(in crate::replica) struct FollowerStreams {
+    pub context: Arc<ReplicaContext>,
+    pub table: Arc<PartitionTable>,
+    pub tasks: Arc<FetchTasks>,
+    pub surroundings: FetchSurroundings,
+}
+
+impl FollowerStreams {
+    /// Fetches a partition from `leader`, starting a stream if there is none.
+    pub fn follow(&self, id: TopicIdPartition, leader: NodeId, leader_epoch: LeaderEpoch, position: FetchPosition) {
+        let broker_epoch = self.context.broker_epoch();
+        let Some(cluster) = self.table.image.load().cluster.cluster_id() else { return };
+        if leader == NodeId::NONE || broker_epoch == BrokerEpoch::UNKNOWN {
+            return; // called again after the election or the registration
+        }
+        let start = || FetchTask::start(leader, (cluster, self.context.node, broker_epoch), self.surroundings.clone());
+        self.lock().entry(leader).or_insert_with(start).follow(id, leader_epoch, position, self.has_space_for(id));
+        // A commit that completed after `position` was read had no stream to notify.
+        if let Some(current) = self.table.get(id).and_then(|partition| partition.follower_position(leader_epoch).ok()) {
+            self.tasks.synced(leader, id, leader_epoch, current.synced);
+        }
+    }
+
+    /// Fetches every follower replica from its log end.
+    pub fn follow_all(&self) {
+        for partition in self.table.load_full().values() {
+            if let (Role::Follower(state), leader_epoch) = partition.role()
+                && let Ok(position) = partition.follower_position(leader_epoch)
+            {
+                self.follow(partition.id(), state.leader, leader_epoch, position);
+            }
+        }
+    }
+
+    /// Removes a partition from every stream except the one from `keep`.
+    pub fn unfollow(&self, id: TopicIdPartition, keep: Option<NodeId>) {
+        self.lock().retain(|leader, stream| Some(*leader) == keep || !stream.leave(id));
+    }
+
+    pub fn stop_all(&self) {
+        self.lock().clear();
+    }
+
+    /// Ends the pauses that the throttle has imposed.
+    pub fn release_throttled(&self) {
+        self.lock().values().for_each(FetchTask::release_held);
+    }
+
+    /// Pauses or resumes the copying of records according to the disk space level.
+    pub fn apply_disk_space(&self) {
+        for (id, partition) in self.table.load_full().iter() {
+            if let (Role::Follower(state), _) = partition.role()
+                && let Some(stream) = self.lock().get(&state.leader)
+            {
+                stream.set_room(*id, self.has_space_for(*id));
+            }
+        }
+    }
+
+    /// The leader of a stream whose task has panicked, if there is one.
+    pub fn broken_stream(&self) -> Option<NodeId> {
+        self.lock().iter().find(|(_, stream)| stream.is_broken()).map(|(source, _)| *source)
+    }
+
+    /// Only internal topics may use the disk reserve.
+    fn has_space_for(&self, id: TopicIdPartition) -> bool {
+        self.context.disk_space() != DiskSpace::Reserve
+            || self.table.image.load().topics.by_id(id.topic_id).is_some_and(|topic| is_internal(&topic.name))
+    }
+
+    /// The running streams, by leader.
+    pub fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, FetchTask>> {
+        self.tasks.0.lock()
+    }
+}

@@ -1,0 +1,115 @@
+//! The background task of a broker's replicas. It drives ISR proposals, repair and the scrub, and
+//! schedules the periodic work:
+//!
+//! | period | work |
+//! |---|---|
+//! | a fifth of `replica.lag.time.max.ms`, at most 2 s | follower lag, store health, retries, reclaim |
+//! | 5 s | checkpoints of high watermarks and producer state |
+//! | `log.retention.check.interval.ms` | retention |
+
+use super::reconcile::Reconciler;
+use super::repair::Repair;
+use super::retention::Retention;
+use super::scrub::Scrub;
+use crate::replica::context::ReplicaContext;
+use crate::replica::leader::isr_task::{IsrChannel, IsrQueue};
+use crate::replica::replicas::Replicas;
+use crate::replica::table::PartitionTable;
+use crate::storage;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+/// Lag checks per `replica.lag.time.max.ms`.
+const LAG_CHECKS: u32 = 5;
+
+pub(super) struct Maintenance {
+    pub context: Arc<ReplicaContext>,
+    pub table: Arc<PartitionTable>,
+    pub isr: Arc<IsrQueue>,
+    pub replicas: Arc<dyn Replicas>,
+    pub reconciler: Arc<Reconciler>,
+    pub repair: Arc<Repair>,
+    pub scrub: Scrub,
+    pub retention: Arc<Retention>,
+    pub retention_interval: Duration,
+}
+
+impl Maintenance {
+    /// Runs until `stop` is cancelled or a fetch task panics.
+    pub async fn run(&self, channel: Arc<dyn IsrChannel>, stop: CancellationToken) {
+        let broker_epoch = || self.context.broker_epoch();
+        let proposing = self.isr.clone().run(self.context.node, broker_epoch, self.replicas.clone(), channel);
+        let every = |period: Duration| {
+            let mut ticks = interval(period.max(Duration::from_millis(10)));
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            ticks
+        };
+        // Store checks and retries share this tick, so a long `lag_max` must not slow it down.
+        let mut lag = every(self.context.config.lag_max.min(Duration::from_secs(10)) / LAG_CHECKS);
+        let mut checkpoint = every(CHECKPOINT_INTERVAL);
+        let mut retention = every(self.retention_interval);
+        // At most one retention or reclaim pass runs at a time.
+        let mut retaining = None;
+        let repairing = self.repair.run();
+        let scrubbing = self.scrub.run();
+        tokio::pin!(proposing, repairing, scrubbing);
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = &mut proposing => return,
+                () = &mut repairing => return,
+                () = &mut scrubbing => return,
+                _ = lag.tick() => {
+                    if let Some(source) = self.reconciler.streams.broken_stream() {
+                        tracing::error!(leader = source.0, "the task that fetches from a leader has panicked");
+                        return;
+                    }
+                    self.reconciler.check_store();
+                    self.reconciler.retry_unfinished();
+                    self.check_lag();
+                    if retaining.is_none() && self.retention.take_reclaim_due() {
+                        let job = self.retention.clone();
+                        retaining = Some(tokio::spawn(storage::blocking(move || job.reclaim())));
+                    }
+                }
+                _ = checkpoint.tick() => self.checkpoint(),
+                // Spawned, so that a long pass delays neither ISR changes nor checkpoints.
+                _ = retention.tick(), if retaining.is_none() => {
+                    let job = self.retention.clone();
+                    retaining = Some(tokio::spawn(storage::blocking(move || job.retain())));
+                }
+                ended = async { retaining.as_mut().expect("the arm is guarded").await }, if retaining.is_some() => {
+                    retaining = None;
+                    if let Err(error) = ended {
+                        tracing::error!(%error, "a retention pass failed");
+                    }
+                }
+            }
+        }
+    }
+
+    fn check_lag(&self) {
+        for partition in self.table.load().values() {
+            partition.check_lag();
+        }
+        let counts = self.table.counts();
+        metrics::gauge!("rookery_replica_replicas").set(counts.replicas as f64);
+        metrics::gauge!("rookery_replica_leaders").set(counts.leaders as f64);
+        metrics::gauge!("rookery_replica_under_replicated").set(counts.under_replicated as f64);
+        metrics::gauge!("rookery_replica_under_min_isr").set(counts.under_min_isr as f64);
+        metrics::gauge!("rookery_replica_offline").set(counts.offline as f64);
+        metrics::gauge!("rookery_replica_answer_bytes").set(self.context.config.answer_budget.in_use() as f64);
+    }
+
+    pub fn checkpoint(&self) {
+        for partition in self.table.load().values() {
+            if let Err(error) = partition.log().checkpoint(partition.high_watermark()) {
+                tracing::debug!(partition = %partition.id(), %error, "no checkpoint");
+            }
+        }
+    }
+}

@@ -1,0 +1,425 @@
+//! Makes the partition table, the logs and the fetch streams match the metadata.
+//!
+//! # Invariants
+//!
+//! - **One writer.** Every change to the table, the applied image, the directory or the streams
+//!   holds `publishing`, which is taken before any other lock. A new broker epoch and a reopened
+//!   store replay the current image through the same code as a metadata update.
+//! - **Metadata from before this incarnation is never applied.** Until an image holds this
+//!   process's own registration, it is only stored. An older image can name this broker leader in
+//!   an epoch whose unsynced tail the previous incarnation lost (architecture, invariant 5). The
+//!   first image with the registration applies all missed changes at once.
+//! - **An update never blocks on the disk.** Log creation is queued, and fetch tasks truncate.
+//! - **Work that the store refuses is retried** by the maintenance task ([`Unfinished`]).
+//!   [`super::strays`] explains which logs are deleted, and why that is safe.
+
+use super::logs::Logs;
+use super::signals::Signals;
+use super::store_failure::StoreFailure;
+use super::strays::stray;
+use crate::planted::planted;
+use crate::replica::context::ReplicaContext;
+use crate::replica::error::ReplicaError;
+use crate::replica::follower::streams::FollowerStreams;
+use crate::replica::leader::state::{BrokerView, PartitionState};
+use crate::replica::named_topic::NamedTopic;
+use crate::replica::partition::refused::{EarlyRefusals, ProducerBatch};
+use crate::replica::partition::{Applied, Partition, Role};
+use crate::replica::replicas::LocalReplicas;
+use crate::replica::table::{PartitionTable, Partitions};
+use crate::storage::{LogDirectory, StorageError, StoreHealth};
+use parking_lot::Mutex;
+use rookery_protocol::batch::RecordBatchHeader;
+use rookery_raft::controller::DiskSpace;
+use rookery_raft::delta::{LocalReplicaChanges, MetadataDelta, ReplicaChange};
+use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_raft::image::{MetadataImage, PartitionRegistration};
+use rookery_raft::record::LeaderRecoveryState;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Where the store does not match the metadata yet.
+#[derive(Default)]
+pub(super) struct Unfinished {
+    /// Assigned replicas without a log, because the store was busy or offline.
+    missing: BTreeSet<TopicIdPartition>,
+    /// Some logs may not have their topic's configs.
+    configs: bool,
+    /// The store may hold stray logs: it was just opened, or it refused a deletion.
+    pub strays: bool,
+}
+
+pub(super) struct Reconciler {
+    context: Arc<ReplicaContext>,
+    table: Arc<PartitionTable>,
+    logs: Arc<Logs>,
+    replicas: Arc<LocalReplicas>,
+    signals: Arc<Signals>,
+    store_failure: Arc<StoreFailure>,
+    pub streams: FollowerStreams,
+    /// The newest image, whether or not it was applied.
+    publishing: Mutex<Arc<MetadataImage>>,
+    /// Written while `publishing` is held.
+    pub unfinished: Mutex<Unfinished>,
+    pub early_refusals: EarlyRefusals,
+}
+
+impl Reconciler {
+    pub fn new(
+        context: Arc<ReplicaContext>,
+        table: Arc<PartitionTable>,
+        logs: Arc<Logs>,
+        replicas: Arc<LocalReplicas>,
+        signals: Arc<Signals>,
+        store_failure: Arc<StoreFailure>,
+        streams: FollowerStreams,
+    ) -> Self {
+        Self {
+            context,
+            table,
+            logs,
+            replicas,
+            signals,
+            store_failure,
+            streams,
+            publishing: Mutex::new(MetadataImage::empty()),
+            unfinished: Mutex::new(Unfinished { strays: true, ..Unfinished::default() }),
+            early_refusals: EarlyRefusals::default(),
+        }
+    }
+
+    /// Takes the next image. One task calls this, in the order of the metadata log.
+    pub fn publish(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let mut newest = self.publishing.lock();
+        newest.clone_from(image);
+        self.act_on(image, Some(delta));
+    }
+
+    pub fn registered(&self, epoch: BrokerEpoch) {
+        let newest = self.publishing.lock();
+        self.context.set_broker_epoch(epoch);
+        self.streams.stop_all();
+        self.act_on(&newest, None);
+        self.streams.follow_all();
+    }
+
+    pub fn set_disk_space(&self, space: DiskSpace) {
+        let _publishing = self.publishing.lock();
+        let before = self.context.set_disk_space(space);
+        if (before == DiskSpace::Reserve) != (space == DiskSpace::Reserve) {
+            self.streams.apply_disk_space();
+        }
+    }
+
+    pub fn stop_fetching(&self) {
+        let _publishing = self.publishing.lock();
+        self.context.set_broker_epoch(BrokerEpoch::UNKNOWN);
+        self.streams.stop_all();
+    }
+
+    pub fn store_reopened(&self, directory: LogDirectory) -> Result<(), StorageError> {
+        let _publishing = self.publishing.lock();
+        let image = self.table.image.load_full();
+        // Cleared before any replica can report a failure of the reopened store.
+        let failure = self.store_failure.replace(None);
+        for (id, partition) in self.table.load().iter() {
+            match self.logs.open_in(&directory, &image, *id) {
+                Ok(log) => partition.store_reopened(log),
+                Err(error) => {
+                    self.table.load().values().for_each(|partition| partition.store_failed());
+                    self.store_failure.replace(failure.or_else(|| Some(error.clone())));
+                    return Err(error);
+                }
+            }
+        }
+        self.logs.set_directory(directory);
+        self.unfinished.lock().strays = true;
+        for id in self.table.load().keys() {
+            if let Some(registration) = image.partition(*id) {
+                self.apply(&image, *id, registration);
+            }
+        }
+        self.delete_strays(&image);
+        Ok(())
+    }
+
+    /// Polls the store's health. No partition reports a failed write of a deleted replica.
+    pub fn check_store(&self) {
+        // `store_reopened` replaces the failure and the directory under this lock.
+        let _publishing = self.publishing.lock();
+        if self.store_failure.is_reported() {
+            return;
+        }
+        match self.logs.directory().store().health() {
+            StoreHealth::Online | StoreHealth::Offline(StorageError::Closed) => {}
+            StoreHealth::Offline(error) => self.store_failure.report(&error),
+        }
+    }
+
+    pub fn retry_unfinished(&self) {
+        {
+            let unfinished = self.unfinished.lock();
+            if unfinished.missing.is_empty() && !unfinished.configs && !unfinished.strays {
+                return;
+            }
+        }
+        let _publishing = self.publishing.lock();
+        let image = self.table.image.load_full();
+        self.make_missing(&image);
+        if std::mem::take(&mut self.unfinished.lock().configs) {
+            self.refresh_logs(&image);
+        }
+        self.delete_strays(&image);
+    }
+
+    /// Replaces failed logs with empty ones where `is_replaceable` allows it. It is given the last
+    /// leader epoch in which the failed log took part.
+    pub fn replace_failed_logs(&self, is_replaceable: impl Fn(&PartitionRegistration, LeaderEpoch) -> bool) {
+        if self.table.load().values().all(|partition| partition.given_up().is_none()) {
+            return;
+        }
+        let _publishing = self.publishing.lock();
+        let image = self.table.image.load_full();
+        for (id, partition) in self.table.load_full().iter() {
+            let (Some(since), Some(registration)) = (partition.given_up(), image.partition(*id)) else { continue };
+            // It may still be in a session, and report its position there.
+            self.streams.unfollow(*id, None);
+            if !is_replaceable(registration, since) {
+                continue;
+            }
+            let directory = self.logs.directory();
+            match directory.delete(id).and_then(|()| self.logs.open_in(&directory, &image, *id)) {
+                Ok(log) => {
+                    tracing::warn!(partition = %id, leader = registration.leader.0, "a damaged log is copied anew");
+                    metrics::counter!("rookery_replica_copied_anew_total").increment(1);
+                    self.logs.request_reclaim();
+                    partition.store_reopened(log);
+                    self.apply(&image, *id, registration);
+                }
+                Err(error) => tracing::warn!(partition = %id, %error, "a damaged log is still there; trying again"),
+            }
+        }
+    }
+
+    pub fn refused_without_replica(&self, topic: NamedTopic, partition: i32, batch: &[u8], error: ReplicaError) {
+        let Ok(header) = RecordBatchHeader::parse(batch) else { return };
+        self.early_refusals.note(topic.clone(), partition, ProducerBatch::from(&header), error);
+        let image = self.table.image.load();
+        if let Ok(topic) = topic.find(&image) {
+            self.take_over_refusals(&image, TopicIdPartition { topic_id: topic.id, partition });
+        }
+    }
+
+    /// Passes a new replica the batches that were refused before it existed.
+    fn take_over_refusals(&self, image: &MetadataImage, id: TopicIdPartition) {
+        if let (Some(partition), Some(topic)) = (self.table.get(id), image.topics.by_id(id.topic_id)) {
+            self.early_refusals.hand_over((topic.id, &topic.name), id.partition, &partition.refused);
+        }
+    }
+
+    /// Applies the changes since the last applied image. The caller holds `publishing`.
+    fn act_on(&self, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
+        if !self.has_own_registration(image) {
+            return;
+        }
+        let last = self.table.image.load_full();
+        let missed;
+        let delta = match delta.filter(|delta| delta.base().offset == last.offset) {
+            Some(delta) => delta,
+            None => {
+                missed = MetadataDelta::between(last, image);
+                &missed
+            }
+        };
+        self.table.image.store(image.clone());
+        self.apply_changes(image, &delta.local_changes(self.context.node));
+        self.delete_strays(image);
+        if !delta.cluster.is_empty() || !delta.configs.is_empty() {
+            self.refresh_leaders(image);
+        }
+        if !delta.configs.is_empty() {
+            self.refresh_logs(image);
+            self.replicas.refresh_throttle(image);
+            // A replica that is still throttled pauses again after its next response.
+            self.streams.release_throttled();
+        }
+    }
+
+    fn apply_changes(&self, image: &MetadataImage, changes: &LocalReplicaChanges) {
+        if changes.is_empty() {
+            return;
+        }
+        let mut table = Partitions::clone(&self.table.load());
+        for id in changes.deleted.keys() {
+            if let Some(partition) = table.remove(id) {
+                self.streams.unfollow(*id, None);
+                self.replicas.refresh_listed(image, *id);
+                partition.store_failed(); // fails the requests that wait on it
+                self.logs.request_reclaim();
+                if let Err(error) = self.logs.directory().delete(id) {
+                    tracing::warn!(partition = %id, %error, "the log of a deleted replica is still there; trying again");
+                    self.unfinished.lock().strays = true;
+                }
+                tracing::info!(partition = %id, "replica deleted");
+            }
+        }
+        let kept: Vec<(&TopicIdPartition, &ReplicaChange)> = changes.leaders.iter().chain(&changes.followers).collect();
+        for (id, _) in &kept {
+            if table.contains_key(id) {
+                continue;
+            }
+            match self.logs.open_in(&self.logs.directory(), image, **id) {
+                Ok(log) => {
+                    table.insert(**id, Partition::new(log, Arc::clone(&self.context)));
+                }
+                Err(error) => {
+                    tracing::error!(partition = %id, %error, "no log for a new replica yet; trying again");
+                    self.unfinished.lock().missing.insert(**id);
+                }
+            }
+        }
+        self.table.store(table);
+        self.signals.leadership_changed();
+        for (id, change) in kept {
+            self.take_over_refusals(image, *id);
+            self.apply(image, *id, &change.new);
+        }
+    }
+
+    /// The caller holds `publishing`.
+    fn make_missing(&self, image: &MetadataImage) {
+        let missing = std::mem::take(&mut self.unfinished.lock().missing);
+        for id in missing {
+            let Some(registration) = image.partition(id).filter(|r| r.replicas.contains(&self.context.node)) else {
+                continue;
+            };
+            match self.logs.open_in(&self.logs.directory(), image, id) {
+                Ok(log) => {
+                    let mut table = Partitions::clone(&self.table.load());
+                    table.entry(id).or_insert_with(|| Partition::new(log, Arc::clone(&self.context)));
+                    self.table.store(table);
+                    self.take_over_refusals(image, id);
+                    self.apply(image, id, registration);
+                }
+                Err(error) => {
+                    tracing::debug!(partition = %id, %error, "still no log for a new replica");
+                    self.unfinished.lock().missing.insert(id);
+                }
+            }
+        }
+    }
+
+    /// Deletes logs that belong to no local replica. `image` has been applied, and the caller holds
+    /// `publishing`.
+    fn delete_strays(&self, image: &MetadataImage) {
+        if !self.unfinished.lock().strays || !self.has_own_registration(image) {
+            return;
+        }
+        let directory = self.logs.directory();
+        let (mut left, mut deleted) = (false, false);
+        for log in directory.logs() {
+            let id = log.topic_id_partition();
+            let Some(why) = stray(image, self.context.node, id) else { continue };
+            let bytes = log.size_bytes();
+            match directory.delete(&id) {
+                Ok(()) => {
+                    deleted = true;
+                    tracing::info!(partition = %id, bytes, why = why.as_str(), "deleted a stray log");
+                }
+                Err(error) => {
+                    left = true;
+                    tracing::debug!(partition = %id, %error, "a stray log is still there");
+                }
+            }
+        }
+        self.unfinished.lock().strays = left;
+        if deleted {
+            self.logs.request_reclaim();
+        }
+    }
+
+    /// Whether `image` holds this process's current broker epoch.
+    pub fn has_own_registration(&self, image: &MetadataImage) -> bool {
+        if planted!(ActOnEarlierLifesMetadata) {
+            return true;
+        }
+        let epoch = self.context.broker_epoch();
+        epoch != BrokerEpoch::UNKNOWN && image.cluster.broker(self.context.node).map(|b| b.epoch()) == Some(epoch)
+    }
+
+    /// Gives one replica the role that its registration names.
+    fn apply(&self, image: &MetadataImage, id: TopicIdPartition, registration: &PartitionRegistration) {
+        let Some(partition) = self.table.get(id) else { return };
+        self.replicas.refresh_listed(image, id);
+        let state = partition_state(image, id, registration);
+        match partition.apply(&state, &broker_views(image, &state)) {
+            Ok(Applied::BecameLeader) => {
+                self.streams.unfollow(id, None);
+                tracing::debug!(partition = %id, epoch = state.leader_epoch.0, "leads");
+            }
+            Ok(Applied::Follows { leader, leader_epoch, position }) => {
+                self.streams.unfollow(id, Some(leader));
+                self.streams.follow(id, leader, leader_epoch, position);
+            }
+            Ok(Applied::Waits) => {
+                self.streams.unfollow(id, None);
+                tracing::info!(partition = %id, epoch = state.leader_epoch.0, "waits for the next leader epoch");
+            }
+            Ok(Applied::StillLeader | Applied::Nothing) => {}
+            Err(error) => tracing::error!(partition = %id, %error, "cannot take up what the metadata says"),
+        }
+        if registration.directory_of(self.context.node) == Some(DirectoryId::LOST) {
+            self.signals.damage_found.notify_one(); // the log may have been replaced
+        }
+        self.signals.leadership_changed();
+    }
+
+    /// Passes changes of broker fencing and of `min.insync.replicas` to the leaders.
+    fn refresh_leaders(&self, image: &MetadataImage) {
+        for (id, partition) in self.table.load().iter() {
+            if partition.role().0 != Role::Leader {
+                continue;
+            }
+            if let Some(registration) = image.partition(*id) {
+                let state = partition_state(image, *id, registration);
+                partition.update_metadata(&broker_views(image, &state), state.min_insync_replicas);
+            }
+        }
+    }
+
+    fn refresh_logs(&self, image: &MetadataImage) {
+        for (id, partition) in self.table.load().iter() {
+            if let Err(error) = self.logs.configure(&partition.log(), image) {
+                tracing::warn!(partition = %id, %error, "the log does not follow its topic's configs yet; trying again");
+                self.unfinished.lock().configs = true;
+            }
+        }
+    }
+}
+
+pub(crate) fn partition_state(
+    image: &MetadataImage,
+    id: TopicIdPartition,
+    registration: &PartitionRegistration,
+) -> PartitionState {
+    let min_insync_replicas =
+        image.topics.by_id(id.topic_id).map_or(1, |t| image.min_isr(&t.name, registration.replication_factor()));
+    PartitionState {
+        leader: registration.leader,
+        leader_epoch: registration.leader_epoch,
+        partition_epoch: registration.partition_epoch,
+        replicas: registration.replicas.to_vec(),
+        replication_factor: registration.replication_factor(),
+        isr: registration.isr.iter().copied().collect::<BTreeSet<_>>(),
+        min_insync_replicas,
+        recovering: registration.recovery_state == LeaderRecoveryState::Recovering,
+    }
+}
+
+pub(crate) fn broker_views(image: &MetadataImage, state: &PartitionState) -> BTreeMap<NodeId, BrokerView> {
+    let view = |id: &NodeId| {
+        let broker = image.cluster.broker(*id)?;
+        Some((*id, BrokerView { epoch: broker.epoch(), eligible: broker.is_active() }))
+    };
+    state.replicas.iter().filter_map(view).collect()
+}

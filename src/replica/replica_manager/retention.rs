@@ -1,0 +1,96 @@
+//! Deletes expired records and producer state, and reclaims disk space.
+//!
+//! Only leaders apply `retention.ms` and `retention.bytes`. Followers adopt their leader's log
+//! start offset.
+
+use super::logs::{Logs, has_retention};
+use crate::replica::context::ReplicaContext;
+use crate::replica::partition::Role;
+use crate::replica::table::PartitionTable;
+use crate::replica::traffic::TopicTraffic;
+use rookery_raft::controller::DiskSpace;
+use rookery_raft::image::broker_configs::BrokerConfigs;
+use rookery_raft::image::topic_configs::TopicConfigs;
+use std::sync::Arc;
+
+/// Deleted bytes that are reclaimed without waiting for the next retention pass. On a disk that is
+/// short of space, any amount is.
+const DELETED_BYTES_MAX: u64 = 64 << 20;
+
+pub(super) struct Retention {
+    pub context: Arc<ReplicaContext>,
+    pub table: Arc<PartitionTable>,
+    pub logs: Arc<Logs>,
+    pub traffic: Arc<TopicTraffic>,
+    pub topic_configs: Arc<TopicConfigs>,
+    pub broker_configs: Arc<BrokerConfigs>,
+}
+
+impl Retention {
+    /// One retention pass over all replicas. **Blocks.**
+    pub fn retain(&self) {
+        let image = self.table.image.load_full();
+        self.traffic.forget_deleted(&image);
+        let now_ms = self.context.clock.wall_ms();
+        let expiration_ms = self.broker_configs.number(&image, "producer.id.expiration.ms");
+        let retention_of = |topic_id| {
+            let topic = image.topics.by_id(topic_id).filter(|topic| has_retention(&image, &topic.name))?;
+            let number = |name| self.topic_configs.number(&image, &topic.name, name);
+            Some((number("retention.ms"), number("retention.bytes")))
+        };
+        // The table is in order of topics.
+        let mut last = None;
+        for (id, partition) in self.table.load().iter() {
+            partition.log().expire_producers(now_ms, expiration_ms);
+            last.take_if(|(topic_id, _)| *topic_id != id.topic_id);
+            let (_, retention) = *last.get_or_insert_with(|| (id.topic_id, retention_of(id.topic_id)));
+            let Some((ms, bytes)) = retention.filter(|_| partition.role().0 == Role::Leader) else { continue };
+            let high_watermark = partition.high_watermark();
+            let candidate = partition.log().retention_candidate(now_ms, ms, bytes, high_watermark);
+            let result = match candidate {
+                Ok(Some(start)) => partition.delete_records(start),
+                Ok(None) => Ok(()),
+                Err(error) => Err(error.into()),
+            };
+            if let Err(error) = result {
+                tracing::warn!(partition = %id, %error, "retention");
+            }
+        }
+        // This also counts deletions on followers and by DeleteRecords.
+        if self.context.deleted_bytes() > 0 {
+            self.reclaim();
+        } else if let Err(error) = self.logs.directory().store().merge_tables() {
+            tracing::debug!(%error, "small tables were not merged");
+        }
+    }
+
+    /// Expires producers without waiting for the next retention pass, and keeps only the last batch
+    /// of those that have been idle for `idle_ms`. **Blocks.**
+    pub fn shrink_producer_state(&self, idle_ms: i64) {
+        let now_ms = self.context.clock.wall_ms();
+        let table = self.table.load_full();
+        let expiration_ms = self.broker_configs.number(&self.table.image.load(), "producer.id.expiration.ms");
+        for (_, partition) in table.iter() {
+            partition.log().expire_producers(now_ms, expiration_ms);
+            partition.log().trim_idle_producers(now_ms, idle_ms);
+        }
+    }
+
+    /// Whether the caller must run [`reclaim`](Self::reclaim). Consumes a pending request for it.
+    pub fn take_reclaim_due(&self) -> bool {
+        let deleted = self.context.deleted_bytes();
+        let is_short = self.context.disk_space() != DiskSpace::Ample;
+        let is_worth_it = deleted >= DELETED_BYTES_MAX || (is_short && deleted > 0);
+        let has_deleted_logs = self.logs.take_reclaim_request();
+        has_deleted_logs || is_worth_it || self.logs.directory().store().wants_to_reclaim()
+    }
+
+    /// Returns the space of deleted records to the file system. **Blocks.**
+    pub fn reclaim(&self) {
+        self.context.forget_deleted_bytes();
+        if let Err(error) = self.logs.directory().store().reclaim() {
+            tracing::warn!(%error, "space was not given back");
+            self.logs.request_reclaim();
+        }
+    }
+}

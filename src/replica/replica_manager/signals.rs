@@ -1,0 +1,21 @@
+//! Notifications that several jobs send. They carry no data: the receiver reads the table again.
+
+use tokio::sync::{Notify, watch};
+
+#[derive(Default)]
+pub(super) struct Signals {
+    leaderships: watch::Sender<()>,
+    /// Wakes the repair task: a log has found damage, or was marked failed.
+    pub damage_found: Notify,
+}
+
+impl Signals {
+    /// The set of partitions that this broker leads may have changed.
+    pub fn leadership_changed(&self) {
+        self.leaderships.send_replace(());
+    }
+
+    pub fn leaderships(&self) -> watch::Receiver<()> {
+        self.leaderships.subscribe()
+    }
+}
