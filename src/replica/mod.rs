@@ -1,31 +1,32 @@
-//! Replication of partitions: leaders, followers, in-sync replicas, high watermarks.
+//! Partition replication: leaders, followers, in-sync replicas (ISR) and high watermarks.
 //!
-//! | file | what |
+//! In: appends, fetches, metadata updates and the store's commits. Out: records, acknowledgements
+//! and ISR proposals. This module never decides who leads; the controller does.
+//!
+//! | module | job |
 //! |---|---|
-//! | [`replica_manager`] | every replica of this broker, as the metadata wants them; retention, checkpoints, long poll |
-//! | `throttle` | how fast replicas are copied that are only catching up |
-//! | `strays` | which logs on this disk are nobody's, and when that is certain |
-//! | [`partition`] | one replica: its role, what protects what |
-//! | [`leader`], [`isr`], [`high_watermark`] | what a leader knows of its followers, pure |
-//! | [`partition_leader`], [`consumer_read`] | what a leader answers producers, followers, consumers |
-//! | [`fetcher`], [`fetch_task`] | a follower's stream from one leader: pure, and the task around it |
-//! | [`replica_service`], [`replica_session`], `replica_lane` | a leader's side of those streams |
-//! | [`isr_task`] | proposals on their way to the controller |
-//! | `refused` | producers that were refused: what they had in flight behind it |
-//! | `unknown_producers` | producers that the log does not know: where they may begin |
-//! | [`replica_manager::repair`], [`replica_manager::scrub`] | damaged data: mended from other replicas; looked for |
-//! | [`replica_manager::delete_records`] | DeleteRecords: log starts that move on every live replica |
-//! | [`replica_manager::consumer_fetch`] | consumers' fetches, which wait for records |
-//! | [`fetch_session`], [`readers`] | consumers' incremental fetch sessions (KIP-227); how a partition calls who reads it |
-//! | [`read_ahead`] | reads for consumers who catch up, begun before they ask |
-//! | [`purgatory`], [`answer_budget`] | produces that wait; what answers to consumers may hold |
-//! | `time_search` | ListOffsets by timestamp |
-//! | `unpackers` | threads and memory for looking into compressed batches |
-//! | [`named_topic`] | topics as clients name them |
-//! | [`message`] | the bytes between brokers |
+//! | [`replica_manager`] | the entry point; applies metadata, and runs retention, scrub and repair |
+//! | [`partition`] | one replica: its role, its locks, and the operations on its log |
+//! | [`leader`] | serves follower brokers; computes the high watermark and ISR changes |
+//! | [`follower`] | fetches from leader brokers |
+//! | [`consumer`] | Fetch and ListOffsets: sessions, long poll, memory, read-ahead |
+//! | `table`, `replicas` | the local partitions; the replication streams' view of them |
+//! | `context` | what partitions share: settings, clock, broker epoch, leader lease |
+//! | [`message`], `replica_lane` | the messages between brokers, and their peer-port endpoint |
+//! | `producer_admission`, `unpackers` | limits on producer state and on decompression |
+//! | [`traffic`], [`named_topic`], [`error`] | per-topic counters; topics by name or id; errors |
 //!
-//! In: appends, fetches, metadata, commits of the store. Out: records, acknowledgements, ISR proposals. Never: who
-//! leads; that is in the metadata log.
+//! # Where to start
+//!
+//! | to | open |
+//! |---|---|
+//! | bound a consumer's read by offset | `upper_bound` in [`partition/consumer_read.rs`](consumer_read) |
+//! | bound a consumer's fetch by bytes or time | [`consumer/fetch.rs`](consumer::fetch) |
+//! | change what ListOffsets returns | `partition/offset_lookup.rs` |
+//! | change when an append is accepted | [`partition/leader_ops.rs`](partition::leader_ops) |
+//! | change the rules for the ISR or the high watermark | [`leader/state.rs`](leader::state) |
+//! | react to a metadata change | `replica_manager/reconcile.rs` |
+//! | add periodic work | `replica_manager/maintenance.rs` |
 
 pub mod consumer;
 mod context;

@@ -1,6 +1,6 @@
-//! Fetches of consumers: they wait for records, and for the memory to hold them ([`answer_budget`](crate::replica::consumer::answer_budget)).
+//! Fetches of consumers: they wait for records, and for the memory to hold them ([`answer_budget`](super::answer_budget)).
 //!
-//! Each round reads the partitions that may have something to say ([`fetch_session`](crate::replica::consumer::fetch_session)). If that is not enough,
+//! Each round reads the partitions that may have something to say ([`fetch_session`](super::fetch_session)). If that is not enough,
 //! what was read is let go of, and the next round comes with the first news of a partition, or when the time is up.
 //!
 //! A fetch waits for `fetch.min.bytes` only if it has read all its partitions to the end. When a
@@ -13,12 +13,13 @@ use super::read_ahead::Served;
 use crate::memory::Held;
 use crate::replica::context::ReplicaContext;
 use crate::replica::error::ReplicaError;
-use crate::replica::partition::consumer_read::ConsumerRead;
+use crate::replica::partition::consumer_read::{ConsumerRead, DiskRead, ReadOutcome};
 use crate::replica::table::PartitionTable;
 use crate::replica::traffic::TopicTraffic;
 use crate::storage::ReadLimit;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -50,7 +51,7 @@ impl PartitionRead {
     fn has_backlog(&self) -> bool {
         let Ok(read) = &self.read else { return false };
         let last = read.batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok());
-        last.map_or(self.asked.fetch.offset, |header| header.last_offset() + 1) < read.high_watermark
+        last.map_or(self.asked.fetch.offset, |header| header.last_offset() + 1) < read.upper_bound()
     }
 }
 
@@ -87,7 +88,7 @@ impl ConsumerFetches {
             let mut is_over = asked.is_none();
             let asked = asked.unwrap_or_default();
             let count = asked.len();
-            let reads = match self.read_all(asked, fetch.incremental, room, false) {
+            let reads = match self.read_all(asked, fetch.incremental, room, |_| Break(())) {
                 Ok(reads) => reads,
                 Err(asked) => self.read_from_disk(asked, fetch.incremental, room).await,
             };
@@ -153,18 +154,20 @@ impl ConsumerFetches {
 
     async fn read_from_disk(self: &Arc<Self>, asked: Vec<Asked>, incremental: bool, room: usize) -> Vec<PartitionRead> {
         let (this, of) = (Arc::clone(self), asked.clone());
-        let read = tokio::task::spawn_blocking(move || this.read_all(of, incremental, room, true)).await;
+        let pass = move || this.read_all(of, incremental, room, |disk| Continue(disk.run()));
+        let read = tokio::task::spawn_blocking(pass).await;
         let gone = |asked| PartitionRead { asked, id: None, read: Err(ReplicaError::NotLeaderOrFollower) };
         read.ok().and_then(Result::ok).unwrap_or_else(|| asked.into_iter().map(gone).collect())
     }
 
-    /// One pass over partitions, up to `room` bytes; gives them back if something must come from disk and `may_block` is false.
+    /// One pass over the partitions, up to `room` bytes. `on_miss` either completes a read that
+    /// needs the disk, or abandons the pass, which returns the partitions as the error.
     fn read_all(
         &self,
         asked: Vec<Asked>,
         incremental: bool,
         room: usize,
-        may_block: bool,
+        on_miss: impl Fn(DiskRead<'_>) -> ControlFlow<(), Result<ConsumerRead, ReplicaError>>,
     ) -> Result<Vec<PartitionRead>, Vec<Asked>> {
         let (table, image) = (self.table.load(), self.table.image.load());
         let (mut left, mut nothing_yet) = (room, true);
@@ -175,13 +178,17 @@ impl ConsumerFetches {
             let read = match id.as_ref().map(|id| table.get(id)) {
                 Err(unknown) => Err(unknown.clone()),
                 Ok(None) => Err(ReplicaError::NotLeaderOrFollower),
-                Ok(Some(partition)) => match partition.consumer_read(fetch, limit, may_block).transpose() {
-                    Some(read) => read,
-                    None => return Err(asked),
+                Ok(Some(partition)) => match partition.try_consumer_read(fetch, limit) {
+                    Ok(ReadOutcome::Ready(read)) => Ok(read),
+                    Ok(ReadOutcome::NeedsDisk(disk)) => match on_miss(disk) {
+                        Continue(read) => read,
+                        Break(()) => return Err(asked),
+                    },
+                    Err(error) => Err(error),
                 },
             };
             if let Ok(read) = &read {
-                let is_cut = read.size == 0 && fetch.offset < read.high_watermark && left < fetch.max_bytes;
+                let is_cut = read.size == 0 && fetch.offset < read.upper_bound() && left < fetch.max_bytes;
                 if incremental && is_cut && !nothing_yet {
                     break; // the answer is full: the others come first in the next
                 }

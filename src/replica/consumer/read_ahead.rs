@@ -1,7 +1,7 @@
 //! Reads for consumers who catch up, begun before they ask: the disk works while an answer is sent, taken apart, and followed by the next fetch.
 //!
 //! Whoever was given records from the disk will want those behind them. So as much as one fetch takes of that partition is read, and kept here: not in the tail cache, whose
-//! readers lose nothing, but in room that the [answers' budget](crate::replica::consumer::answer_budget) can spare. Where it has none, nothing is read ahead.
+//! readers lose nothing, but in room that the [answers' budget](super::answer_budget) can spare. Where it has none, nothing is read ahead.
 //!
 //! | a read ahead | becomes | when |
 //! |---|---|---|
@@ -112,14 +112,42 @@ impl ReadAhead {
         limit: ReadLimit,
         may_block: bool,
     ) -> Result<Option<LogRead>, StorageError> {
-        let ahead = self.reads.lock().get(&place).cloned();
-        // Another fetch may have seen a higher one than this, which was overtaken.
-        let ahead = ahead.filter(|ahead| ahead.high_watermark <= high_watermark);
-        let read = ahead.as_ref().and_then(|ahead| if may_block { Some(ahead.done(log)) } else { ahead.read.get() });
-        match read.filter(|read| !read.batches.is_empty()) {
-            Some(read) => read.part(place.offset, limit).map(Some),
-            None => may_block.then(|| log.read(place.offset, high_watermark, limit)).transpose(),
+        if may_block {
+            self.read_blocking(place, log, high_watermark, limit).map(Some)
+        } else {
+            self.try_read(place, high_watermark, limit)
         }
+    }
+
+    /// The records of a completed read-ahead at `place`, if there is one.
+    pub(crate) fn try_read(
+        &self,
+        place: Place,
+        upper_bound: i64,
+        limit: ReadLimit,
+    ) -> Result<Option<LogRead>, StorageError> {
+        let ahead = self.find(place, upper_bound);
+        let read = ahead.as_ref().and_then(|ahead| ahead.read.get());
+        read.filter(|read| !read.batches.is_empty()).map(|read| read.part(place.offset, limit)).transpose()
+    }
+
+    /// Completes the read-ahead at `place`, or reads the log if that yields nothing. **Blocks.**
+    pub(crate) fn read_blocking(
+        &self,
+        place: Place,
+        log: &PartitionLog,
+        upper_bound: i64,
+        limit: ReadLimit,
+    ) -> Result<LogRead, StorageError> {
+        match self.find(place, upper_bound).as_ref().map(|ahead| ahead.done(log)) {
+            Some(read) if !read.batches.is_empty() => read.part(place.offset, limit),
+            _ => log.read(place.offset, upper_bound, limit),
+        }
+    }
+
+    /// Skips a read-ahead that another fetch planned with a higher bound.
+    fn find(&self, place: Place, upper_bound: i64) -> Option<Arc<Ahead>> {
+        self.reads.lock().get(&place).filter(|ahead| ahead.high_watermark <= upper_bound).cloned()
     }
 
     /// An answer is given: forgets what it has taken, and begins to read what follows, as far as that is on the disk too. Must be called inside a tokio runtime.

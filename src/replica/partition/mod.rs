@@ -1,41 +1,54 @@
-//! One replica of one partition on this broker.
+//! One replica of one partition on this broker. This file holds its role and its locks.
+//!
+//! | file | job |
+//! |---|---|
+//! | [`leader_ops`] | appends, deletions and follower fetches on a leader |
+//! | `follower_ops` | appends and truncations on a follower |
+//! | [`consumer_read`] | a consumer's read, and its upper bound |
+//! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
+//! | [`purgatory`] | produces that wait for the high watermark |
+//! | `refused`, `unknown_producers` | keep a producer's batches in order across errors and failovers |
 //!
 //! # Roles
 //!
 //! | role | becomes | when |
 //! |---|---|---|
 //! | `Offline` | `Leader`, `Follower` | a registration says so, the store is open, and (to lead) the leader epoch is newer than any that was resigned |
-//! | `Leader` | `Follower` | a registration with a newer leader epoch names another |
-//! | `Leader` | `Leader` | a registration with a newer leader epoch names this broker again: a new term with no memory of what followers said |
-//! | `Follower` | `Leader`, `Follower` | a registration with a newer leader epoch |
-//! | any | `Offline` | the store failed or was closed: the term is **resigned**; or the log is damaged and was given up |
+//! | `Leader` | `Follower` | a registration with a newer leader epoch names another broker |
+//! | `Leader` | `Leader` | a newer leader epoch names this broker again; it forgets its followers' positions |
+//! | `Follower` | `Leader`, `Follower` | a registration has a newer leader epoch |
+//! | any | `Offline` | the store failed or closed, or the log was marked failed; a leader **resigns** its epoch |
 //!
-//! Only [`Partition::apply`], [`Partition::store_failed`] and [`Partition::give_up`] change the role. A registration is applied only if its
+//! Only [`Partition::apply`], [`Partition::store_failed`], [`Partition::store_reopened`] and
+//! [`Partition::give_up`] change the role. An online replica applies a registration only if its
 //! (leader epoch, partition epoch) is newer.
 //!
-//! # What protects what
+//! # Locks
 //!
-//! * `role` (read-write lock): role, terms, the log in use. Whoever appends or truncates holds it for reading over the
-//!   call into the log, so that a batch can only enter the log under the epoch that was checked. (An append that slipped
-//!   past a change of roles could put another record at an (epoch, offset) that other replicas already hold, which no
-//!   epoch comparison can see.) Appends only queue. A truncation or a new log start may read a
-//!   few MiB under this lock; the commit thread takes it only when the store has failed.
-//! * `replication` (mutex): the high watermark and what the leader knows about its followers. Held for arithmetic only,
-//!   never over a call into the log.
-//! * the purgatory and the list of readers have locks of their own, taken last and held for map operations.
+//! * `role` (read-write lock) guards the role, the epochs and the log in use. Appends and
+//!   truncations hold it for reading across the call into the log, so a batch enters the log only
+//!   under the epoch that was checked. Otherwise an append could race a role change and write a
+//!   different record at an (epoch, offset) that other replicas hold, which no epoch comparison
+//!   detects. Appends only queue. A truncation or a new log start may read a few MiB under this
+//!   lock; the commit thread takes it only when the store has failed.
+//! * `replication` (mutex) guards the high watermark and the leader's follower state. It is held
+//!   for arithmetic only, never across a call into the log.
+//! * The purgatory and the reader list have their own locks, taken last, for map operations.
 //!
-//! Order: `role` → the log's own lock; `role` → `replication` → purgatory. Reads of records hold none of them: a leader
-//! looks at its role again **after** a read for a follower ([`FollowerRead::confirm`]), because what it read may already
-//! belong to another leader's log. Events go out with no lock held.
+//! Order: `role` → the log's own lock; `role` → `replication` → purgatory. Record reads hold none
+//! of them, so a leader checks its role again **after** a read
+//! ([`leader_ops::FollowerRead::confirm`]): the records may already belong to another leader's log.
+//! Events are sent with no lock held.
 //!
 //! # Invariants
 //!
-//! * The high watermark is below or at every synced end that [`LeaderState`] counts; see there.
-//! * In one leader epoch, and one open of the store, a leader's log only grows. A term that was resigned is never taken
-//!   up again, also not by another open of the same store (architecture, invariant 5).
-//! * A waiter of an append is completed by the high watermark, by a committed ISR below min.insync.replicas (whichever of the two
-//!   changed), or by the end of the leadership: never left behind. The ISR and min.insync.replicas change only under `role` for
-//!   writing, so an append that looked at them before has its waiter in the purgatory by then.
+//! * The high watermark is at or below every synced end that [`LeaderState`] counts.
+//! * Within one leader epoch and one open of the store, a leader's log only grows. A resigned epoch
+//!   is never led again, even after the store is reopened (architecture, invariant 5).
+//! * Every waiting append is completed: by the high watermark, by a committed ISR below
+//!   `min.insync.replicas` (whichever of the two changed), or by the end of the leadership. Both
+//!   values change only under the `role` write lock, so an append that checked them earlier is in
+//!   the purgatory by then.
 
 pub mod consumer_read;
 mod follower_ops;
