@@ -16,7 +16,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::partition::consumer_read::{ConsumerRead, DiskRead, ReadOutcome};
 use crate::replica::table::PartitionTable;
 use crate::replica::traffic::TopicTraffic;
-use crate::storage::ReadLimit;
+use crate::storage::{self, ReadLimit};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -155,9 +155,9 @@ impl ConsumerFetches {
     async fn read_from_disk(self: &Arc<Self>, asked: Vec<Asked>, incremental: bool, room: usize) -> Vec<PartitionRead> {
         let (this, of) = (Arc::clone(self), asked.clone());
         let pass = move || this.read_all(of, incremental, room, |disk| Continue(disk.run()));
-        let read = tokio::task::spawn_blocking(pass).await;
+        let read = storage::blocking(pass).await;
         let gone = |asked| PartitionRead { asked, id: None, read: Err(ReplicaError::NotLeaderOrFollower) };
-        read.ok().and_then(Result::ok).unwrap_or_else(|| asked.into_iter().map(gone).collect())
+        read.and_then(Result::ok).unwrap_or_else(|| asked.into_iter().map(gone).collect())
     }
 
     /// One pass over the partitions, up to `room` bytes. `on_miss` either completes a read that
