@@ -13,6 +13,8 @@
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
 //!
+//! To add a stored format, a message between nodes or a feature, start at [`record::FeatureLevel`].
+//!
 //! The crate depends on neither RocksDB nor Kafka's wire protocol, so its simulations build without
 //! a C++ compiler.
 #![warn(missing_docs)]

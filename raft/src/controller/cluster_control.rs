@@ -57,8 +57,8 @@ use crate::image::config_def::CORDONED_LOG_DIRS;
 use crate::image::{BrokerRegistration, MetadataImage};
 use crate::planted::planted;
 use crate::record::{
-    Cause, ConfigResource, Conviction, Directory, DirectoryState, DiskReport, Finding, METADATA_VERSION_FEATURE,
-    MetadataRecord, Observation, PartitionRegistration, RegisterBroker,
+    Cause, ConfigResource, Conviction, Directory, DirectoryState, DiskReport, Finding, MetadataRecord, Observation,
+    PartitionRegistration, RegisterBroker,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -744,17 +744,7 @@ fn check_registration(image: &MetadataImage, request: &RegisterBrokerRequest) ->
         return invalid("too many features");
     }
     check_directories(image, request.id, &request.directories)?;
-    let level = image.features.level(METADATA_VERSION_FEATURE);
-    match request.features.get(METADATA_VERSION_FEATURE) {
-        Some(range) if (range.min..=range.max).contains(&level) => Ok(()),
-        Some(range) => Err(ControllerError::UnsupportedVersion(format!(
-            "the cluster runs metadata.version {level}, the broker supports {} to {}",
-            range.min, range.max
-        ))),
-        None => {
-            Err(ControllerError::UnsupportedVersion("the broker does not say which metadata.version it has".into()))
-        }
-    }
+    image.features.check_node("the broker", &request.features).map_err(ControllerError::UnsupportedVersion)
 }
 
 fn check_directories(image: &MetadataImage, id: NodeId, directories: &[Directory]) -> Result<(), ControllerError> {

@@ -36,6 +36,7 @@
 //! - A registration takes, in the same entry, every leadership from the broker's earlier life and every ISR or ELR
 //!   place from replicas whose directory is gone or lost data ([`cluster_control`]).
 //! - Partition changes are made by [`partition_change_builder`] only, which keeps ISR, ELR and epochs sound.
+//! - A feature level is finalized only if every broker and voter supports it (`feature_control`).
 
 mod assignment;
 mod cluster_control;
@@ -60,6 +61,7 @@ mod topic_control;
 pub use config::ControllerConfig;
 pub use election::{Candidates, Election, Suitability, Winner};
 pub use error::ControllerError;
+pub use feature_control::{UpgradeBlockers, VoterFeatures};
 pub use partition_change_builder::{BuiltChange, PartitionChangeBuilder};
 pub use placement::{Fitness, Placement, PlacementBroker};
 pub use producer_id_control::PRODUCER_ID_BLOCK;
@@ -68,9 +70,7 @@ pub use request::*;
 use crate::delta::MetadataDelta;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::MetadataImage;
-use crate::record::{
-    Cause, ConfigResource, METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion, Observation, Provenance,
-};
+use crate::record::{Cause, ConfigResource, MetadataRecord, Observation, Provenance};
 use cluster_control::ClusterControl;
 use config_control::ConfigControl;
 use feature_control::FeatureControl;
@@ -279,12 +279,26 @@ impl Controller {
     }
 
     /// Decides one request on top of the batch's earlier ones. A refusal adds no records.
+    ///
+    /// No voter is polled here, so a cluster forms at `metadata.version` 1, and any voter in the
+    /// image blocks finalization. [`crate::quorum::MetadataQuorum`] polls them.
     pub fn handle(&mut self, batch: &mut Batch, request: &ControllerRequest, now: Duration) -> Answer {
+        self.handle_polled(batch, request, &VoterFeatures::default(), now)
+    }
+
+    /// [`Self::handle`], with the features that the voters reported for this request.
+    pub(crate) fn handle_polled(
+        &mut self,
+        batch: &mut Batch,
+        request: &ControllerRequest,
+        voters: &VoterFeatures,
+        now: Duration,
+    ) -> Answer {
         if self.active_term.is_none() {
             return Err(ControllerError::NotController);
         }
         match request {
-            ControllerRequest::Form(request) => form(batch, request, &self.config.first_configs),
+            ControllerRequest::Form(request) => form(batch, request, voters, &self.config.first_configs),
             ControllerRequest::RegisterBroker(request) => self.cluster.register(batch, request, now),
             ControllerRequest::BrokerHeartbeat(request) => self.cluster.heartbeat(batch, request, now),
             ControllerRequest::UpdateDirectories(request) => self.cluster.update_directories(batch, request),
@@ -307,7 +321,7 @@ impl Controller {
             ControllerRequest::AlterConfigs(request) => {
                 Ok(ConfigControl { cluster: &self.cluster }.replace(batch, request))
             }
-            ControllerRequest::UpdateFeatures(request) => FeatureControl::update(batch, request),
+            ControllerRequest::UpdateFeatures(request) => FeatureControl::new(voters).update(batch, request),
             ControllerRequest::DescribeQuorum => Ok(self.cluster.describe_brokers(batch.image(), now)),
             ControllerRequest::AllocateProducerIds { broker, epoch } => {
                 ProducerIdControl::allocate(batch, *broker, *epoch)
@@ -339,7 +353,12 @@ impl Controller {
     }
 }
 
-fn form(batch: &mut Batch, request: &FormRequest, first_configs: &BTreeMap<String, String>) -> Answer {
+fn form(
+    batch: &mut Batch,
+    request: &FormRequest,
+    voters: &VoterFeatures,
+    first_configs: &BTreeMap<String, String>,
+) -> Answer {
     if let Some(ours) = batch.image().cluster.cluster_id() {
         return if ours == request.cluster_id {
             Ok(ControllerResponse::Done)
@@ -349,11 +368,8 @@ fn form(batch: &mut Batch, request: &FormRequest, first_configs: &BTreeMap<Strin
         };
     }
     let formation = crate::record::Formation { cluster_id: request.cluster_id, voters: request.voters.clone() };
-    let level = MetadataVersion::LATEST.level();
-    let mut records = vec![
-        MetadataRecord::Formation(formation),
-        MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.into(), level },
-    ];
+    let mut records = vec![MetadataRecord::Formation(formation)];
+    records.extend(FeatureControl::new(voters).initial_levels(batch.image()));
     records.extend(first_configs.iter().map(|(name, value)| MetadataRecord::Config {
         resource: ConfigResource::cluster(),
         name: name.clone(),

@@ -14,9 +14,10 @@ use crate::ids::{
 };
 use crate::image::config_def::{DURABILITY, DURABILITY_OS, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE};
 use crate::image::events::{Happening, PartitionChangeKind};
+use crate::image::supported_features;
 use crate::record::{
     Address, ConfigResource, Conviction, Directory, DirectoryState, FeatureRange, LeaderRecoveryState, Listener,
-    PartitionChange, PartitionRegistration, ReplicaList, SecurityProtocol,
+    METADATA_VERSION_FEATURE, PartitionChange, PartitionRegistration, ReplicaList, SecurityProtocol,
 };
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -105,7 +106,7 @@ impl Cluster {
             peer_address: Address { host: "localhost".into(), port: 9192 },
             gossip_address: None,
             rack: None,
-            features: BTreeMap::from([(METADATA_VERSION_FEATURE.to_owned(), FeatureRange { min: 1, max: 1 })]),
+            features: supported_features(),
             directories: directories.iter().map(|(id, state)| Directory { id: *id, state: *state }).collect(),
             in_doubt: Vec::new(),
             is_controller: true,

@@ -1,13 +1,31 @@
 //! Finalised features.
 
-use crate::record::{FeatureRange, METADATA_VERSION_FEATURE, MetadataVersion};
+use crate::record::{FeatureLevel, FeatureRange, METADATA_VERSION_FEATURE, MetadataVersion};
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 
 /// The features that this build has, with the levels it can work at: what a broker registers and ApiVersions says.
 pub fn supported_features() -> BTreeMap<String, FeatureRange> {
-    let metadata = FeatureRange { min: MetadataVersion::MINIMUM.level(), max: MetadataVersion::LATEST.level() };
-    BTreeMap::from([(METADATA_VERSION_FEATURE.to_owned(), metadata)])
+    let supported = |latest: FeatureLevel| {
+        // Every other feature can be off.
+        let min = if latest.name == METADATA_VERSION_FEATURE { MetadataVersion::MINIMUM.level() } else { 0 };
+        (latest.name.to_owned(), FeatureRange { min, max: latest.level })
+    };
+    FeatureLevel::latest().map(supported).collect()
+}
+
+/// The levels that one node supports, by feature name.
+pub(crate) type SupportedFeatures = BTreeMap<String, FeatureRange>;
+
+/// Whether a node with the `supported` features can run with `name` at `level`.
+pub(crate) fn supports(supported: &SupportedFeatures, name: &str, level: i16) -> bool {
+    supported.get(name).map_or(level == 0, |range| (range.min..=range.max).contains(&level))
+}
+
+/// What the first release supports. Its voters cannot report that themselves.
+pub(crate) fn first_release_features() -> SupportedFeatures {
+    let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_1;
+    BTreeMap::from([(name.to_owned(), FeatureRange { min: level, max: level })])
 }
 
 /// The feature levels in force (KIP-584).
@@ -17,6 +35,26 @@ pub struct FeaturesImage {
 }
 
 impl FeaturesImage {
+    /// Whether the cluster has finalized `feature` or a higher level, so that this node may write
+    /// and send its formats. Once true, it is true in every later image. While a restarted node
+    /// replays the log, it can be false although data in those formats exists.
+    pub fn is_finalized(&self, feature: FeatureLevel) -> bool {
+        self.level(feature.name) >= feature.level
+    }
+    /// The latest levels of this build that the cluster has not finalized.
+    pub fn pending(&self) -> impl Iterator<Item = FeatureLevel> {
+        FeatureLevel::latest().filter(|feature| !self.is_finalized(*feature))
+    }
+    /// Checks that a node supports every finalized level. `node` names it in the error.
+    pub(crate) fn check_node(&self, node: &str, supported: &SupportedFeatures) -> Result<(), String> {
+        let Some((name, level)) = self.iter().find(|(name, level)| !supports(supported, name, *level)) else {
+            return Ok(());
+        };
+        Err(match supported.get(name) {
+            Some(range) => format!("the cluster runs {name} {level}, {node} supports {} to {}", range.min, range.max),
+            None => format!("the cluster runs {name} {level}, {node} does not support that feature"),
+        })
+    }
     /// The finalised level of a feature; 0 if it is not in force.
     pub fn level(&self, name: &str) -> i16 {
         self.levels.get(name).copied().unwrap_or(0)
@@ -25,7 +63,7 @@ impl FeaturesImage {
     pub fn iter(&self) -> impl Iterator<Item = (&str, i16)> {
         self.levels.iter().map(|(name, level)| (name.as_str(), *level))
     }
-    /// The level records are written at. Before the first formation it is the minimum.
+    /// The encoding of new records. Before the first formation it is the minimum.
     pub fn metadata_version(&self) -> MetadataVersion {
         // The delta refuses a level this build does not know.
         MetadataVersion::from_level(self.level(METADATA_VERSION_FEATURE)).unwrap_or(MetadataVersion::MINIMUM)

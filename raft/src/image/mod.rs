@@ -23,6 +23,7 @@ pub use cluster::{BrokerRegistration, ClusterImage};
 pub use configs::ConfigsImage;
 pub use events::EventsImage;
 pub use features::{FeaturesImage, supported_features};
+pub(crate) use features::{SupportedFeatures, first_release_features, supports};
 pub use security::{AclsImage, ClientQuotasImage, ScramImage};
 pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};
 pub use topics::{TopicImage, TopicsImage};

@@ -15,15 +15,20 @@ use super::events::Event;
 use super::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::ids::{MetadataOffset, TopicId, TopicName};
 use crate::record::{
-    AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, MetadataRecord, PartitionRegistration,
-    QuotaEntity, RecordError, RegisterBroker, UserScramCredential, decode_records, encode_records,
+    AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, FeatureLevel, METADATA_VERSION_FEATURE,
+    MetadataRecord, PartitionRegistration, QuotaEntity, RecordError, RegisterBroker, UserScramCredential,
+    decode_records, encode_records,
 };
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 const MAGIC: &[u8; 4] = b"RKSN";
-const VERSION: u8 = 1;
+/// Written until `metadata.version` 2 is finalized.
+const FIRST_VERSION: u8 = 1;
+/// Has the same layout. The first release does not check the `metadata.version` in a snapshot, so
+/// only this byte stops it once the finalizing record has been purged from the log.
+const VERSION: u8 = 2;
 /// A chunk is written once it has this many bytes; the last item may go beyond.
 const CHUNK_BYTES: usize = 256 << 10;
 /// No chunk is longer: [`CHUNK_BYTES`] and the largest item a log entry can bring.
@@ -73,7 +78,8 @@ pub enum SnapshotError {
 pub fn write_snapshot(image: &MetadataImage, to: impl Write) -> Result<(), SnapshotError> {
     let mut out = ChunkWriter { to, chunk: Encoder::new(), items: 0 };
     out.to.write_all(MAGIC)?;
-    out.to.write_all(&[VERSION])?;
+    let version = if image.features.is_finalized(FeatureLevel::METADATA_2) { VERSION } else { FIRST_VERSION };
+    out.to.write_all(&[version])?;
     out.item(tag::OFFSET, |e| e.i64(image.offset.0))?;
     if let Some(formation) = image.cluster.formation() {
         let record = MetadataRecord::Formation(formation.clone());
@@ -156,7 +162,7 @@ pub fn read_snapshot(mut from: impl Read) -> Result<MetadataImage, SnapshotError
     if header[..4] != MAGIC[..] {
         return Err(SnapshotError::BadMagic);
     }
-    if header[4] != VERSION {
+    if !(FIRST_VERSION..=VERSION).contains(&header[4]) {
         return Err(SnapshotError::UnknownVersion(header[4]));
     }
     let mut builder = Builder::default();
@@ -267,7 +273,12 @@ impl Builder {
             tag::CONFIG => self.config(input)?,
             tag::FEATURE => {
                 let name = input.string()?;
-                self.image.features.levels.insert_mut(name, input.i16()?);
+                let level = input.i16()?;
+                if name == METADATA_VERSION_FEATURE && !FeatureLevel::exists(&name, level) {
+                    let value = level.cast_unsigned().into();
+                    return Err(RecordError::UnknownValue { what: METADATA_VERSION_FEATURE, value }.into());
+                }
+                self.image.features.levels.insert_mut(name, level);
             }
             tag::PRODUCER_IDS => self.image.next_producer_id = input.i64()?,
             tag::QUOTA => {

@@ -6,6 +6,7 @@
 
 use super::types::{Decision, LogEntry, LogIndexId, MembershipConfig, QuorumNode, StoredMembershipConfig, VoteValue};
 use crate::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
+use crate::record::FeatureRange;
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::vote::{RaftLeaderId, leader_id_std};
@@ -152,6 +153,17 @@ impl Encode for u64 {
     }
     fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         reader.u64("number")
+    }
+}
+
+impl Encode for FeatureRange {
+    fn encode(&self, out: &mut BytesMut) {
+        out.put_i16(self.min);
+        out.put_i16(self.max);
+    }
+    fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut level = || reader.array("feature level").map(i16::from_be_bytes);
+        Ok(Self { min: level()?, max: level()? })
     }
 }
 

@@ -22,6 +22,8 @@
 //! records is answered only while the leader's lease holds, so that a deposed controller does not tell a broker it is well.
 
 use super::error::QuorumError;
+use super::feature_poll::FeaturePoll;
+use super::joint_consensus::Changing;
 use super::network::Peers;
 use super::raft_handle::Raft;
 use super::status::Leadership;
@@ -52,10 +54,40 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 type Outcome = Result<ControllerResponse, QuorumError>;
 
+/// A request, with the poll of the voters that it needs.
+pub(crate) struct QueuedRequest {
+    request: ControllerRequest,
+    poll: FeaturePoll,
+}
+
+impl QueuedRequest {
+    /// Polls the voters if `request` sets feature levels; otherwise returns without waiting.
+    pub(super) async fn prepare<Rt: AsyncRuntime>(
+        request: ControllerRequest,
+        peers: &Peers,
+        raft: &Raft<Rt>,
+        changing: &Changing,
+    ) -> Box<Self> {
+        let poll = match &request {
+            ControllerRequest::UpdateFeatures(update) if update.validate_only => {
+                FeaturePoll::take(peers, raft, None).await
+            }
+            // The controller task submits this itself, so it must not wait for a lock that a queued
+            // request may hold. `add_voter` promotes no learner before the cluster is formed.
+            ControllerRequest::Form(_) => FeaturePoll::take(peers, raft, None).await,
+            ControllerRequest::UpdateFeatures(_) => {
+                FeaturePoll::take(peers, raft, Some(changing.clone().lock_owned().await)).await
+            }
+            _ => FeaturePoll::default(),
+        };
+        Box::new(Self { request, poll })
+    }
+}
+
 /// What waits for the task.
 pub(crate) enum Submission {
     /// A request and where its answer goes.
-    Request(Box<ControllerRequest>, oneshot::Sender<Outcome>),
+    Request(Box<QueuedRequest>, oneshot::Sender<Outcome>),
     /// The connection a broker sends its heartbeats on has closed.
     HeartbeatConnectionClosed(NodeId, BrokerEpoch),
     /// Soft evidence for the event log.
@@ -65,6 +97,7 @@ pub(crate) enum Submission {
 pub(crate) struct ControllerTask<Rt: AsyncRuntime> {
     pub(crate) raft: Raft<Rt>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) changing: Changing,
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) queue: mpsc::Receiver<Submission>,
@@ -122,7 +155,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     }
 
     /// Takes in what is only evidence, and gives a request back.
-    fn sift(&mut self, submission: Submission) -> Option<(Box<ControllerRequest>, oneshot::Sender<Outcome>)> {
+    fn sift(&mut self, submission: Submission) -> Option<(Box<QueuedRequest>, oneshot::Sender<Outcome>)> {
         match submission {
             Submission::Request(request, answer) => return Some((request, answer)),
             Submission::HeartbeatConnectionClosed(id, epoch) => self.controller.heartbeat_connection_closed(id, epoch),
@@ -228,7 +261,8 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     /// A request of the task itself; what waits in the queue goes along.
     async fn own_request(&mut self, request: ControllerRequest) -> Result<(), Lost> {
         let (answer, result) = oneshot::channel();
-        self.batch(Some(Submission::Request(Box::new(request), answer))).await?;
+        let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.changing).await;
+        self.batch(Some(Submission::Request(request, answer))).await?;
         match result.await {
             // Without the lease it is asked again with the next tick.
             Ok(Ok(_) | Err(QuorumError::NotController(_))) => Ok(()),
@@ -251,10 +285,14 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         let author = Author { controller: self.peers.me.node_id, term, unix_ms: (self.wall_clock)() };
         let mut batch = Batch::new(author, self.image.borrow().clone());
         let mut answers = Vec::new();
+        // Released when this function returns, after the write.
+        let mut voter_change_locks = Vec::new();
         while let Some(submission) = next.take() {
-            if let Some((request, answer)) = self.sift(submission) {
+            if let Some((queued, answer)) = self.sift(submission) {
+                let QueuedRequest { request, poll } = *queued;
                 // A refusal, too, may rest on earlier records of this batch: it waits like the rest.
-                let outcome = self.controller.handle(&mut batch, &request, now);
+                let outcome = self.controller.handle_polled(&mut batch, &request, &poll.voters, now);
+                voter_change_locks.extend(poll.voter_changes);
                 answers.push((answer, outcome.map_err(QuorumError::Refused)));
             }
             if answers.len() < BATCH_REQUESTS && !batch.is_full() {

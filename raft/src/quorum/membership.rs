@@ -7,11 +7,16 @@ use crate::record::{MetadataRecord, Voter};
 
 /// What a membership says to those who read records. Between two sets both vote.
 pub(super) fn record(membership: &MembershipConfig) -> MetadataRecord {
+    MetadataRecord::Voters(voters(membership))
+}
+
+/// The voters with their addresses.
+pub(super) fn voters(membership: &MembershipConfig) -> Vec<Voter> {
     let voter = |id| {
         let address = membership.get_node(&id).map(|node| node.address.clone());
         Voter { id, address: address.unwrap_or_default() }
     };
-    MetadataRecord::Voters(membership.voter_ids().map(voter).collect())
+    membership.voter_ids().map(voter).collect()
 }
 
 /// Whether this directory votes, by this image.

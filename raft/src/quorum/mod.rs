@@ -15,6 +15,7 @@
 //! | `lease`, `election_backoff` | heartbeats, the leader's lease, delays between elections |
 //! | `formation`, `formation_task` | forms a new cluster exactly once |
 //! | `voters`, `joint_consensus`, `membership` | adds and removes voters; publishes the voter set |
+//! | `feature_poll` | collects the feature levels that the voters support |
 //! | `standby`, `publication` | observes the log while a controller node has no vote or no leader |
 //! | `log_store`, `storage_thread`, `disk_failure` | openraft's log, on one blocking thread |
 //! | `network`, `service`, `wire`, `codec` | client, server and encoding of peer messages |
@@ -57,6 +58,7 @@ mod description;
 mod disk_failure;
 mod election_backoff;
 mod error;
+mod feature_poll;
 mod formation;
 mod formation_task;
 mod joint_consensus;

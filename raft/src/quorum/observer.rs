@@ -9,6 +9,7 @@
 //! ([`MetadataObserver::ask_another`]). An entry that cannot be applied
 //! stops the observer for good.
 
+use super::feature_poll::poll_voters;
 use super::formation::{Report, Standing};
 use super::network::{CallError, Peers, RpcTimeouts, ask_one};
 use super::snapshot_store::{SnapshotStore, VerifiedSnapshot};
@@ -17,6 +18,7 @@ use super::storage_thread::StorageExecution;
 use super::transport::QuorumTransport;
 use super::types::{LogIndexId, QuorumNode, TokioRuntime};
 use super::wire::{Refused, Reply, Request};
+use crate::controller::VoterFeatures;
 use crate::delta::{MetadataLoader, MetadataPublisher};
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::{MetadataImage, read_snapshot};
@@ -175,6 +177,11 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
     /// Asks the node at this address who it is and what it keeps.
     pub async fn identify(&self, node_id: NodeId, node: &QuorumNode) -> Option<Report> {
         ask_one::<Rt>(&self.peers, node_id, node).await.map(|(report, _)| report)
+    }
+
+    /// Polls the voters for the feature levels that they support; takes at most a second.
+    pub async fn voter_features(&self) -> VoterFeatures {
+        poll_voters::<Rt>(&self.peers, self.image().cluster.voters()).await
     }
 
     /// The log is known to go on where the voter that is asked has nothing more to tell: the next request goes to another one.

@@ -18,7 +18,7 @@
 //! begins only after the one before has ended to its last task, so there are never two that answer for one identity.
 
 use super::config::QuorumConfig;
-use super::controller_task::{QUEUE, Submission};
+use super::controller_task::{QUEUE, QueuedRequest, Submission};
 use super::description;
 use super::error::QuorumError;
 use super::formation_task::FormationStatus;
@@ -348,7 +348,9 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             return Err(QuorumError::NotController(leadership.leader));
         }
         let (answer, result) = oneshot::channel();
-        match self.run().submissions.try_send(Submission::Request(Box::new(request), answer)) {
+        let run = self.run();
+        let request = QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.changing).await;
+        match run.submissions.try_send(Submission::Request(request, answer)) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => {
                 let busy = ControllerError::NotReady("the controller's queue is full".into());

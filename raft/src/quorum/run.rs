@@ -148,6 +148,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         let controller_task = ControllerTask::<Rt> {
             raft: raft.clone(),
             peers: peers.clone(),
+            changing: changing.clone(),
             image: image.clone(),
             leadership: leadership.subscribe(),
             queue,

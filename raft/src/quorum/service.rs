@@ -15,7 +15,7 @@ use super::state_machine::Snapshots;
 use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue};
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId};
-use crate::image::MetadataImage;
+use crate::image::{MetadataImage, supported_features};
 use crate::planted::planted;
 use crate::record::encode_records;
 use bytes::Bytes;
@@ -118,6 +118,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                 let voters = voters.map(|v| (v.id, QuorumNode { address: v.address.clone() })).collect();
                 Ok(Reply::Report(self.formation.status.borrow().report.clone(), voters))
             }
+            Request::Features => Ok(Reply::Features(supported_features().into_iter().collect())),
             Request::Propose(set) if !any_directory => {
                 let answer = self.formation.propose(set).await;
                 answer.map(Reply::Proposal).ok_or_else(|| Refused::NotRunning("it stops".into()))
@@ -191,9 +192,11 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                 check_vote(&vote, true)?;
                 self.receive_snapshot(envelope, vote, (session, offset, total), part).await
             }
-            Request::Ask | Request::Propose(_) | Request::Fetch { .. } | Request::FetchSnapshot { .. } => {
-                Err(Refused::Unreadable("not a request of Raft".into()))
-            }
+            Request::Ask
+            | Request::Features
+            | Request::Propose(_)
+            | Request::Fetch { .. }
+            | Request::FetchSnapshot { .. } => Err(Refused::Unreadable("not a request of Raft".into())),
         }
     }
 

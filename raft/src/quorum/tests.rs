@@ -1,5 +1,7 @@
 //! Whole quorums on one thread: virtual time, seeded randomness, a network and disks in memory, the shipped code.
 
+mod upgrade;
+
 use super::codec::Encode as _;
 use super::seeded_runtime::{SeededRuntime, paused_runtime, seed_thread, wake_late};
 use super::types::Decision;
@@ -11,11 +13,8 @@ use crate::controller::{
 };
 use crate::delta::{MetadataDelta, MetadataPublisher};
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId};
-use crate::image::MetadataImage;
-use crate::record::{
-    Address, ConfigResource, Directory, DirectoryState, FeatureRange, Listener, METADATA_VERSION_FEATURE,
-    SecurityProtocol,
-};
+use crate::image::{MetadataImage, supported_features};
+use crate::record::{Address, ConfigResource, Directory, DirectoryState, Listener, SecurityProtocol};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -53,6 +52,8 @@ struct Hub {
     running: Mutex<BTreeMap<NodeId, Voter>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     weather: Mutex<Weather>,
+    /// Nodes that respond to a feature poll as the first release does.
+    outdated: Mutex<BTreeSet<NodeId>>,
     /// How often each has asked another for its vote.
     asked_for_votes: Mutex<BTreeMap<NodeId, usize>>,
 }
@@ -107,7 +108,11 @@ impl QuorumTransport for Wire {
             }
             let voter = self.hub.running.lock().get(&to).cloned();
             let voter = voter.ok_or_else(|| TransportError::Unreachable("connection refused".into()))?;
-            let reply = voter.handle(request).await;
+            let reply = if asks == Ok(Request::Features) && self.hub.outdated.lock().contains(&to) {
+                Reply::Refused(Refused::Unreadable("request kind has the impossible value 9".into())).seal()
+            } else {
+                voter.handle(request).await
+            };
             weather.travel().await;
             if lost(to, self.from) {
                 std::future::pending::<()>().await;
@@ -339,7 +344,7 @@ impl Cluster {
             peer_address: Address { host: "broker".into(), port: 9 },
             gossip_address: None,
             rack: None,
-            features: BTreeMap::from([(METADATA_VERSION_FEATURE.to_owned(), FeatureRange { min: 1, max: 1 })]),
+            features: supported_features(),
             directories: vec![directory],
             in_doubt: Vec::new(),
             is_controller: false,

@@ -20,6 +20,7 @@
 //! election until then: whoever knows the present voters has heard their leader and denies it, and so does Raft's rule of the longer log.
 
 use super::error::QuorumError;
+use super::feature_poll::{poll_node, poll_voters};
 use super::formation::{Report, Standing};
 use super::joint_consensus::{UNCONFIRMED, change_failed, finish, intended};
 use super::membership::{votes, without_vote};
@@ -27,6 +28,7 @@ use super::network::ask_one;
 use super::quorum::{CATCH_UP, MetadataQuorum, OUT_OF_SIGHT};
 use super::raft_handle::Raft;
 use super::types::QuorumNode;
+use crate::controller::VoterFeatures;
 use crate::ids::{DirectoryId, NodeId, QuorumNodeId};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use openraft::{AsyncRuntime, ChangeMembers};
@@ -57,6 +59,11 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Asks the node at this address who it is and what it keeps.
     pub async fn identify(&self, node_id: NodeId, node: &QuorumNode) -> Option<Report> {
         ask_one::<Rt>(&self.run().service.peers, node_id, node).await.map(|(report, _)| report)
+    }
+
+    /// Polls the voters for the feature levels that they support; takes at most a second.
+    pub async fn voter_features(&self) -> VoterFeatures {
+        poll_voters::<Rt>(&self.run().service.peers, self.image().cluster.voters()).await
     }
 
     /// What there is to say of a node that has no vote in a cluster that is formed; `None` while it has one, and before the formation.
@@ -99,6 +106,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             }
             None => return Err(QuorumError::Voters(format!("no answer from {new} at {}", node.address))),
         }
+        self.check_features(new, &node).await?;
         let one_at_a_time = self.begin(&raft).await?;
         if has_moved {
             let place = ChangeMembers::SetNodes([(new, node.clone())].into());
@@ -107,7 +115,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
                 return Ok(true);
             }
         }
-        let added = raft.add_learner(new, node, false).await.map_err(|error| change_failed(&error))?;
+        let added = raft.add_learner(new, node.clone(), false).await.map_err(|error| change_failed(&error))?;
         drop(one_at_a_time); // others need not wait for its disk
         let caught_up = Rt::timeout(CATCH_UP, has_written(&raft, new, added.log_id.index)).await;
         let _one_at_a_time = self.begin(&raft).await?;
@@ -117,6 +125,11 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
                 forget_learners(&raft, |id| *id == new).await?;
                 return Err(QuorumError::Voters(format!("{new} does not catch up")));
             }
+        }
+        // A level may have been finalized while the learner caught up.
+        if let Err(error) = self.check_features(new, &node).await {
+            forget_learners(&raft, |id| *id == new).await?;
+            return Err(error);
         }
         let (mut voters, _) = intended(&raft);
         voters.retain(|id| id.node_id != new.node_id);
@@ -150,6 +163,20 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.change_to(&raft, voters, None).await?;
         forget_learners(&raft, is_meant).await?;
         Ok(true)
+    }
+
+    /// Checks that a future voter supports every finalized feature level.
+    async fn check_features(&self, id: QuorumNodeId, node: &QuorumNode) -> Result<(), QuorumError> {
+        // The formation records set the first levels.
+        let mut images = self.images();
+        let formed = async move { images.wait_for(|image| image.cluster.formation().is_some()).await.is_ok() };
+        if !Rt::timeout(CONFIRM, formed).await.unwrap_or(false) {
+            return Err(QuorumError::Voters("the cluster is not formed yet".into()));
+        }
+        let Some(supported) = poll_node::<Rt>(&self.run().service.peers, id, node).await else {
+            return Err(QuorumError::Voters(format!("no response from {id} at {}", node.address)));
+        };
+        self.image().features.check_node(&format!("node {}", id.node_id), &supported).map_err(QuorumError::Voters)
     }
 
     fn raft_of_active(&self) -> Result<Raft<Rt>, QuorumError> {

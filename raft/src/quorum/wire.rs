@@ -13,6 +13,7 @@ use super::codec::{DecodeError, Encode, Reader};
 use super::formation::{FirstVoters, Refusal, Report};
 use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue};
 use crate::ids::{ClusterId, QuorumNodeId};
+use crate::record::FeatureRange;
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// The version this build speaks; another is refused.
@@ -48,6 +49,8 @@ pub(crate) enum Request {
     Fetch { from: u64, wait_ms: u64 },
     /// An observer asks for a part of the current snapshot; `last` names the one it began with.
     FetchSnapshot { last: Option<LogIndexId>, offset: u64 },
+    /// Requests the feature levels that the node supports.
+    Features,
 }
 
 /// The answer.
@@ -80,6 +83,8 @@ pub(crate) enum Reply {
         total: u64,
         part: Bytes,
     },
+    /// The supported levels, by feature name.
+    Features(Vec<(String, FeatureRange)>),
     /// Not answered, and why.
     Refused(Refused),
 }
@@ -205,6 +210,7 @@ impl Encode for Request {
                 last.encode(out);
                 out.put_u64(*offset);
             }
+            Request::Features => out.put_u8(9),
         }
     }
 
@@ -238,6 +244,7 @@ impl Encode for Request {
             6 => Request::Propose(FirstVoters::decode(reader)?),
             7 => Request::Fetch { from: reader.u64("index")?, wait_ms: reader.u64("wait")? },
             8 => Request::FetchSnapshot { last: Option::decode(reader)?, offset: reader.u64("offset")? },
+            9 => Request::Features,
             value => return Err(DecodeError::Invalid { what: "request kind", value: value.into() }),
         })
     }
@@ -390,6 +397,10 @@ impl Encode for Reply {
                 out.put_u64(*total);
                 part.encode(out);
             }
+            Reply::Features(features) => {
+                out.put_u8(10);
+                features.encode(out);
+            }
             Reply::Refused(refused) => {
                 out.put_u8(255);
                 refused.encode(out);
@@ -419,6 +430,7 @@ impl Encode for Reply {
                 total: reader.u64("total")?,
                 part: Bytes::decode(reader)?,
             },
+            10 => Reply::Features(Vec::decode(reader)?),
             255 => Reply::Refused(Refused::decode(reader)?),
             value => return Err(DecodeError::Invalid { what: "reply kind", value: value.into() }),
         })

@@ -21,6 +21,7 @@
 mod broker;
 mod codec;
 mod encoding;
+mod feature_level;
 mod observation;
 mod partition;
 mod provenance;
@@ -34,6 +35,7 @@ pub use broker::{Address, Directory, DirectoryState, FeatureRange, Listener, Reg
 pub use codec::RecordError;
 pub(crate) use codec::{Decoder, Encoder};
 pub use encoding::{MAX_ENTRY_BYTES, decode_records, encode_records};
+pub use feature_level::{FeatureLevel, METADATA_VERSION_FEATURE};
 pub use observation::{Finding, Observation};
 pub use partition::{DirectoryList, LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
 pub(crate) use partition::{decode_nodes, encode_nodes};
@@ -42,7 +44,7 @@ pub use security::{
     AccessControlEntry, AclOperation, AclPermission, PatternType, QuotaEntity, ResourceType, ScramMechanism,
     UserScramCredential,
 };
-pub use version::{METADATA_VERSION_FEATURE, MetadataVersion};
+pub use version::MetadataVersion;
 
 use crate::ids::{BrokerEpoch, ClusterId, NodeId, QuorumNodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};

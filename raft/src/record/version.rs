@@ -1,13 +1,11 @@
 //! `metadata.version`: which records may be written.
 
+use super::feature_level::{FeatureLevel, METADATA_VERSION_FEATURE};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The feature name under which the level is finalised (KIP-584).
-pub const METADATA_VERSION_FEATURE: &str = "metadata.version";
-
-/// A level of the metadata log's format. Every node can replay all levels up to [`MetadataVersion::LATEST`]; the
-/// controller writes nothing above the level the cluster has finalised.
+/// An encoding of metadata records, named after the `metadata.version` level that introduced it.
+/// Several levels can share one; [`FeatureLevel`] lists the levels themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(i16)]
 pub enum MetadataVersion {
@@ -16,22 +14,19 @@ pub enum MetadataVersion {
 }
 
 impl MetadataVersion {
-    /// The oldest level this build can read.
+    /// The oldest encoding this build can read.
     pub const MINIMUM: MetadataVersion = MetadataVersion::V1;
-    /// The newest level this build can read and write.
+    /// The newest encoding this build can read and write.
     pub const LATEST: MetadataVersion = MetadataVersion::V1;
 
-    /// The level as the feature record carries it.
+    /// The `metadata.version` level that introduced this encoding.
     pub fn level(self) -> i16 {
         self as i16
     }
 
-    /// The version of a finalised level; `None` if this build is too old or too new for it.
+    /// The encoding in use at a finalized level; `None` if this build does not support the level.
     pub fn from_level(level: i16) -> Option<Self> {
-        match level {
-            1 => Some(Self::V1),
-            _ => None,
-        }
+        FeatureLevel::exists(METADATA_VERSION_FEATURE, level).then_some(Self::V1)
     }
 }
 

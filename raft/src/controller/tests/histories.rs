@@ -1,7 +1,7 @@
 //! Random histories: whatever brokers, operators and failures do, the invariants hold after every entry.
 
 use super::*;
-use crate::image::{read_snapshot, write_snapshot};
+use crate::image::{first_release_features, read_snapshot, write_snapshot};
 use proptest::prelude::*;
 
 const BROKERS: i32 = 4;
@@ -78,6 +78,13 @@ enum Step {
         millis: u16,
     },
     FailOver,
+    /// A broker restarts with the first release.
+    RollBack {
+        broker: i32,
+    },
+    SetMetadataVersion {
+        level: i16,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +132,8 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Rebalance),
         4 => (0u16..1200).prop_map(|millis| Step::Time { millis }),
         1 => Just(Step::FailOver),
+        2 => broker().prop_map(|broker| Step::RollBack { broker }),
+        2 => (1..=2i16).prop_map(|level| Step::SetMetadataVersion { level }),
     ]
 }
 
@@ -308,6 +317,26 @@ impl History {
                 self.cluster.now += Duration::from_millis(u64::from(*millis));
                 self.cluster.ask(ControllerRequest::ExpireSessions)
             }
+            Step::RollBack { broker } => {
+                let epoch = epoch_of(&self.cluster, *broker)?;
+                self.cluster.controller.heartbeat_connection_closed(NodeId(*broker), epoch);
+                let directories = [(self.directory_of(*broker), DirectoryState::Online)];
+                let mut request = self.cluster.registration(*broker, &directories);
+                request.features = first_release_features();
+                let outcome = self.cluster.ask(ControllerRequest::RegisterBroker(request));
+                if let Ok(ControllerResponse::RegisterBroker { epoch }) = outcome {
+                    self.cluster.epochs.insert(NodeId(*broker), epoch);
+                }
+                assert_eq!(outcome.is_ok(), metadata_level(&self.cluster.image) == 1, "{outcome:?}");
+                outcome
+            }
+            Step::SetMetadataVersion { level } => {
+                let direction = if *level == 1 { FeatureDirection::UnsafeDowngrade } else { FeatureDirection::Upgrade };
+                let updates =
+                    vec![FeatureUpdate { feature: METADATA_VERSION_FEATURE.into(), level: *level, direction }];
+                let request = UpdateFeaturesRequest { updates, validate_only: false };
+                self.cluster.ask(ControllerRequest::UpdateFeatures(request))
+            }
             Step::FailOver => {
                 self.cluster.controller.resign();
                 let term = self.cluster.log.len() as u64 + 2;
@@ -359,7 +388,10 @@ impl History {
             let old = before.cluster.broker(broker.id());
             assert!(old.is_none_or(|old| old.epoch() <= broker.epoch()), "broker epochs only grow");
             assert!(broker.epoch().0 <= broker.registered_at.0, "no epoch above its entry");
+            let supported = broker.record.features[METADATA_VERSION_FEATURE].max;
+            assert!(supported >= metadata_level(after), "broker {} lacks the finalized level", broker.id());
         }
+        assert!(metadata_level(before) <= metadata_level(after), "a finalized level decreased");
     }
 
     fn check_brokers(&self, image: &MetadataImage, id: TopicIdPartition, partition: &PartitionRegistration) {
@@ -414,6 +446,10 @@ impl History {
         let needed = still.min(min_isr);
         assert!(counted >= needed, "{id}: {counted} count, {holders:?} hold everything, {min_isr} needed");
     }
+}
+
+fn metadata_level(image: &MetadataImage) -> i16 {
+    image.features.level(METADATA_VERSION_FEATURE)
 }
 
 fn check_epochs(id: TopicIdPartition, old: &PartitionRegistration, new: &PartitionRegistration) {

@@ -83,7 +83,29 @@ fn every_flipped_byte_is_noticed() {
 fn a_newer_version_is_refused() {
     let mut written = bytes(&image(1, 1));
     written[4] = VERSION + 1;
-    assert!(matches!(read_snapshot(&written[..]), Err(SnapshotError::UnknownVersion(2))));
+    assert!(matches!(read_snapshot(&written[..]), Err(SnapshotError::UnknownVersion(3))));
+}
+
+fn at_metadata_version(level: i16) -> MetadataImage {
+    let mut image = image(1, 1);
+    image.features.levels.insert_mut(METADATA_VERSION_FEATURE.to_owned(), level);
+    image
+}
+
+#[test]
+fn version_2_is_written_only_after_finalization() {
+    for (level, version) in [(1, 1), (2, 2)] {
+        let image = at_metadata_version(level);
+        let written = bytes(&image);
+        assert_eq!(written[4], version);
+        assert_eq!(read_snapshot(&written[..]).expect("read"), image);
+    }
+}
+
+#[test]
+fn an_unsupported_metadata_version_is_refused() {
+    let error = read_snapshot(&bytes(&at_metadata_version(99))[..]).expect_err("refused");
+    assert_eq!(error.to_string(), "snapshot: unknown metadata.version: 99");
 }
 
 proptest! {

@@ -1,0 +1,81 @@
+//! The feature levels that this build supports (KIP-584), and the rules for adding one.
+
+use std::fmt;
+
+/// The feature whose levels version everything that nodes store and send to each other.
+pub const METADATA_VERSION_FEATURE: &str = "metadata.version";
+
+/// One level of a feature: formats and behavior that nodes use only once the cluster has finalized
+/// it. Check that with [`FeaturesImage::is_finalized`](crate::image::FeaturesImage::is_finalized).
+///
+/// # Adding a format or a feature
+///
+/// A format is anything that another build may have to read: a metadata record, a config value, a
+/// message between nodes, a record in an internal topic, a key or file in the data directory.
+///
+/// 1. Declare the next `metadata.version` level and append it to [`Self::ALL`]. Never attach a
+///    format to an existing level: binaries that report that level cannot read the format, and
+///    clusters have already finalized it.
+/// 2. For a named feature such as `transaction.version`, also declare its level, and make it
+///    require the `metadata.version` of step 1. An older controller-only node never registers, so
+///    only an unknown `metadata.version` stops it.
+/// 3. Write or send the new format only if the level is finalized. That includes raising the data
+///    directory's format version.
+/// 4. Always read both formats. Old data stays, and a peer may apply the finalization first.
+///
+/// Registration, ApiVersions, cluster formation and finalization all follow from the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FeatureLevel {
+    /// The feature's name in ApiVersions and UpdateFeatures.
+    pub name: &'static str,
+    /// Counts from 1, and includes the lower levels. Level 0 means that a feature is off.
+    pub level: i16,
+    /// Levels of other features that must be finalized before this one, or together with it.
+    pub requires: &'static [FeatureLevel],
+}
+
+impl FeatureLevel {
+    /// The formats of the first release.
+    pub const METADATA_1: Self = Self { name: METADATA_VERSION_FEATURE, level: 1, requires: &[] };
+    /// Every node enforces the upgrade gate, and metadata snapshots have version 2.
+    pub const METADATA_2: Self = Self { name: METADATA_VERSION_FEATURE, level: 2, requires: &[] };
+
+    /// Every level that this build supports, each after its lower levels and those it requires.
+    pub const ALL: &[Self] = &[Self::METADATA_1, Self::METADATA_2];
+
+    /// The highest supported level of each feature.
+    pub fn latest() -> impl Iterator<Item = Self> {
+        Self::ALL.iter().copied().filter(|feature| !Self::exists(feature.name, feature.level + 1))
+    }
+
+    pub(crate) fn exists(name: &str, level: i16) -> bool {
+        Self::ALL.iter().any(|feature| feature.name == name && feature.level == level)
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.name, self.level)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_follows_its_rules() {
+        for (index, feature) in FeatureLevel::ALL.iter().enumerate() {
+            let earlier = &FeatureLevel::ALL[..index];
+            let lower = earlier.iter().filter(|other| other.name == feature.name).map(|other| other.level);
+            assert!(lower.eq(1..feature.level), "{feature} must follow its lower levels");
+            assert!(feature.requires.iter().all(|required| earlier.contains(required)), "{feature}");
+            if feature.name != METADATA_VERSION_FEATURE {
+                let newest = earlier.iter().rfind(|other| other.name == METADATA_VERSION_FEATURE).unwrap();
+                let is_guarded = feature.requires.contains(newest) && *newest != FeatureLevel::METADATA_2;
+                assert!(is_guarded, "{feature} must require a new metadata.version");
+            }
+        }
+    }
+}
