@@ -13,6 +13,7 @@
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
 //! | `/admin/v1/leaders` | `elections` | manual leader elections |
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
+//! | `/admin/v1/upgrade` | `upgrade` | the state of an upgrade, and its finalization |
 //! | `/openapi.json` | `openapi` | the description of every route |
 //!
 //! # The path of a request
@@ -47,6 +48,7 @@ mod quorum;
 mod segment;
 mod storage;
 mod time;
+mod upgrade;
 mod v1;
 mod v3;
 pub mod why;
@@ -63,6 +65,8 @@ pub(crate) use moves::PartitionToMove;
 pub use problem::Problem;
 pub use segment::segment;
 pub use time::parse_rfc3339;
+#[cfg(feature = "rocksdb")]
+pub(crate) use upgrade::{UpgradeState, UpgradeStatus};
 
 use crate::broker::VoterChange;
 use crate::replica::Unpackers;
@@ -75,6 +79,7 @@ use bounds::Bounds;
 use caller::{Caller, Callers};
 use futures_util::future::BoxFuture;
 use memory::Memory;
+use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
@@ -104,6 +109,10 @@ pub trait NodeView: Send + Sync + 'static {
     /// [`NodeView::cluster`] together with the nodes that do not respond.
     fn cluster_status(&self) -> BoxFuture<'_, ClusterStatus> {
         Box::pin(async { ClusterStatus { view: self.cluster().await, unreachable: Vec::new() } })
+    }
+    /// Polls the voters for the feature levels that they support.
+    fn voter_features(&self) -> BoxFuture<'_, VoterFeatures> {
+        Box::pin(async { VoterFeatures::default() })
     }
     /// The voters that are known not to keep up with the active controller's log.
     fn lagging_voters(&self) -> Vec<NodeId> {

@@ -8,7 +8,7 @@ use super::positions::positions;
 use super::why::{self, GroupState, Why};
 use super::{
     Api, BrokerSummary, Caller, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections,
-    health, quorum, storage,
+    health, quorum, storage, upgrade,
 };
 use crate::broker::VoterChange;
 use crate::client::ClientError;
@@ -49,6 +49,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(quorum::routes())
         .merge(storage::routes())
         .merge(elections::routes())
+        .merge(upgrade::routes())
 }
 
 /// How something is, or what was done about it.

@@ -6,7 +6,7 @@
 use super::{FailureWatch, Metadata};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, pending, ready};
-use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse};
+use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse, VoterFeatures};
 use rookery_raft::ids::{ClusterId, MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, Report};
@@ -128,6 +128,15 @@ impl MetadataCell {
     /// How this node takes part, once the log is open.
     pub fn get(&self) -> Option<&LocalMetadata> {
         self.0.get()
+    }
+
+    /// Polls the voters for the feature levels that they support.
+    pub async fn voter_features(&self) -> VoterFeatures {
+        match self.get() {
+            None => VoterFeatures::default(),
+            Some(LocalMetadata::Voter { quorum, .. }) => quorum.voter_features().await,
+            Some(LocalMetadata::Observer { observer, .. }) => observer.voter_features().await,
+        }
     }
 }
 

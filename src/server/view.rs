@@ -22,6 +22,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::cmp::Reverse;
@@ -246,6 +247,10 @@ impl NodeView for View {
             ClusterStatus { view, unreachable }
         }
         .boxed()
+    }
+
+    fn voter_features(&self) -> BoxFuture<'_, VoterFeatures> {
+        self.metadata.voter_features().boxed()
     }
 
     fn lagging_voters(&self) -> Vec<NodeId> {

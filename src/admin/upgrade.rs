@@ -1,0 +1,105 @@
+//! `/admin/v1/upgrade`: shows and finalizes an upgrade.
+//!
+//! The target is the latest feature levels of the responding node's binary. Finalization is a Kafka
+//! UpdateFeatures request, so the controller checks every node itself.
+
+use super::{Api, Caller, Problem};
+use crate::client::check;
+use axum::Json;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::UpdateFeaturesRequest;
+use rookery_protocol::messages::update_features::FeatureUpdateKey;
+use rookery_raft::controller::UpgradeBlockers;
+use rookery_raft::record::FeatureLevel;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// How long the broker waits for the controller.
+const TIMEOUT_MS: i32 = 10_000;
+/// Kafka's `FeatureUpdate.UpgradeType.UPGRADE`.
+const UPGRADE: i8 = 1;
+
+pub fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default().routes(routes!(upgrade_status)).routes(routes!(finalize_upgrade))
+}
+
+/// The progress of an upgrade to the version of the responding node.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct UpgradeStatus {
+    pub state: UpgradeState,
+    /// Every feature that the responding node supports.
+    pub features: Vec<FeatureStatus>,
+    /// Voters that run an older version, and brokers that last registered with one.
+    pub outdated_nodes: Vec<i32>,
+    /// Voters that did not report their version. They are not polled once the upgrade is finalized.
+    pub unreachable_voters: Vec<i32>,
+}
+
+/// `blocked` while a node is outdated or a voter unreachable, then `ready` until it is `finalized`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum UpgradeState {
+    Blocked,
+    Ready,
+    Finalized,
+}
+
+/// The levels of one feature (KIP-584).
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct FeatureStatus {
+    /// For example `metadata.version`.
+    pub name: String,
+    /// The level in use; 0 if the feature is off.
+    pub finalized: i16,
+    /// The highest level that the responding node supports.
+    pub latest: i16,
+}
+
+/// Get whether an upgrade waits to be finalized, and which nodes block it
+#[utoipa::path(get, path = "/admin/v1/upgrade", responses((status = 200, body = UpgradeStatus)))]
+async fn upgrade_status(caller: Caller) -> Result<Json<UpgradeStatus>, Problem> {
+    let image = caller.image();
+    if image.cluster.formation().is_none() {
+        return Err(Problem::unavailable("this node has no cluster metadata yet"));
+    }
+    let (state, blockers) = if image.features.pending().next().is_none() {
+        (UpgradeState::Finalized, UpgradeBlockers::default())
+    } else {
+        let voters = caller.view().voter_features().await;
+        let blockers = UpgradeBlockers::find(&image, &voters, image.features.pending());
+        (if blockers.is_empty() { UpgradeState::Ready } else { UpgradeState::Blocked }, blockers)
+    };
+    let features = FeatureLevel::latest().map(|latest| FeatureStatus {
+        name: latest.name.to_owned(),
+        finalized: image.features.level(latest.name),
+        latest: latest.level,
+    });
+    Ok(Json(UpgradeStatus {
+        state,
+        features: features.collect(),
+        outdated_nodes: blockers.outdated.iter().map(|id| id.0).collect(),
+        unreachable_voters: blockers.unreachable.iter().map(|id| id.0).collect(),
+    }))
+}
+
+/// Finalize the upgrade, after which no node can be rolled back; 409 names the nodes that block it
+#[utoipa::path(post, path = "/admin/v1/upgrade/finalize", responses((status = 200, body = UpgradeStatus)))]
+async fn finalize_upgrade(caller: Caller) -> Result<Json<UpgradeStatus>, Problem> {
+    let updates = FeatureLevel::latest().map(|latest| FeatureUpdateKey {
+        feature: latest.name.into(),
+        max_version_level: latest.level,
+        upgrade_type: UPGRADE,
+        ..Default::default()
+    });
+    let request =
+        UpdateFeaturesRequest { timeout_ms: TIMEOUT_MS, feature_updates: updates.collect(), ..Default::default() };
+    let response = caller.kafka().ask_any(&request).await?;
+    check(response.error_code, response.error_message.as_ref()).map_err(|error| match error.kafka() {
+        Some(code @ ErrorCode::InvalidUpdateVersion) => Problem::conflict(error.to_string()).kafka(code),
+        _ => error.into(),
+    })?;
+    caller.kafka().catch_up().await?;
+    upgrade_status(caller).await
+}
