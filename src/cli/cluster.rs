@@ -4,8 +4,9 @@ use super::confirm::Confirm;
 use super::http::{HttpAddress, Refusal, rows, text};
 use super::output::{OutputArgument, table};
 use super::quorum_rebuild::{self, RebuildArguments};
+use super::upgrade::{self, FinalizeArguments};
 use crate::admin::why::regain_vote;
-use crate::admin::{VoterToAdd, VoterToRemove};
+use crate::admin::{UpgradeState, VoterToAdd, VoterToRemove};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use comfy_table::Table;
@@ -24,12 +25,20 @@ const LINES_MAX: usize = 10;
 #[command(after_help = "\
   rookery cluster                     as the node on this machine sees it
   rookery cluster --http n2:8090      as another one does: they may differ while the network is cut
-  rookery cluster --output json       for programs, with the partitions in trouble one by one")]
+  rookery cluster --output json       for programs, with the partitions in trouble one by one
+  rookery cluster finalize-upgrade    after every node has been upgraded")]
 pub struct ClusterArguments {
+    #[command(subcommand)]
+    command: Option<ClusterCommand>,
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
     address: HttpAddress,
+}
+
+#[derive(Subcommand)]
+enum ClusterCommand {
+    FinalizeUpgrade(FinalizeArguments),
 }
 
 /// Show the metadata quorum, or change who votes in it and who leads it
@@ -88,11 +97,26 @@ enum QuorumCommand {
     Rebuild(RebuildArguments),
 }
 
-/// Ask and print.
-pub fn show(arguments: &ClusterArguments) -> Result<()> {
-    let view = arguments.address.get("/admin/v1/cluster")?;
-    let told = || format!("{}\n\n{}\n{}", summary(&view), brokers(&view), trouble(&view["partitions"]));
-    arguments.output.show(&view, told)
+/// Runs the subcommand, or shows the cluster if there is none.
+pub fn run(arguments: &ClusterArguments) -> Result<()> {
+    let ClusterArguments { command, output, address } = arguments;
+    match command {
+        Some(ClusterCommand::FinalizeUpgrade(finalize)) => upgrade::finalize(finalize, address, *output),
+        None => show(address, *output),
+    }
+}
+
+fn show(address: &HttpAddress, output: OutputArgument) -> Result<()> {
+    let mut view = address.get("/admin/v1/cluster")?;
+    let mut summary = summary(&view);
+    // An older node has no upgrade status, and neither has a node without metadata.
+    if let (Ok(status), Some(fields)) = (upgrade::status(address), view.as_object_mut()) {
+        if status.state != UpgradeState::Finalized {
+            summary += &format!("\nupgrade      {}", upgrade::describe(&status));
+        }
+        fields.insert("upgrade".to_owned(), json!(status));
+    }
+    output.show(&view, || format!("{summary}\n\n{}\n{}", brokers(&view), trouble(&view["partitions"])))
 }
 
 fn summary(view: &Value) -> String {

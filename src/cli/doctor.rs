@@ -7,7 +7,8 @@ use super::health::cluster_health;
 use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, table};
 use super::server::ServerArguments;
-use crate::admin::{HealthCheck, HealthStatus};
+use super::upgrade;
+use crate::admin::{HealthCheck, HealthStatus, UpgradeState};
 use crate::config::ServerConfig;
 use crate::config::listeners::HostPort;
 use crate::storage::{self, disk_space::FileSystemSpace};
@@ -105,6 +106,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
         (Some(http), Some(Ok(view))) => {
             findings.push(clocks(&ask_clocks(http, view)));
             findings.extend(health(http, view));
+            findings.extend(pending_upgrade(http));
         }
         _ => {
             let place = http.map_or_else(|| "this machine".to_owned(), |http| http.to_string());
@@ -284,6 +286,12 @@ fn health(http: &HttpAddress, view: &serde_json::Value) -> Vec<Finding> {
     };
     let unchecked = Finding { what: "fault tolerance".to_owned(), verdict: Verdict::Warning, found };
     cluster(view).into_iter().chain([unchecked]).collect()
+}
+
+/// Only a warning: an operator may postpone finalization to be able to roll back.
+fn pending_upgrade(http: &HttpAddress) -> Option<Finding> {
+    let status = upgrade::status(http).ok().filter(|status| status.state != UpgradeState::Finalized)?;
+    Some(Finding { what: "upgrade".to_owned(), verdict: Verdict::Warning, found: upgrade::describe(&status) })
 }
 
 /// The checks that are possible against a node without `/admin/v1/health`.

@@ -29,6 +29,7 @@ mod server;
 mod topic;
 mod topic_delete;
 mod tries;
+mod upgrade;
 mod why;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
@@ -128,7 +129,7 @@ fn execute() -> u8 {
         Command::Produce(arguments) => block_on(produce::run(arguments)),
         Command::Consume(arguments) => block_on(consume::run(arguments)),
         Command::Bench(arguments) => bench::run(*arguments),
-        Command::Cluster(arguments) => cluster::show(&arguments),
+        Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Broker(arguments) => broker::run(&arguments),
         Command::Reassign(arguments) => reassign::run(&arguments),
         Command::Group(arguments) => block_on(group::run(arguments)),

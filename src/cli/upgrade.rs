@@ -1,0 +1,75 @@
+//! `rookery cluster finalize-upgrade`, and the upgrade status that `cluster` and `doctor` print.
+
+use super::confirm::Confirm;
+use super::exit::Failure;
+use super::http::{CHANGE_MAX, HttpAddress};
+use super::output::OutputArgument;
+use crate::admin::{UpgradeState, UpgradeStatus};
+use anyhow::{Result, bail};
+use clap::Args;
+use serde_json::json;
+
+/// Switch to the new version's formats once every node runs it; this cannot be undone
+#[derive(Args)]
+pub struct FinalizeArguments {
+    /// Only check that the upgrade can be finalized; exits with 1 if a node blocks it
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: OutputArgument) -> Result<()> {
+    let mut status = status(address)?;
+    match status.state {
+        UpgradeState::Blocked => {
+            // A closed pipe must not turn the failure into success.
+            let _ = output.tell(&status);
+            bail!("the upgrade is {}", describe(&status));
+        }
+        UpgradeState::Ready if !arguments.dry_run => {
+            let loss = format!("After finalizing ({}), no node can be rolled back.", levels(&status));
+            arguments.confirm.ask([loss], "Finalize the upgrade?")?;
+            status = serde_json::from_value(address.post("/admin/v1/upgrade/finalize", &json!({}), CHANGE_MAX)?)?;
+        }
+        UpgradeState::Ready | UpgradeState::Finalized => {}
+    }
+    output.show(&status, || format!("the upgrade is {}", describe(&status)))
+}
+
+/// Fails against the first release, which lacks the route.
+pub fn status(address: &HttpAddress) -> Result<UpgradeStatus> {
+    match address.get("/admin/v1/upgrade") {
+        Err(error) if Failure::of(&error) == Failure::Unknown => {
+            bail!("the node at {address} runs an older version; upgrade every node first")
+        }
+        response => Ok(serde_json::from_value(response?)?),
+    }
+}
+
+/// One line with the state and the next step.
+pub fn describe(status: &UpgradeStatus) -> String {
+    let levels = levels(status);
+    match status.state {
+        UpgradeState::Finalized => format!("finalized ({levels})"),
+        UpgradeState::Ready => format!("ready to be finalized ({levels}): run `rookery cluster finalize-upgrade`"),
+        UpgradeState::Blocked => {
+            let outdated = clause("nodes on an older version", &status.outdated_nodes);
+            let unreachable = clause("unreachable voters", &status.unreachable_voters);
+            format!("not ready to be finalized ({levels}){outdated}{unreachable}")
+        }
+    }
+}
+
+fn clause(label: &str, nodes: &[i32]) -> String {
+    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    if ids.is_empty() { String::new() } else { format!("; {label}: {}", ids.join(", ")) }
+}
+
+fn levels(status: &UpgradeStatus) -> String {
+    let levels = status.features.iter().map(|feature| match feature.finalized < feature.latest {
+        true => format!("{} {} to {}", feature.name, feature.finalized, feature.latest),
+        false => format!("{} {}", feature.name, feature.finalized),
+    });
+    levels.collect::<Vec<_>>().join(", ")
+}
