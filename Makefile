@@ -1,6 +1,6 @@
 # Rookery's front door. Each target is one line into scripts/.
 .DEFAULT_GOAL := help
-.PHONY: help root setup build cluster cluster-stop cluster-status cluster-logs cluster-clean test sim test-clients faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
+.PHONY: help root setup build cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
 
 help: ## Show what can be made
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -19,8 +19,11 @@ cluster-logs: ## Follow the logs of all nodes
 	@scripts/cluster logs
 cluster-clean: ## Stop the cluster and delete its data
 	@scripts/cluster clean
-test: setup ## Run all tests
-	@cargo test --workspace --locked
+# Integration tests mostly wait for timeouts, so even a small machine runs four at a time.
+test: setup ## Run the unit, simulation and integration tests
+	@RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))}" cargo test --workspace --locked
+test-long: setup ## Run 1,000 simulation seeds, Kafka's tools and clients, and a fault test (as root)
+	@scripts/test-long
 sim: ## Run the simulations, optimised, with many seeds (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim
 test-clients: build ## Drive a real cluster with real Kafka clients
