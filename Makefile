@@ -1,19 +1,19 @@
-# Rookery's front door. Each target is one line into scripts/.
+# `make help` lists the targets. Their logic lives in scripts/.
 .DEFAULT_GOAL := help
 .PHONY: help root setup build cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
 
-help: ## Show what can be made
+help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
 
-setup: ## Install system packages, build RocksDB once, point cargo at it
+setup: ## Install system packages, build RocksDB once and configure cargo to use it
 	@scripts/setup
 build: setup ## Build the release binary
 	@cargo build --release --locked
-cluster: build ## Start three nodes on loopback, show that they work, leave them running (KAFKA_PORT= HTTP_PORT= CLUSTER_DIR=)
+cluster: build ## Start a three-node cluster on loopback and check that it works (KAFKA_PORT= HTTP_PORT= CLUSTER_DIR=)
 	@scripts/cluster start
-cluster-stop: ## Shut the three nodes down; their data stays
+cluster-stop: ## Stop the cluster and keep its data
 	@scripts/cluster stop
-cluster-status: ## Show node, pid, state and addresses
+cluster-status: ## Show each node's pid, state and addresses
 	@scripts/cluster status
 cluster-logs: ## Follow the logs of all nodes
 	@scripts/cluster logs
@@ -24,43 +24,43 @@ test: setup ## Run the unit, simulation and integration tests
 	@RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))}" cargo test --workspace --locked
 test-long: setup ## Run 1,000 simulation seeds, Kafka's tools and clients, and a fault test (as root)
 	@scripts/test-long
-sim: ## Run the simulations, optimised, with many seeds (SEEDS=)
+sim: ## Run the simulations with many seeds in an optimized build (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim
-test-clients: build ## Drive a real cluster with real Kafka clients
+test-clients: build ## Test a cluster with every supported Kafka client
 	@scripts/setup clients && tests/clients/run
 root:
 	@[ "$$(id -u)" = 0 ] || { echo "The fault tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
-faults: root build ## Break a real cluster in every way that there is, look for anomalies; needs root (SECONDS= ONCE= SEED= FAULTS= CLIENTS= RATE= RECORD_BYTES= CONFIGS=)
+faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= SEED= FAULTS= CLIENTS= RATE= RECORD_BYTES= CONFIGS=)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/run run
-faults-gaps: root build ## Measure how long nothing is acknowledged when a node is killed, stopped or cut off; needs root (TIMES= ACTIONS= VICTIMS= BROKERS=rookery,kafka)
+faults-gaps: root build ## Measure the write outage when a node is killed, paused or isolated; needs root (TIMES= ACTIONS= VICTIMS= BROKERS=rookery,kafka)
 	@scripts/setup clients faults && tests/faults/run gaps
-faults-latency: root build ## Measure whether clients notice a hand-over of the controller, or its death; needs root (TIMES= CASES= WINDOW=)
+faults-latency: root build ## Measure client latency during a controller transfer or failure; needs root (TIMES= CASES= WINDOW=)
 	@scripts/setup clients faults && tests/faults/run latency
-faults-rolling: root build ## Measure what a rolling restart costs clients and brokers; needs root (TIMES= CLIENTS=)
+faults-rolling: root build ## Measure the effect of a rolling restart on clients and brokers; needs root (TIMES= CLIENTS=)
 	@scripts/setup clients faults && tests/faults/run rolling
-faults-calm: root build ## Keep cores, network or disk busy, break nothing, count who is fenced or elected for it; needs root (SECONDS= CONDITIONS=cpu,jitter,disk,cpu+disk)
+faults-calm: root build ## Count needless fencings and elections under CPU, network or disk load; needs root (SECONDS= CONDITIONS=cpu,jitter,disk,cpu+disk)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),3600)" tests/faults/run calm
-faults-campaign: root build ## Every group of faults with many seeds, some clusters beside each other, and a table; goes on where it was interrupted; needs root (SECONDS= SEEDS= JOBS= OUT=)
+faults-campaign: root build ## Run every fault group with many seeds, resuming an interrupted campaign; needs root (SECONDS= SEEDS= JOBS= OUT=)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/campaign
-faults-table: ## Show the figures of measurements that are kept, again (RUN=, several with spaces)
+faults-table: ## Print the results of saved measurements (RUN="DIR ...")
 	@tests/faults/run table $(RUN)
-faults-check: ## Look for anomalies in a run that is kept (RUN=)
+faults-check: ## Check a saved run for anomalies (RUN=)
 	@tests/faults/run check "$(RUN)"
-verify: setup ## Check format, lints, layers and licences; changes nothing
+verify: setup ## Check formatting, lints, module layers and licences
 	@scripts/verify
-fix: setup ## Format, apply what clippy can mend, write the docs that are made of tables
+fix: setup ## Format the code, apply clippy's fixes and regenerate the generated docs
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all
 	@ROOKERY_FIX_DOCS=1 cargo test --locked --package rookery --lib -- compatibility catalogue
-bench: build ## Measure, beside Apache Kafka where there is one, and write a report (PEER_CLUSTER= RUNS= SUITES=)
+bench: build ## Run the benchmarks, against Apache Kafka too if available, and write a report (PEER_CLUSTER= RUNS= SUITES=)
 	@scripts/bench
-bench-micro: ## Measure what the wire and the log cost on one core: decode, validate, append, fetch, encode, delta apply
+bench-micro: ## Run the single-core benchmarks of the codec, the log and metadata deltas
 	@cargo bench --locked --package rookery-protocol --bench wire
 	@cargo bench --locked --package rookery --bench log
 	@cargo bench --locked --package rookery-raft --bench delta
-growth: ## Measure what the metadata cost up to a million partitions, and gossip up to a thousand nodes (simulated: minutes)
+growth: ## Measure metadata up to a million partitions and simulated gossip up to 1,000 nodes
 	@cargo bench --locked --package rookery-raft --bench growth | scripts/benchmark/table.py "Metadata, by partitions" ms target/bench/metadata.svg
 	@cargo test --locked --package rookery --lib -- --ignored --exact gossip::simulation::growth --nocapture 2>&1 | scripts/benchmark/table.py "Gossip, by nodes" s target/bench/gossip.svg
-soak: build ## A steady load at half of the maximum for an hour, and whether memory, disk and latency stay flat (SECONDS= RETENTION=)
+soak: build ## Run at half the maximum load for an hour; check that memory, disk and latency stay flat (SECONDS= RETENTION=)
 	@SECONDS="$(or $(SECONDS),3600)" scripts/soak
-clean: ## Delete build results; the cached RocksDB stays
+clean: ## Delete build output, except the cached RocksDB
 	@cargo clean
