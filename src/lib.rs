@@ -1,49 +1,64 @@
 //! Rookery: a Kafka-compatible broker in one binary.
 //!
-//! Unmodified Kafka clients talk to it. What must be agreed on is a record in one Raft log (package `rookery-raft`);
-//! partition data lies in RocksDB-backed logs, replicated Kafka-style and fsynced before it is acknowledged;
-//! gossip suspects failures, the metadata log decides them.
+//! Cluster metadata, including partition leadership, lives in one Raft log. Partition data is
+//! replicated as in Kafka, from a leader to its in-sync replicas (ISR), and by default is fsynced
+//! before it is acknowledged. Gossip detects failures; the controller acts on them.
+//! `docs/internals/architecture.md` has the design and its numbered invariants.
 //!
-//! # The house
+//! # Modules
 //!
-//! An arrow may only point down; `scripts/check-layers` holds that, and that each of openraft, rocksdb, foca and axum is
-//! known to one room only.
+//! A module never imports one from a higher layer. `scripts/check-layers` checks the imports, and
+//! that openraft, RocksDB, foca and axum are each used by one module only.
 //!
-//! | layer | room | what it does |
+//! | layer | module | job |
 //! |---|---|---|
-//! | 6 | `main`, `cli` | process, signals, command line, and a load tool (`cli::bench`) |
-//! | 5 | `server` | wires the rooms into a node; the order of start and stop |
-//! | 4 | [`handlers`] | Kafka's requests, one file per API |
-//! | 4 | [`net`] | Kafka listeners: sockets, frames, budgets |
-//! | 4 | [`admin`] | HTTP API: Confluent's REST model of the cluster, health, why |
-//! | 3 | [`coordinator`] | groups on `__consumer_offsets`, and the runtime that later coordinators share |
-//! | 3 | [`broker`] | registration, heartbeats, the way to the controller, the failure watch, who has just gone |
-//! | 2 | [`replica`] | leaders, followers, ISR, high watermarks, long poll |
+//! | 6 | `main`, `cli` | the process, signals, the command line and the load tool |
+//! | 5 | `server` | assembles a node from its roles; startup and shutdown order |
+//! | 4 | [`handlers`] | the Kafka request dispatcher, and one file per API |
+//! | 4 | [`net`] | Kafka listeners: connections, sessions, frames, back-pressure |
+//! | 4 | [`admin`] | the HTTP API: Confluent REST v3, health, events, `why` |
+//! | 3 | [`coordinator`] | the runtime of coordinators on internal topics; the group coordinator |
+//! | 3 | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
+//! | 2 | [`replica`] | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
 //! | 2 | `reassignment` | executes reassignment plans: throttle, start, rollback, cancel |
-//! | 2 | [`gossip`] | SWIM: who seems to be there |
-//! | 1 | [`storage`] | partition logs: logic over a disk trait, RocksDB and a memory twin below it |
+//! | 2 | [`gossip`] | failure detection with SWIM |
+//! | 1 | [`storage`] | partition logs, stored in a journal with a RocksDB index |
 //! | 1 | [`peer`] | connections between nodes |
-//! | 1 | [`client`] | a small Kafka client, for the command line and the admin API |
-//! | 0 | [`telemetry`], [`config`], [`memory`] | the process's own log and metrics; settings; bytes counted against a budget |
+//! | 1 | [`client`] | a small Kafka client for the command line and the HTTP API |
+//! | 0 | [`config`], [`telemetry`] | node settings; logs and metrics |
+//! | 0 | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
 //! | 0 | [`principal`] | the identity on whose behalf a request runs |
-//! | 0 | [`state_budget`] | limits on the memory of groups, offsets and producer ids |
 //! | 0 | [`text`], `encoding` | escapes text from clients for terminals and logs; byte-order marks |
-//! | 0 | `rookery-raft` | metadata: records, image, delta, controller, quorum |
-//! | 0 | `rookery-protocol` | the Kafka wire: codec, messages, record batches, compression |
+//! | 0 | [`rookery_raft`] | metadata: records, image, delta, controller, quorum |
+//! | 0 | [`rookery_protocol`] | the Kafka protocol: codec, messages, record batches, compression |
 //!
-//! # Where a produce goes
+//! Test builds add `simulation` (a deterministic cluster), `planted` (mutations that simulations
+//! must catch), `scenario` (metadata for tests) and `compatibility` (generates the API tables).
 //!
-//! [`net`] reads a frame, [`handlers`] decode and check it, `replica::Partition` assigns offsets under its epoch and hands the
-//! batch to `storage`, whose commit thread writes and syncs everything that queued as one. Followers fetch what is queued;
-//! what they have synced moves the high watermark; the answer waits for it.
+//! # Where to make a change
 //!
-//! # Other than first planned, and why
+//! | to | start at |
+//! |---|---|
+//! | authorize a Kafka request | "Authorize a request" in [`handlers`]; `handlers/context.rs` |
+//! | authorize an HTTP request | `admin/caller.rs` |
+//! | add a Kafka API | "Add an API" in [`handlers`]; `handlers/apis.rs` |
+//! | add a coordinator | "Add a coordinator" in [`coordinator`]; `server/broker_role.rs` |
+//! | bound a consumer's read | `upper_bound` in `replica/partition/consumer_read.rs` |
+//! | wrap Kafka connections, as TLS does | `net/listener.rs` and `client/stream.rs` |
+//! | add a disk or node-to-node format | `raft/src/record/feature_level.rs`, the upgrade gate |
+//! | add a node setting | `config/definitions.rs` |
+//! | add a topic config | `raft/src/image/config_def/topic.rs` |
+//! | add a metric | `telemetry/catalogue.rs` |
 //!
-//! - `LeaderEpochCache` lives in [`storage`], not in [`replica`]: its entries are written in the same write as the first batch
-//!   of an epoch, and removed in the same write as a truncation.
-//! - Settings are a table of our own instead of a merging library: dotted Kafka names (`log.retention.ms` beside
-//!   `log.dirs`) are keys here and would be nested tables there, and every error has to name its source.
-//! - Appends copy a batch once on their way to the tail cache: a kept batch would otherwise pin a frame of unknown size.
+//! # The path of a Produce request
+//!
+//! 1. `net/connection.rs` reads the frame, and `handlers/dispatch.rs` decodes it.
+//! 2. `handlers/produce.rs` validates the batches against the topic's configs.
+//! 3. `replica/partition/leader_ops.rs` appends them under the current leader epoch, and
+//!    `storage/partition_log/append.rs` assigns offsets and queues the write.
+//! 4. The commit thread (`storage/rocksdb/commit.rs`) writes all queued batches with one fsync.
+//!    Meanwhile the followers fetch them and do the same.
+//! 5. When the ISR has synced them, the high watermark advances and the broker responds.
 #![warn(missing_docs)]
 
 pub mod admin;

@@ -1,4 +1,4 @@
-//! The Kafka wire, at the level of Kafka 4.4: everything between bytes of a peer and typed values, and back.
+//! The Kafka 4.4 wire protocol: decodes bytes into typed messages and encodes them again.
 //!
 //! ```text
 //! frame (Bytes) ─ codec ─ messages ─ typed request        typed response ─ messages ─ codec ─ segments
@@ -7,20 +7,22 @@
 //!
 //! | to find | look in |
 //! |---|---|
-//! | primitive types, limits on what a peer may claim, frames as segments | [`codec`] |
-//! | requests, responses, headers, records of `__consumer_offsets` | [`messages`], written by `scripts/messages` |
+//! | primitive types, limits on declared lengths, frames as segments | [`codec`] |
+//! | requests, responses, `__consumer_offsets` records | [`messages`], from `scripts/messages` |
 //! | which APIs and versions this broker offers | [`versions`] |
 //! | error codes | [`error`] |
-//! | which names of topics are legal, which are the cluster's own | [`topics`] |
+//! | valid and internal topic names | [`topics`] |
 //! | record batches: view, validation, records, builder | [`batch`] |
 //! | gzip, snappy, lz4, zstd | [`compression`] |
 //!
-//! Never here: sockets, tasks, time, and what a broker does about a request. Nothing in this package waits, logs or
-//! keeps state.
+//! This crate has no sockets, tasks, clocks or broker logic. It never waits, logs or keeps state.
 //!
-//! Two rules hold everywhere. Bytes of a peer never panic and never make more than a small multiple of their own size
-//! ([`codec`] says how). Record batches are not copied on the way in or out: decoded ones are slices of the frame,
-//! encoded ones segments of their own.
+//! Two rules hold everywhere:
+//!
+//! - Input from a peer never causes a panic, and decoding allocates at most a small multiple of its
+//!   size. [`codec`] explains how.
+//! - Record batches are not copied. A decoded batch is a slice of the frame, and an encoded batch
+//!   is a separate segment of the output.
 #![warn(missing_docs)]
 
 pub mod batch;

@@ -15,6 +15,9 @@
 //! - `security`: protections that this version cannot enforce, which stop the start
 //! - `adjustments`: values that Kafka accepts and that this node replaces, with a warning
 //! - [`server`]: the typed result, with the checks that need more than one setting
+//!
+//! No configuration library merges the sources: it would read Kafka's dotted names as nested
+//! tables, and every error here has to name its source.
 
 mod adjustments;
 pub mod definitions;
