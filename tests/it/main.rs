@@ -108,6 +108,7 @@ mod storage_kill;
 mod terminal;
 #[cfg(feature = "rocksdb")]
 mod unclean;
+mod upgrade;
 #[cfg(feature = "rocksdb")]
 mod without_gossip;
 

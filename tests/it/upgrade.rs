@@ -1,0 +1,138 @@
+//! Finalizing an upgrade, starting from a data directory of the first release.
+//! `make test-upgrade` covers clusters in which that release's binary is running.
+
+use crate::harness::{Cluster, Role, agent, ask, expected, rookery};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::update_features::FeatureUpdateKey;
+use rookery_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
+use serde_json::{Value, json};
+use std::process::Command;
+
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/data/directory-2-metadata-1.tar.gz");
+
+/// A stopped cluster whose only voter, node 1, last ran the first release.
+fn released(roles: &[Role]) -> Cluster {
+    let mut cluster = Cluster::planned(roles);
+    cluster.listed = 1;
+    let data = cluster.data_dir(0);
+    std::fs::create_dir(&data).unwrap();
+    assert!(Command::new("tar").args(["-xzf", FIXTURE]).current_dir(data).status().unwrap().success());
+    cluster
+}
+
+/// Runs a command against node `i`: its output, or its error message if it exits with 1.
+fn run(cluster: &Cluster, i: usize, line: &str) -> Result<String, String> {
+    let line = format!("{line} --http 127.0.0.1:{}", cluster.nodes[i].http);
+    let output = rookery(&line.split(' ').collect::<Vec<_>>(), "");
+    match output.status.code() {
+        Some(0) => Ok(String::from_utf8(output.stdout).unwrap()),
+        Some(1) => Err(String::from_utf8(output.stderr).unwrap()),
+        _ => panic!("{output:?}"),
+    }
+}
+
+fn run_json(cluster: &Cluster, i: usize, line: &str) -> Value {
+    serde_json::from_str(&run(cluster, i, &format!("{line} --output json")).unwrap()).unwrap()
+}
+
+fn wait_for_state(cluster: &Cluster, i: usize, state: &str) -> Value {
+    cluster.until(state, || cluster.get(i, "/admin/v1/upgrade").filter(|status| status["state"] == state))
+}
+
+/// The doctor's finding about the upgrade, regardless of what it finds about this machine.
+fn doctor(cluster: &Cluster) -> Option<Value> {
+    let data = cluster.data_dir(0);
+    let http = format!("127.0.0.1:{}", cluster.nodes[0].http);
+    let output = rookery(&["doctor", "--data-dir", data.to_str().unwrap(), "--http", &http, "--output", "json"], "");
+    let findings: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    findings.into_iter().find(|finding| finding["what"] == "upgrade")
+}
+
+fn metadata_version(cluster: &Cluster) -> i16 {
+    let request = ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
+    let features = ask(cluster.nodes[0].kafka, 3, &request).finalized_features;
+    features.iter().find(|feature| feature.name == "metadata.version").unwrap().max_version_level
+}
+
+/// The message with which UpdateFeatures refuses to move `metadata.version` to `level`.
+fn refused_update(cluster: &Cluster, level: i16) -> String {
+    let update = FeatureUpdateKey {
+        feature: "metadata.version".into(),
+        max_version_level: level,
+        allow_downgrade: level < metadata_version(cluster),
+        ..Default::default()
+    };
+    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    let response = ask(cluster.nodes[0].kafka, 0, &request);
+    assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code(), "{response:?}");
+    response.error_message.unwrap().to_string()
+}
+
+#[test]
+fn a_new_cluster_has_nothing_to_finalize() {
+    let cluster = Cluster::start(1);
+    assert_eq!(metadata_version(&cluster), 2);
+    assert!(!run(&cluster, 0, "cluster").unwrap().contains("upgrade"));
+    assert_eq!(doctor(&cluster), None);
+}
+
+#[test]
+fn an_upgrade_waits_for_the_brokers_and_the_operator_and_is_then_permanent() {
+    // Without the broker role, node 1 keeps the registration that the first release wrote.
+    let mut cluster = released(&[Role::Controller]);
+    cluster.launch_all();
+    assert_eq!(wait_for_state(&cluster, 0, "blocked")["outdated_nodes"], json!([1]));
+    assert!(run(&cluster, 0, "cluster").unwrap().contains("nodes on an older version: 1"));
+    assert!(run(&cluster, 0, "cluster finalize-upgrade").unwrap_err().contains("nodes on an older version: 1"));
+
+    cluster.kill(0);
+    cluster.nodes[0].role = Role::Both;
+    cluster.launch_all();
+    assert!(run(&cluster, 0, "cluster").unwrap().contains("`rookery cluster finalize-upgrade`"));
+    assert_eq!(run_json(&cluster, 0, "cluster")["upgrade"]["state"], "ready");
+    assert_eq!(doctor(&cluster).unwrap()["verdict"], "warning");
+    assert_eq!(run_json(&cluster, 0, "cluster finalize-upgrade --dry-run")["state"], "ready");
+    assert_eq!(metadata_version(&cluster), 1);
+
+    for _ in 0..2 {
+        assert_eq!(run_json(&cluster, 0, "cluster finalize-upgrade --yes")["state"], "finalized");
+    }
+    cluster.kill(0);
+    cluster.launch_all();
+    assert!(refused_update(&cluster, 1).contains("cannot be downgraded"));
+    assert_eq!(metadata_version(&cluster), 2);
+    assert_eq!(cluster.consume("topic-0"), expected(10));
+}
+
+#[test]
+fn a_stopped_standby_controller_blocks_every_way_to_finalize() {
+    let mut cluster = released(&[Role::Both, Role::Controller, Role::Controller]);
+    (0..3).for_each(|i| cluster.launch(i));
+    cluster.wait_ready(0);
+    for i in 1..3 {
+        let add = ["add", &(i + 1).to_string(), "--peer", &format!("127.0.0.1:{}", cluster.nodes[i].peer)];
+        cluster.until("the voter is added", || cluster.quorum(&add, 0).status.success().then_some(()));
+    }
+    cluster.kill(2);
+
+    let url = format!("http://127.0.0.1:{}/admin/v1/upgrade/finalize", cluster.nodes[0].http);
+    let mut response = agent().post(url).config().http_status_as_error(false).build().send_json(json!({})).unwrap();
+    assert_eq!(response.status(), 409);
+    for error in [
+        response.body_mut().read_to_string().unwrap(),
+        run(&cluster, 0, "cluster finalize-upgrade --dry-run").unwrap_err(),
+        refused_update(&cluster, 2),
+    ] {
+        assert!(error.contains("unreachable voters: 3"), "{error}");
+    }
+    assert_eq!(metadata_version(&cluster), 1);
+
+    cluster.launch(2);
+    cluster.until("a controller-only node finalizes", || run(&cluster, 1, "cluster finalize-upgrade").ok());
+    wait_for_state(&cluster, 2, "finalized");
+    assert_eq!(metadata_version(&cluster), 2);
+}
