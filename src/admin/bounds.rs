@@ -69,7 +69,7 @@ pub async fn whole_body(
     }
     let ((head, body), mut held) = (request.into_parts(), memory.hold());
     let mut whole = timeout(bounds.body_time, gather(body, &mut held)).await.map_err(|_| {
-        let detail = format!("the body of the request has not come within {:?}", bounds.body_time);
+        let detail = format!("the request body did not arrive within {:?}", bounds.body_time);
         Problem::new(StatusCode::REQUEST_TIMEOUT, detail)
     })??;
     // RFC 8259, section 8.1: a JSON parser may ignore a byte-order mark.
@@ -82,10 +82,10 @@ async fn gather(body: Body, held: &mut Held) -> Result<Vec<u8>, Problem> {
     let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
     while let Some(piece) = pieces.next().await {
         whole.extend_from_slice(
-            &piece.map_err(|error| Problem::bad_request(format!("the body of the request is broken: {error}")))?,
+            &piece.map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?,
         );
         if whole.len() > BODY_BYTES_MAX {
-            let detail = format!("the body of the request has more than {BODY_BYTES_MAX} bytes");
+            let detail = format!("the request body is larger than {BODY_BYTES_MAX} bytes");
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
         }
         held.grow_to(whole.len() * BODY_COST)?;
@@ -99,6 +99,6 @@ pub async fn only_probes(request: Request, next: Next) -> Response {
         return next.run(request).await;
     }
     metrics::counter!("rookery_admin_requests_refused_total").increment(1);
-    let detail = "this node has as many HTTP connections as it takes: try again, or ask another node";
+    let detail = "this node has reached its HTTP connection limit: retry, or use another node";
     Problem::unavailable(detail).into_response()
 }

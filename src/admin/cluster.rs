@@ -9,19 +9,19 @@ use utoipa::ToSchema;
 /// The cluster as one node sees it.
 #[derive(Debug, Clone, Default, Serialize, ToSchema)]
 pub struct ClusterView {
-    /// 22 characters of base64; absent before the first formation.
+    /// The cluster id, 22 characters of base64; null until the cluster is formed.
     pub cluster_id: Option<String>,
-    /// Who answers.
+    /// The id of the responding node.
     pub node_id: i32,
-    /// Where this node is in its life, in words: `waiting for voters`, `running`, `fenced` …
+    /// The node's lifecycle state, such as `waiting for voters`, `running` or `fenced`.
     pub state: String,
     /// The metadata quorum.
     pub quorum: QuorumSummary,
     /// Every registered broker.
     pub brokers: Vec<BrokerSummary>,
-    /// What gossip says of every node it knows; empty where gossip is off.
+    /// The liveness of each node according to gossip; empty if gossip is disabled.
     pub gossip: Vec<GossipSummary>,
-    /// How the partitions are.
+    /// The replication state of the partitions.
     pub partitions: PartitionSummary,
 }
 
@@ -41,56 +41,57 @@ pub struct ClusterStatus {
 pub struct QuorumSummary {
     /// The active controller, if this node knows one.
     pub controller: Option<ControllerSummary>,
-    /// Raft's term.
+    /// The Raft term.
     pub term: u64,
     /// Every voter, `node@directory`.
     pub voters: Vec<String>,
-    /// How each of them answers now; empty on a broker without a vote, which does not know them.
+    /// The current state of each voter; empty if this node does not know the voters.
     pub voter_states: Vec<VoterSummary>,
-    /// Whether more than half of the voters answer: without them no metadata changes. Absent where they are not known.
+    /// Whether a majority of the voters responds, which metadata changes require; null if this node
+    /// does not know the voters.
     pub has_majority: Option<bool>,
-    /// Index of the last metadata record applied here.
+    /// The index of the last metadata record that this node has applied.
     pub applied_index: i64,
 }
 
 /// The active controller.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct ControllerSummary {
-    /// Its node.
+    /// The node id.
     pub node_id: i32,
 }
 
 /// One voter.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct VoterSummary {
-    /// Its node.
+    /// The node id.
     pub node_id: i32,
-    /// `votes`; `no vote`: its disk was replaced, and it waits to be taken in; or `unreachable`.
+    /// `votes`, `no vote` (its metadata log was replaced and it has not rejoined) or `unreachable`.
     pub state: &'static str,
 }
 
 /// One registered broker.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct BrokerSummary {
-    /// Its node.
+    /// The node id.
     pub node_id: i32,
-    /// The epoch of its registration.
+    /// The broker epoch.
     pub epoch: i64,
-    /// It leads nothing and is in no ISR.
+    /// Whether the broker is fenced: it leads no partition and is in no ISR.
     pub fenced: bool,
-    /// It is leaving.
+    /// Whether the broker is in controlled shutdown.
     pub shutting_down: bool,
-    /// It gets no new partitions (`cordoned.log.dirs`).
+    /// Whether the broker is excluded from new replica placements (`cordoned.log.dirs`).
     pub cordoned: bool,
     /// `NAME://HOST:PORT` for each listener.
     pub listeners: Vec<String>,
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach the broker.
     pub peer_address: String,
-    /// For replica placement.
+    /// The rack used for replica placement (`broker.rack`).
     pub rack: Option<String>,
-    /// Partitions it leads.
+    /// The number of partitions that the broker leads.
     pub leads: usize,
-    /// Replicas it holds.
+    /// The number of replicas that the broker hosts.
     pub replicas: usize,
 }
 
@@ -128,31 +129,31 @@ impl BrokerSummary {
     }
 }
 
-/// One node as gossip sees it.
+/// The liveness of one node according to gossip.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct GossipSummary {
-    /// Its node.
+    /// The node id.
     pub node_id: i32,
     /// `alive`, `suspect`, `down` or `leaving`.
     pub state: String,
 }
 
-/// How the partitions are.
+/// The replication state of the partitions.
 #[derive(Debug, Clone, Default, Serialize, ToSchema)]
 pub struct PartitionSummary {
-    /// All partitions of all topics.
+    /// The number of partitions in the cluster.
     pub total: usize,
-    /// Partitions whose ISR is smaller than their replicas.
+    /// The number of partitions with a replica outside the ISR.
     pub under_replicated: usize,
-    /// Partitions whose ISR is smaller than min.insync.replicas: acks=all is refused.
+    /// The number of partitions below `min.insync.replicas`, which reject writes with `acks=all`.
     pub under_min_isr: usize,
-    /// Partitions without leader.
+    /// The number of partitions without a leader.
     pub offline: usize,
-    /// The first of them that are under-replicated or offline, at most [`PartitionSummary::LISTED_MAX`].
+    /// The first 1000 partitions that are under-replicated or offline.
     pub in_trouble: Vec<PartitionTrouble>,
-    /// How many topics have such partitions.
+    /// The number of topics with under-replicated or offline partitions.
     pub topics_in_trouble: usize,
-    /// The worst of these topics first, at most [`PartitionSummary::LISTED_MAX`].
+    /// Up to 1000 affected topics, worst first.
     pub worst_topics: Vec<TopicTrouble>,
 }
 
@@ -161,51 +162,51 @@ impl PartitionSummary {
     pub const LISTED_MAX: usize = 1000;
 }
 
-/// A topic with partitions that are not as they should be.
+/// A topic with under-replicated or offline partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct TopicTrouble {
-    /// Its name.
+    /// The topic name.
     pub topic: String,
-    /// Its partitions.
+    /// The number of partitions in the topic.
     pub partitions: usize,
-    /// Those without leader.
+    /// The number of partitions without a leader.
     pub offline: usize,
-    /// Those whose ISR is smaller than min.insync.replicas.
+    /// The number of partitions below `min.insync.replicas`.
     pub under_min_isr: usize,
-    /// Those whose ISR is smaller than their replicas.
+    /// The number of partitions with a replica outside the ISR.
     pub under_replicated: usize,
 }
 
-/// A partition that is not as it should be.
+/// An under-replicated or offline partition.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct PartitionTrouble {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition number.
     pub partition: i32,
-    /// Its leader, if it has one.
+    /// The leader's broker id; null if the partition is offline.
     pub leader: Option<i32>,
-    /// Where it should be.
+    /// The assigned replicas.
     pub replicas: Vec<i32>,
-    /// Where it is in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
 }
 
-/// A voter that is to vote no more.
+/// A voter to remove from the metadata quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VoterToRemove {
-    /// Which node.
+    /// The node id.
     pub node_id: i32,
 }
 
-/// A node that is to vote.
+/// A voter to add to the metadata quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VoterToAdd {
-    /// Which node. It runs, with `controller` among its `process.roles`.
+    /// The node id. The node must be running, with `controller` in its `process.roles`.
     pub node_id: i32,
-    /// Its `advertised.peer.listener`, HOST:PORT; a broker of the cluster is known by it already.
+    /// The node's `advertised.peer.listener` as HOST:PORT; optional for a registered broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_address: Option<String>,
 }

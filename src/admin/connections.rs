@@ -37,7 +37,7 @@ pub async fn serve(mut listener: TcpListener, app: Router, bounds: Bounds, stop:
         // An answer that nobody reads is the kernel's to give up: only it knows what has been taken.
         #[cfg(target_os = "linux")]
         if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(bounds.unread_time)) {
-            tracing::debug!(%error, "an HTTP connection ended before it began");
+            tracing::debug!(%error, "cannot set the TCP timeout of a new HTTP connection; closing it");
             continue;
         }
         let served = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app.clone()));
@@ -46,7 +46,7 @@ pub async fn serve(mut listener: TcpListener, app: Router, bounds: Bounds, stop:
         tokio::spawn(async move {
             let _open = open;
             if let Err(error) = served.await {
-                tracing::debug!(%error, "an HTTP connection ended early");
+                tracing::debug!(%error, "HTTP connection closed with an error");
             }
         });
     }
@@ -57,7 +57,7 @@ pub async fn serve(mut listener: TcpListener, app: Router, bounds: Bounds, stop:
 
 async fn accept(places: &Arc<Semaphore>, listener: &mut TcpListener) -> (OwnedSemaphorePermit, TcpStream) {
     // Before accept: while there is no place, clients wait in the backlog and nothing is spent on them.
-    let place = places.clone().acquire_owned().await.expect("nobody closes the semaphore");
+    let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
     let (stream, _) = Listener::accept(listener).await;
     (place, stream)
 }
@@ -151,7 +151,7 @@ mod tests {
         let _idle = TcpStream::connect(address).await.unwrap();
         let other = TcpStream::connect(address).await.unwrap();
         let refused = ask(address, &get_of("/admin/v1/cluster").replace("close", "keep-alive")).await;
-        assert!(refused.starts_with("HTTP/1.1 503") && refused.contains("as many HTTP connections"), "{refused}");
+        assert!(refused.starts_with("HTTP/1.1 503") && refused.contains("HTTP connection limit"), "{refused}");
         assert!(ask(address, &get_of("/health/live")).await.starts_with("HTTP/1.1 200"));
         drop(other);
         let served = async {

@@ -30,15 +30,16 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(elect_leaders))
 }
 
-/// Which partitions are to have another leader. With nothing said: all that are not led by their first replica.
+/// The partitions to elect leaders for. Default: all that are not led by their preferred replica.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 struct LeadersToElect {
-    /// Only partitions of that topic.
+    /// Only partitions of this topic.
     topic: Option<String>,
-    /// Only this one of them.
+    /// Only this partition. Requires `topic`.
     partition: Option<i32>,
-    /// Instead of the first replica, any that is there shall lead, where there is no leader: what it lacks is lost for ever. Needs `topic`.
+    /// Elect any available replica for partitions without a leader. Records that the new leader
+    /// lacks are lost permanently. Requires `topic`.
     unclean: bool,
 }
 
@@ -47,10 +48,10 @@ impl LeadersToElect {
         let topic_partitions = match &self.topic {
             Some(name) => Some(vec![self.of_topic(image, name)?]),
             None if self.partition.is_some() => {
-                return Err(Problem::bad_request("partition: a number is one of a topic, so `topic` is needed too"));
+                return Err(Problem::bad_request("partition: requires `topic`"));
             }
             None if self.unclean => {
-                let why = "unclean: records may be lost for ever by it, so it is for one `topic` at a time";
+                let why = "unclean: requires `topic`, because an unclean election can lose records permanently";
                 return Err(Problem::bad_request(why));
             }
             None => None,
@@ -69,36 +70,36 @@ impl LeadersToElect {
     }
 }
 
-/// What became of an election. Partitions that needed none are left out, unless a single one was named.
+/// The election results. A partition that needed no election appears only if the request named it.
 #[derive(Debug, Default, Serialize, ToSchema)]
 struct ElectionOutcome {
-    /// Partitions that have another leader.
+    /// The partitions with a new leader.
     elected: Vec<ElectedPartition>,
-    /// Partitions that have none, or the one they had.
+    /// The partitions whose leader did not change.
     refused: Vec<RefusedPartition>,
 }
 
-/// A partition that has another leader.
+/// A partition with a new leader.
 #[derive(Debug, Serialize, ToSchema)]
 struct ElectedPartition {
-    /// Its topic.
+    /// The topic name.
     topic: String,
-    /// Its number.
+    /// The partition number.
     partition: i32,
-    /// Who leads it now; absent if this node has not heard of it yet.
+    /// The new leader; null if this node's metadata does not show it yet.
     leader: Option<i32>,
 }
 
-/// A partition that has no other leader.
+/// A partition for which no leader was elected.
 #[derive(Debug, Serialize, ToSchema)]
 struct RefusedPartition {
-    /// Its topic.
+    /// The topic name.
     topic: String,
-    /// Its number.
+    /// The partition number.
     partition: i32,
-    /// Kafka's name of the error, such as `PREFERRED_LEADER_NOT_AVAILABLE`.
+    /// The Kafka error name, such as `PREFERRED_LEADER_NOT_AVAILABLE`.
     kafka_error: Option<&'static str>,
-    /// Why, in words.
+    /// The error message.
     detail: String,
 }
 
@@ -123,7 +124,7 @@ impl ElectionOutcome {
     }
 }
 
-/// Elect leaders now: first replicas that are in sync, or, if asked for, whatever is left; tells which partitions got another leader
+/// Run a preferred or unclean leader election
 #[utoipa::path(
     post,
     path = "/admin/v1/leaders/elect",

@@ -59,7 +59,7 @@ fn refusal(names: &HostNames, request: &Request) -> Option<Problem> {
     let is_for_probes = path.starts_with("/health/") || path == "/metrics";
     if let Some(host) = host.filter(|host| !is_for_probes && !names.contain(host)) {
         let detail =
-            format!("this node is not known as `{host}`: use its address, or add the name to http.allowed.hosts");
+            format!("host `{host}` is not allowed: use the node's IP address, or add the name to http.allowed.hosts");
         return Some(Problem::new(StatusCode::FORBIDDEN, detail));
     }
     if matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -67,11 +67,16 @@ fn refusal(names: &HostNames, request: &Request) -> Option<Problem> {
     }
     let kind = text(header::CONTENT_TYPE).and_then(|v| v.split(';').next()).map(str::trim);
     if *request.method() == Method::POST && !kind.is_some_and(|k| k.eq_ignore_ascii_case("application/json")) {
-        let detail = "a POST needs content-type: application/json";
+        let detail = "POST requires content-type: application/json";
         return Some(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
     }
     let foreign = text(header::ORIGIN).is_some_and(|o| o.split_once("://").map(|(_, h)| h) != host);
-    foreign.then(|| Problem::new(StatusCode::FORBIDDEN, "the Origin of the request is not this node"))
+    foreign.then(|| {
+        Problem::new(
+            StatusCode::FORBIDDEN,
+            "cross-origin request rejected: the Origin header does not match the Host header",
+        )
+    })
 }
 
 #[cfg(test)]

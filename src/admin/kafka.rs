@@ -83,7 +83,9 @@ impl Kafka {
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
         let found = self.view.image().cluster.broker(broker).and_then(|b| reached_at(b));
-        let unknown = || ClientError::Unreachable(format!("broker {broker} has no listener that this API could use"));
+        let unknown = || {
+            ClientError::Unreachable(format!("broker {broker} is not registered or advertises no PLAINTEXT listener"))
+        };
         self.connections.ask(&found.ok_or_else(unknown)?, request, version_max).await
     }
 
@@ -121,7 +123,7 @@ impl Kafka {
         broker: NodeId,
         request: &DescribeLogDirsRequest,
     ) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
-        let silent = |_| Err(ClientError::Interrupted(format!("nothing came within {} s", DISKS_MAX.as_secs())));
+        let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", DISKS_MAX.as_secs())));
         let answer = timeout(DISKS_MAX, self.ask(broker, request, i16::MAX)).await.unwrap_or_else(silent)?;
         check(answer.error_code, None).map(|()| answer.results)
     }

@@ -53,7 +53,8 @@ impl Held {
         }
         metrics::counter!("rookery_admin_requests_refused_total").increment(1);
         Err(Problem::unavailable(
-            "other large requests or answers have this node's memory for HTTP (memory.budget): try again, or ask another node",
+            "large requests or responses have used up this node's HTTP memory (memory.budget): retry, or use \
+             another node",
         ))
     }
 }

@@ -10,7 +10,7 @@ const LIMIT_MAX: usize = 10_000;
 
 /// A number that stands in a path.
 pub fn number(what: &str, text: &str) -> Result<i32, Problem> {
-    text.parse().map_err(|_| Problem::bad_request(format!("a {what} is a number, not `{text}`")))
+    text.parse().map_err(|_| Problem::bad_request(format!("{what} must be a number, not `{text}`")))
 }
 
 /// The topic with that name.
@@ -24,7 +24,7 @@ pub fn partition(topic: &TopicImage, number: i32) -> Result<&Arc<PartitionRegist
     topic.partition(number).ok_or_else(|| {
         let count = topic.partitions.len();
         Problem::unknown_partition(format!(
-            "partition: topic `{}` has {count} partitions: none is {number}",
+            "partition: topic `{}` has no partition {number} (partition count: {count})",
             topic.name
         ))
     })
@@ -34,6 +34,6 @@ pub fn partition(topic: &TopicImage, number: i32) -> Result<&Arc<PartitionRegist
 pub fn limit(asked: Option<usize>) -> Result<usize, Problem> {
     match asked.unwrap_or(LIMIT) {
         limit @ 1..=LIMIT_MAX => Ok(limit),
-        limit => Err(Problem::bad_request(format!("limit is from 1 to {LIMIT_MAX}, not {limit}"))),
+        limit => Err(Problem::bad_request(format!("limit must be from 1 to {LIMIT_MAX}, not {limit}"))),
     }
 }

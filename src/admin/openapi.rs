@@ -20,8 +20,9 @@ pub fn routes() -> OpenApiRouter<Api> {
     let info = InfoBuilder::new()
         .title("Rookery")
         .description(Some(
-            "Every node answers every request. Below /v3 it is the resource model of Confluent's REST API v3; below /admin/v1 is what that \
-             has no place for. Errors are problem documents (RFC 9457).",
+            "The HTTP API of Rookery. Any node can serve any request. Routes under /v3 follow Confluent's \
+             REST API v3; routes under /admin/v1 are specific to Rookery. Errors are problem documents (RFC \
+             9457).",
         ))
         .license(Some(LicenseBuilder::new().name(env!("CARGO_PKG_LICENSE")).build()))
         .version(env!("CARGO_PKG_VERSION"));
@@ -47,7 +48,7 @@ pub fn document() -> OpenApi {
                 if let RefOr::T(response) = response
                     && response.description.is_empty()
                 {
-                    response.description = "What was asked for".to_owned(); // OpenAPI demands one
+                    response.description = "Success".to_owned(); // OpenAPI demands one
                 }
             }
         }
@@ -65,7 +66,7 @@ async fn openapi_json() -> impl IntoResponse {
 
 fn problem() -> utoipa::openapi::Response {
     let content = ContentBuilder::new().schema(Some(Ref::from_schema_name(Problem::name()))).build();
-    ResponseBuilder::new().description("What went wrong").content("application/problem+json", content).build()
+    ResponseBuilder::new().description("Error").content("application/problem+json", content).build()
 }
 
 fn parameters(path: &str) -> impl Iterator<Item = Parameter> {

@@ -23,14 +23,14 @@ pub fn cut<T, K: Ord>(
     (page, last)
 }
 
-/// Which page of a list below `/admin/v1` is asked for.
+/// Selects a page of a list under `/admin/v1`.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct PageQuery {
-    /// Those behind this one: `next` of the page before.
+    /// The `next` value of the previous page.
     pub after: Option<String>,
-    /// How many at most, from 1 to 10000; 1000 if nothing is said.
+    /// The maximum number of items, from 1 to 10000 (default 1000).
     pub limit: Option<usize>,
 }
 
@@ -50,7 +50,7 @@ impl PageQuery {
 /// The key that stands in `after`.
 pub fn after<K: FromStr>(asked: Option<&str>) -> Result<Option<K>, Problem> {
     let key = asked.map(str::parse).transpose();
-    key.map_err(|_| Problem::bad_request("after: take it from `next` of the page before"))
+    key.map_err(|_| Problem::bad_request("after: expected the `next` value of the previous page"))
 }
 
 /// A partition as the key of a list: `orders:3`.

@@ -17,24 +17,24 @@ use utoipa::ToSchema;
 const PROBLEM_JSON: &str = "application/problem+json";
 const JSON: &str = "application/json";
 
-/// What went wrong, as `application/problem+json`.
+/// An error, as `application/problem+json` (RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Problem {
-    /// The HTTP status, again.
+    /// The HTTP status code.
     pub status: u16,
-    /// The status in words.
+    /// The reason phrase of the HTTP status.
     pub title: String,
-    /// What happened, to what, and what to do.
+    /// The cause of the error and, where known, the remedy.
     pub detail: String,
-    /// Kafka's name of the error where there is one, such as `NOT_CONTROLLER`.
+    /// The Kafka error name, if any, such as `NOT_CONTROLLER`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka_error: Option<&'static str>,
-    /// Kafka's number of it.
+    /// The Kafka error code, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka_error_code: Option<i16>,
-    /// Confluent's number of it.
+    /// The error code in Confluent's REST API.
     pub error_code: u32,
-    /// The detail, again.
+    /// A copy of `detail` for clients of Confluent's REST API.
     pub message: String,
 }
 

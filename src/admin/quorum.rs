@@ -29,34 +29,34 @@ pub fn routes() -> OpenApiRouter<Api> {
 /// The metadata quorum as its leader sees it.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 struct QuorumInfo {
-    /// The node that leads it, the active controller.
+    /// The node id of the quorum leader, which is the active controller.
     leader: i32,
-    /// Raft's term, which is Kafka's leader epoch.
+    /// The Raft term (the leader epoch in Kafka).
     term: i32,
     /// Entries below this offset are committed.
     high_watermark: i64,
-    /// Where the leader's log ends.
+    /// The leader's log end offset.
     log_end_offset: i64,
-    /// Who votes.
+    /// The voters, including the leader.
     voters: Vec<QuorumReplica>,
-    /// Brokers that follow without a vote.
+    /// The brokers that replicate the metadata log without voting.
     observers: Vec<QuorumReplica>,
 }
 
-/// How far a node has the metadata log, as the leader heard it.
+/// A node's position in the metadata log, as last reported to the leader.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 struct QuorumReplica {
-    /// Its node.
+    /// The node id.
     node_id: i32,
-    /// With which disk: one that was wiped has another id.
+    /// The directory id, which changes when the node's disk is wiped.
     directory_id: String,
-    /// Where its log ends; 0 if it has not said.
+    /// The node's log end offset; 0 if it has not reported one.
     log_end_offset: i64,
-    /// How many entries of the leader's log it lacks.
+    /// The number of entries by which the node trails the leader.
     lag: i64,
-    /// When the leader last heard of it; absent if it has not.
+    /// When the leader last heard from the node; null if never.
     last_fetch_time: Option<String>,
-    /// When it was last known to have everything; absent if it never was.
+    /// When the node was last caught up with the leader; null if never.
     last_caught_up_time: Option<String>,
 }
 
@@ -84,13 +84,13 @@ impl QuorumInfo {
     }
 }
 
-/// Get who leads the metadata quorum, who votes, who follows, and how far each of them has the log
+/// Get the metadata quorum's leader, voters and observers, with their lag
 #[utoipa::path(get, path = "/admin/v1/quorum", responses((status = 200, body = QuorumInfo)))]
 async fn describe_quorum(caller: Caller) -> Result<Json<QuorumInfo>, Problem> {
     let silent = |_| {
         let waited = CONTROLLER_MAX.as_secs();
         Problem::unavailable(format!(
-            "no controller has answered within {waited} s: /admin/v1/cluster tells which voters can be reached"
+            "no controller responded within {waited} s: /admin/v1/cluster shows which voters are reachable"
         ))
     };
     let log = tokio::select! {

@@ -31,18 +31,18 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(describe_storage))
 }
 
-/// Whose storage is asked for, and how much of it is listed.
+/// Selects the brokers and replicas to list.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct StorageQuery {
-    /// Only replicas of that topic.
+    /// Only replicas of this topic.
     topic: Option<String>,
-    /// Only that broker.
+    /// Only this broker.
     broker: Option<i32>,
-    /// Only replicas behind this one: `next` of the page before.
+    /// The `next` value of the previous page.
     after: Option<String>,
-    /// How many replicas at most, from 1 to 10000; 1000 if nothing is said.
+    /// The maximum number of replicas, from 1 to 10000 (default 1000).
     limit: Option<usize>,
 }
 
@@ -65,52 +65,52 @@ impl StorageQuery {
     }
 }
 
-/// What brokers have on their disks.
+/// The disk usage of the brokers.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 struct StorageView {
-    /// The data directories, in the order of their brokers.
+    /// The data directories, sorted by broker id.
     directories: Vec<DataDirectory>,
-    /// The largest replicas, the largest first.
+    /// A page of replicas, largest first.
     replicas: Vec<StoredReplica>,
-    /// How many smaller ones come behind them.
+    /// The number of replicas on later pages.
     more: usize,
-    /// `after=` of the next page; null at the end.
+    /// The `after` value for the next page; null on the last page.
     next: Option<String>,
 }
 
 /// A broker's data directory.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 struct DataDirectory {
-    /// Whose it is.
+    /// The broker id.
     broker_id: i32,
-    /// Where it is there; absent if the broker has not answered.
+    /// The path on the broker; null if the broker did not respond.
     path: Option<String>,
-    /// The size of its file system; absent if that is not known.
+    /// The size of the file system; null if unknown.
     total_bytes: Option<i64>,
-    /// What of it is free; absent if that is not known.
+    /// The free space on the file system; null if unknown.
     usable_bytes: Option<i64>,
-    /// How many replicas it has, of those that were asked for.
+    /// The number of replicas in the directory that match the query.
     replicas: usize,
-    /// What they take.
+    /// The total size of the matching replicas.
     replica_bytes: i64,
-    /// Why it cannot be used, or nothing was heard of it.
+    /// Why the directory is unusable, or why the broker did not respond.
     error: Option<String>,
 }
 
 /// A replica on a broker's disk.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 struct StoredReplica {
-    /// Its topic.
+    /// The topic name.
     topic: String,
-    /// Its partition's number.
+    /// The partition number.
     partition: i32,
-    /// Where it is.
+    /// The broker that hosts the replica.
     broker_id: i32,
-    /// What its records take.
+    /// The size of the replica's log.
     size_bytes: i64,
-    /// How many committed offsets it lacks.
+    /// The number of offsets by which the replica trails the high watermark.
     offset_lag: i64,
-    /// Whether it is to take the place of one in another directory of the same broker, once it has caught up.
+    /// Whether this replica will replace one in another directory of the same broker.
     is_future: bool,
 }
 
@@ -209,7 +209,7 @@ impl FromStr for Place {
     }
 }
 
-/// Get the room on each broker's disk, and the largest replicas on them
+/// Get each broker's disk usage and the largest replicas
 #[utoipa::path(
     get,
     path = "/admin/v1/storage",

@@ -57,7 +57,7 @@ pub(crate) struct FeatureStatus {
     pub latest: i16,
 }
 
-/// Get whether an upgrade waits to be finalized, and which nodes block it
+/// Get the upgrade status and the nodes that block finalization
 #[utoipa::path(get, path = "/admin/v1/upgrade", responses((status = 200, body = UpgradeStatus)))]
 async fn upgrade_status(caller: Caller) -> Result<Json<UpgradeStatus>, Problem> {
     let image = caller.image();

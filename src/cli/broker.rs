@@ -12,19 +12,19 @@ use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(500);
 
-/// List the brokers, show how full their disks are, empty one before it leaves, forget one that has left
+/// List, drain and remove brokers, and show their disk usage
 #[derive(Args)]
 #[command(after_help = "\
-A new broker joins by itself: start it with the voters of the cluster, and a node id that nobody has.
+To add a broker, start it with the cluster's voters and an unused node id.
 
   rookery server --node-id 4 --roles broker --voters 1@n1:9192,2@n2:9192,3@n3:9192 --listen n4:9092 --peer n4:9192 --data-dir /data
-  rookery reassign balance            and give it its share
+  rookery reassign balance            move replicas onto the new broker
 
-  rookery broker storage              how full each disk is, and the largest replicas
+  rookery broker storage              show disk usage and the largest replicas
   rookery broker storage --topic orders
 
-  rookery broker drain 2              move all replicas away from broker 2, and put none there
-  rookery broker remove 2             forget it, once it has stopped")]
+  rookery broker drain 2              cordon broker 2 and move all its replicas away
+  rookery broker remove 2             unregister it after it has stopped")]
 pub struct BrokerArguments {
     #[command(subcommand)]
     command: BrokerCommand,
@@ -34,12 +34,12 @@ pub struct BrokerArguments {
 
 #[derive(Subcommand)]
 enum BrokerCommand {
-    /// List all registered brokers, and what is wrong with them
+    /// List the registered brokers and their problems
     List {
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Show how full the disks are, and the largest replicas on them
+    /// Show disk usage and the largest replicas
     Storage {
         /// Only replicas of this topic
         #[arg(long, value_name = "NAME")]
@@ -47,38 +47,38 @@ enum BrokerCommand {
         /// Only this broker
         #[arg(long, value_name = "ID")]
         broker: Option<i32>,
-        /// At most so many replicas
+        /// Maximum number of replicas to list
         #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
         limit: u16,
-        /// Go on where a page ended: what it says at its end
+        /// Continue from the token printed at the end of the previous page
         #[arg(long, value_name = "NEXT")]
         after: Option<String>,
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Move all replicas away from a broker, and put no new ones there
+    /// Move all replicas off a broker and cordon it, so that it gets no new ones
     Drain {
-        /// Its node id
+        /// Node id
         id: i32,
-        /// Do not wait until it is empty: `rookery broker list` shows how far it is
+        /// Return without waiting for the drain to finish; `rookery broker list` shows its progress
         #[arg(long)]
         no_wait: bool,
-        /// Copy at most so many bytes a second into each broker, such as 50MB or 800KiB
+        /// Limit replication to each broker, in bytes per second, such as 50MB or 800KiB
         #[arg(long, value_name = "BYTES", value_parser = super::reassign::rate)]
         throttle: Option<u64>,
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Let a broker that was drained have new partitions again
+    /// Uncordon a drained broker, so that it accepts new replicas
     Restore {
-        /// Its node id
+        /// Node id
         id: i32,
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Forget a broker that has stopped for good and has no replicas
+    /// Unregister a stopped broker that has no replicas
     Remove {
-        /// Its node id
+        /// Node id
         id: i32,
         #[command(flatten)]
         output: OutputArgument,
@@ -110,13 +110,13 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
         }
         BrokerCommand::Restore { id, output } => {
             http.post(&format!("/admin/v1/brokers/{id}/restore"), &json!({}), super::http::ANSWER_MAX)?;
-            say(format_args!("broker {id} takes new partitions again"));
+            say(format_args!("broker {id} accepts new replicas again"));
             output.tell(&json!({ "node_id": id, "status": "restored" }))
         }
         BrokerCommand::Remove { id, output, confirm } => {
             confirm_removal(http, id, confirm)?;
             http.delete(&format!("/admin/v1/brokers/{id}"))?;
-            say(format_args!("broker {id} is forgotten"));
+            say(format_args!("broker {id} is unregistered"));
             tell_of_vote(http, id);
             output.tell(&json!({ "node_id": id, "status": "removed" }))
         }
@@ -203,7 +203,9 @@ fn tell_of_vote(http: &HttpAddress, id: i32) {
     // That is only a hint: what was asked for is done.
     let Ok(quorum) = http.get("/admin/v1/quorum") else { return };
     if rows(&quorum["voters"]).any(|voter| voter["node_id"] == id) {
-        say(format_args!("node {id} votes in the metadata quorum, too: `rookery quorum remove {id}`"));
+        say(format_args!(
+            "node {id} is also a voter in the metadata quorum; remove it with `rookery quorum remove {id}`"
+        ));
     }
 }
 
@@ -214,9 +216,9 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
     let mut answer = ask()?;
     let all = answer["replicas"].as_u64().unwrap_or_default();
     if !wait && all > 0 {
-        say(format_args!("{all} replicas of broker {id} move: `rookery broker list` shows how many are left"));
+        say(format_args!("moving {all} replicas off broker {id}: `rookery broker list` shows how many are left"));
         if throttle.is_some() {
-            say(format_args!("the throttle stays until `rookery reassign wait` takes it away"));
+            say(format_args!("the throttle stays until `rookery reassign wait` removes it"));
         }
         return Ok(all);
     }
@@ -231,7 +233,7 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
     }
     bar.finish_and_clear();
     if answer["replicas"].is_null() {
-        bail!("the node answered in another language: {answer}");
+        bail!("unexpected response from the node: {answer}");
     }
     if throttle.is_some() {
         super::reassign::remove_throttle(http)?;

@@ -20,12 +20,13 @@ const TRANSFER_MAX: Duration = Duration::from_secs(20);
 /// Of trouble on one screen.
 const LINES_MAX: usize = 10;
 
-/// Show the cluster as a node sees it: nodes, controller, gossip, partitions in trouble
+/// Show cluster status (nodes, controller and unhealthy partitions), or finalize an upgrade
 #[derive(Args)]
 #[command(after_help = "\
-  rookery cluster                     as the node on this machine sees it
-  rookery cluster --http n2:8090      as another one does: they may differ while the network is cut
-  rookery cluster --output json       for programs, with the partitions in trouble one by one
+Examples:
+  rookery cluster                     show the local node's view
+  rookery cluster --http n2:8090      show n2's view, which may differ in a network partition
+  rookery cluster --output json       print JSON, which lists unhealthy partitions individually
   rookery cluster finalize-upgrade    after every node has been upgraded")]
 pub struct ClusterArguments {
     #[command(subcommand)]
@@ -41,14 +42,15 @@ enum ClusterCommand {
     FinalizeUpgrade(FinalizeArguments),
 }
 
-/// Show the metadata quorum, or change who votes in it and who leads it
+/// Show the metadata quorum, or change its voters or leader
 #[derive(Args)]
 #[command(after_help = "\
-  rookery quorum status               who leads, who votes, and how far each node has the metadata log
-  rookery quorum add 3                also after the disk of node 3 was replaced
+Examples:
+  rookery quorum status               show the leader, voters and observers, with their lag
+  rookery quorum add 3                add node 3, or restore its vote after a disk replacement
   rookery quorum add 4 --peer n4:9192
-  rookery quorum remove 1             shows the fault tolerance that remains, and prompts on a terminal
-  rookery quorum transfer             before the active controller is stopped
+  rookery quorum remove 1             show the remaining fault tolerance, and prompt on a terminal
+  rookery quorum transfer             move leadership before stopping the active controller
   rookery quorum rebuild --data-dir DIR    on a stopped voter whose metadata log is damaged")]
 pub struct QuorumArguments {
     #[command(subcommand)]
@@ -57,18 +59,21 @@ pub struct QuorumArguments {
 
 #[derive(Subcommand)]
 enum QuorumCommand {
-    /// Show who leads, who votes, who follows, and how far each of them has the metadata log
+    /// Show the leader, voters and observers, with their lag in the metadata log
     Status {
         #[command(flatten)]
         output: OutputArgument,
         #[command(flatten)]
         address: HttpAddress,
     },
-    /// Make a node a voter, also one whose disk was wiped. It runs, with `controller` among its process.roles, and catches up first
+    /// Add a voter, or restore one whose disk was replaced
+    ///
+    /// The node must be running, with `controller` in its process.roles. It catches up with the
+    /// metadata log before it votes.
     Add {
-        /// Its node id
+        /// Node id
         node_id: i32,
-        /// Its advertised.peer.listener, HOST:PORT; needed for a node that is no broker
+        /// The node's advertised.peer.listener; required unless the node is a registered broker
         #[arg(long, value_name = "HOST:PORT")]
         peer: Option<String>,
         #[command(flatten)]
@@ -76,9 +81,9 @@ enum QuorumCommand {
         #[command(flatten)]
         address: HttpAddress,
     },
-    /// Take a node's vote; it may be gone for good, and follows without one if it is not
+    /// Remove a voter, even one that is down; a running node becomes an observer
     Remove {
-        /// Its node id
+        /// Node id
         node_id: i32,
         #[command(flatten)]
         confirm: Confirm,
@@ -87,7 +92,7 @@ enum QuorumCommand {
         #[command(flatten)]
         address: HttpAddress,
     },
-    /// Make another voter the active controller, before the present one is taken out of service, say
+    /// Make another voter the active controller, for example before maintenance
     Transfer {
         #[command(flatten)]
         output: OutputArgument,
@@ -148,7 +153,7 @@ fn quorum_summary(view: &Value) -> String {
     // A broker-only node does not know the term.
     let term = if quorum["term"] == 0 { String::new() } else { format!(" (term {})", quorum["term"]) };
     [
-        format!("asked        node {}, {}", view["node_id"], text(&view["state"])),
+        format!("reported by  node {}, {}", view["node_id"], text(&view["state"])),
         format!("controller   {controller}{term}"),
         format!("voters       {}", voters(view)),
     ]
@@ -163,7 +168,7 @@ fn voters(view: &Value) -> String {
     };
     let all = rows(&quorum["voter_states"]).count();
     if all == 0 {
-        return "not known here: ask a controller (--http)".to_owned();
+        return "unknown to this node: point --http at a controller".to_owned();
     }
     let (votes, wiped, away) = (of("votes"), of("no vote"), of("unreachable"));
     if view["cluster_id"].is_null() {
@@ -173,7 +178,8 @@ fn voters(view: &Value) -> String {
         true => format!("none of {all}"),
         false => format!("{} of {all}: {}", votes.len(), votes.join(" ")),
     };
-    let majority = if quorum["has_majority"] == true { "a majority" } else { "NO MAJORITY: metadata cannot change" };
+    let majority =
+        if quorum["has_majority"] == true { "majority available" } else { "NO MAJORITY: metadata cannot change" };
     said += &format!("; {majority}");
     if !away.is_empty() {
         said += &format!("\n             unreachable: {}", away.join(" "));
@@ -224,18 +230,13 @@ fn trouble(partitions: &Value) -> String {
                 ("under-replicated", &t["under_replicated"]),
             ];
             let counts = counts.iter().filter(|(_, n)| **n != 0).map(|(what, n)| format!("{n} {what}"));
-            format!(
-                "{}: of {} partitions {}",
-                text(&t["topic"]),
-                t["partitions"],
-                counts.collect::<Vec<_>>().join(", ")
-            )
+            format!("{} ({} partitions): {}", text(&t["topic"]), t["partitions"], counts.collect::<Vec<_>>().join(", "))
         };
         rows(&partitions["worst_topics"]).take(LINES_MAX).map(line).collect()
     };
     let topics = partitions["topics_in_trouble"].as_u64().and_then(|n| usize::try_from(n).ok()).unwrap_or_default();
     if few.len() > LINES_MAX && topics > lines.len() {
-        lines.push(format!("and {} more topics (--output json names them)", topics - lines.len()));
+        lines.push(format!("and {} more topics (--output json lists them)", topics - lines.len()));
     }
     lines.iter().map(|line| format!("\n{line}")).chain((!lines.is_empty()).then(|| "\n".to_owned())).collect()
 }
@@ -331,7 +332,7 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
             let request = VoterToAdd { node_id: *node_id, peer_address: peer.clone() };
             let status = address.post("/admin/v1/quorum/add", &request, CATCH_UP_MAX)?["status"].clone();
             let is_new = status == "added";
-            let said = if is_new { "is a voter" } else { "was a voter already: nothing had to be done" };
+            let said = if is_new { "is a voter" } else { "is already a voter: nothing to do" };
             output.show(&json!({ "node_id": node_id, "status": status }), || format!("node {node_id} {said}"))
         }
         QuorumCommand::Remove { node_id, confirm, output, address } => {
@@ -339,7 +340,7 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
             confirm.ask(effects, &format!("Remove node {node_id} from the voters?"))?;
             let request = VoterToRemove { node_id: *node_id };
             let status = address.post("/admin/v1/quorum/remove", &request, CATCH_UP_MAX)?["status"].clone();
-            let told = || format!("node {node_id} has no vote any more");
+            let told = || format!("node {node_id} is no longer a voter");
             output.show(&json!({ "node_id": node_id, "status": status }), told)
         }
         QuorumCommand::Transfer { output, address } => {
@@ -366,7 +367,7 @@ mod tests {
     fn a_voter_without_a_vote_was_not_shown() {
         let view = quorum(&["votes", "votes", "no vote"], Some(true));
         let said = summary(&view);
-        assert!(said.contains("2 of 3: 1 2; a majority"), "{said}");
+        assert!(said.contains("2 of 3: 1 2; majority available"), "{said}");
         assert!(said.contains("without a vote: 3 (`rookery quorum add 3`"), "{said}");
         assert!(said.contains("controller   1 (term 4)"), "{said}");
     }
@@ -378,7 +379,7 @@ mod tests {
         assert!(said.contains("1 of 3: 2; NO MAJORITY"), "{said}");
         assert!(said.contains("unreachable: 1"), "{said}");
         let said = summary(&quorum(&[], None));
-        assert!(said.contains("voters       not known here"), "{said}");
+        assert!(said.contains("voters       unknown to this node"), "{said}");
         let mut view = quorum(&["no vote", "unreachable"], Some(false));
         view["cluster_id"] = Value::Null;
         assert!(summary(&view).contains("not formed; 1 of 2 can be reached"));
@@ -429,10 +430,10 @@ mod tests {
         assert_eq!(trouble(&view(0, 0)), "");
         assert_eq!(trouble(&view(1, 1)), "\nt-0: leader -, in sync [1] of [1,2]\n");
         assert_eq!(trouble(&view(10, 1)).trim().lines().count(), 10);
-        let line = "t0: of 9 partitions 1 below min.insync.replicas, 4 under-replicated";
+        let line = "t0 (9 partitions): 1 below min.insync.replicas, 4 under-replicated";
         assert_eq!(trouble(&view(11, 1)).trim(), line);
         let said = trouble(&view(1000, 33));
         assert_eq!(said.trim().lines().count(), 11);
-        assert!(said.ends_with("and 23 more topics (--output json names them)\n"), "{said}");
+        assert!(said.ends_with("and 23 more topics (--output json lists them)\n"), "{said}");
     }
 }

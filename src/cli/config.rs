@@ -23,9 +23,9 @@ const DEFAULT: i8 = 5;
 /// Show and change configs of topics, brokers and groups
 #[derive(Args)]
 #[command(after_help = "\
-Names and values are Kafka's: docs/compatibility.md says what each does. Changes count at once, and without a restart.
+Configs use Kafka's names and values; see docs/compatibility.md. Changes take effect without a restart.
 
-  rookery config get topic orders                      what was set; --all also what is so by default
+  rookery config get topic orders                      show overrides; --all includes defaults
   rookery config set topic orders retention.ms=3600000 cleanup.policy=delete
   rookery config unset topic orders retention.ms
   rookery config set broker all log.retention.ms=3600000
@@ -43,20 +43,20 @@ enum ConfigCommand {
     Get {
         #[command(flatten)]
         owner: Owner,
-        /// Also those that nobody has set
+        /// Include configs that have their default value
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Set configs: either all of them or none
+    /// Set one or more configs atomically
     Set {
         #[command(flatten)]
         owner: Owner,
-        /// Each as NAME=VALUE
+        /// Configs to set
         #[arg(required = true, value_name = "NAME=VALUE")]
         changes: Vec<String>,
-        /// Only check whether they can be set
+        /// Validate the changes without applying them
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -64,11 +64,11 @@ enum ConfigCommand {
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Go back to what is so by default
+    /// Reset configs to their defaults
     Unset {
         #[command(flatten)]
         owner: Owner,
-        /// The configs' names
+        /// Configs to reset
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         #[command(flatten)]
@@ -80,10 +80,10 @@ enum ConfigCommand {
 
 #[derive(Args)]
 struct Owner {
-    /// Whose configs
+    /// Resource type
     #[arg(value_enum)]
     kind: Kind,
-    /// The topic's name, the broker's node id or `all`, the group's id
+    /// Topic name, broker id (`all` for the cluster-wide default) or group id
     name: String,
 }
 
@@ -136,7 +136,11 @@ pub async fn run(arguments: ConfigArguments) -> Result<()> {
         ConfigCommand::Unset { owner, names, confirm, output } => {
             let known = described(&mut client, &owner).await?;
             if let Some(unknown) = names.iter().find(|name| !known.iter().any(|config| config.name == name.as_str())) {
-                return Err(NotThere(format!("{unknown} is not set, and no config that {} has", owner.name)).into());
+                return Err(NotThere(format!(
+                    "unknown config {unknown} for {}: `rookery config get` with --all lists the valid names",
+                    owner.name
+                ))
+                .into());
             }
             let changes = names.iter().map(|name| (SmolStr::new(name), None)).collect();
             change(&mut client, &owner, changes, false, confirm, output).await
@@ -156,9 +160,9 @@ async fn tell_of_no_effect(client: &mut KafkaClient, owner: &Owner, names: &[Smo
 
 fn shown(configs: &[Config], owner: &str) -> String {
     if configs.is_empty() {
-        return format!("nothing is set for {}: --all shows what is so by default", escape(owner));
+        return format!("no configs are set for {}: --all shows the defaults", escape(owner));
     }
-    let mut table = table(["config", "value", "what it does"]);
+    let mut table = table(["config", "value", "description"]);
     for config in configs {
         let value = if config.is_sensitive { "(secret)" } else { config.value.as_deref().unwrap_or("-") };
         table.add_row([config.name.as_str(), value, config.documentation.as_deref().unwrap_or_default()].map(escape));
@@ -247,7 +251,7 @@ async fn ask_owner<R: Request>(
     let Some(broker) = configs::broker_of(resource) else { return Ok(client.ask_any(request).await?) };
     client.metadata(Some(&[])).await?;
     if !client.brokers().contains_key(&broker.0) {
-        let why = format!("no broker {broker} is in service: `rookery broker list` shows those that are registered");
+        let why = format!("broker {broker} is not in service: `rookery broker list` shows the registered brokers");
         return Err(NotThere(why).into());
     }
     Ok(client.cluster().ask_node(broker.0, request, i16::MAX).await?)

@@ -43,7 +43,7 @@ const CLOCKS_MAX: usize = 10;
 /// Check this machine, the cluster's health and its fault tolerance; exits with 1 if a check fails
 #[derive(Args)]
 #[command(after_help = "\
-Takes the arguments of `rookery server`, and looks at what a node with them would need.
+Takes the arguments of `rookery server` and checks that a node could run with them.
 
   rookery doctor --config server.toml
   rookery doctor --data-dir /data --http 127.0.0.1:8090")]
@@ -97,7 +97,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let warning = |found| Finding { what: "settings".to_owned(), verdict: Verdict::Warning, found };
     findings.extend(config.settings.warnings().into_iter().map(warning));
     if is_running {
-        let found = "a node answers on this machine's HTTP address".to_owned();
+        let found = "not checked: a node is already running at the HTTP address".to_owned();
         findings.push(Finding { what: "ports".to_owned(), verdict: Verdict::Ok, found });
     } else {
         findings.push(ports(&config));
@@ -113,12 +113,12 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
             let mut finding = Finding {
                 what: "cluster".to_owned(),
                 verdict: if expects_node { Verdict::Warning } else { Verdict::Ok },
-                found: format!("not looked at: no node answers at {place}"),
+                found: format!("not checked: no node responds at {place}"),
             };
             if config.data_dir.join("directory.json").exists() {
                 finding.verdict = Verdict::Warning;
                 finding.found +=
-                    "; there are data of a node that has run before: start it, or ask another one (--http)";
+                    "; the data directory belongs to an existing node: start it, or point --http at another node";
             }
             findings.push(finding);
         }
@@ -146,10 +146,10 @@ fn open_files(most: Option<u64>) -> Finding {
     let (verdict, found) = match most {
         Some(most) if most < OPEN_FILES_MIN => (
             Verdict::Warning,
-            format!("{most} at most: raise the hard limit (`ulimit -Hn`) to {OPEN_FILES_MIN} or more"),
+            format!("the limit is {most}: raise the hard limit (`ulimit -Hn`) to {OPEN_FILES_MIN} or more"),
         ),
-        Some(most) => (Verdict::Ok, format!("{most} at most")),
-        None => (Verdict::Ok, "without bound".to_owned()),
+        Some(most) => (Verdict::Ok, format!("the limit is {most}")),
+        None => (Verdict::Ok, "unlimited".to_owned()),
     };
     Finding { what: "open files".to_owned(), verdict, found }
 }
@@ -187,14 +187,15 @@ fn syncs(data_dir: &Path) -> Finding {
     times.sort_unstable();
     let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
     let ms = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
-    let found = format!("half of them within {}, all within {}", ms(median), ms(worst));
+    let found = format!("fsync latency: median {}, maximum {}", ms(median), ms(worst));
     let (verdict, found) = match () {
         () if worst >= SYNC_HANGS => {
-            (Verdict::Failed, format!("{found}: a broker with such a disk loses its leaderships now and then"))
+            (Verdict::Failed, format!("{found}; such stalls can make a broker lose partition leadership"))
         }
-        () if median >= SYNC_SLOW => {
-            (Verdict::Warning, format!("{found}: every record waits for that; a disk with a protected cache is faster"))
-        }
+        () if median >= SYNC_SLOW => (
+            Verdict::Warning,
+            format!("{found}; this adds to produce latency, so consider a disk with power-loss protection"),
+        ),
         () => (Verdict::Ok, found),
     };
     Finding { what, verdict, found }
@@ -263,13 +264,13 @@ fn clocks(ahead_ms: &[(HttpAddress, i64)]) -> Finding {
             let wrong = wrong.into_iter().map(told).collect::<Vec<_>>().join(", ");
             (
                 Verdict::Warning,
-                format!("{wrong}: times of records, and what is kept, go by these clocks; let NTP set them"),
+                format!("{wrong}: record timestamps and retention depend on these clocks; synchronize them with NTP"),
             )
         }
-        () if right.is_empty() => (Verdict::Ok, "not compared: no node tells the time".to_owned()),
+        () if right.is_empty() => (Verdict::Ok, "not compared: no node reported its time".to_owned()),
         () => {
             let nodes = right.into_iter().map(|(node, _)| node.to_string()).collect::<Vec<_>>().join(", ");
-            (Verdict::Ok, format!("the same time as on {nodes}"))
+            (Verdict::Ok, format!("in sync with {nodes}"))
         }
     };
     Finding { what: "clock".to_owned(), verdict, found }
@@ -301,19 +302,19 @@ fn cluster(view: &serde_json::Value) -> Vec<Finding> {
     let away = away.collect::<Vec<_>>().join(", ");
     let (verdict, found) = match &quorum["has_majority"] {
         _ if rows(&quorum["voter_states"]).next().is_none() => {
-            (Verdict::Warning, "not known here: ask a controller (--http)".to_owned())
+            (Verdict::Warning, "unknown to this node: point --http at a controller".to_owned())
         }
-        majority if majority == false => (Verdict::Failed, format!("no majority, without {away}: start them")),
-        _ if !away.is_empty() => (Verdict::Warning, format!("a majority, without {away}")),
-        _ => (Verdict::Ok, "all of them vote".to_owned()),
+        majority if majority == false => (Verdict::Failed, format!("no majority; start the missing voters: {away}")),
+        _ if !away.is_empty() => (Verdict::Warning, format!("majority available; missing voters: {away}")),
+        _ => (Verdict::Ok, "all voters are up".to_owned()),
     };
     let voters = Finding { what: "voters".to_owned(), verdict, found };
     let of = |field: &str| partitions[field].as_u64().unwrap_or_default();
     let (total, offline, few) = (of("total"), of("offline"), of("under_replicated"));
     let (verdict, found) = match (offline, few) {
         (0, 0) => (Verdict::Ok, format!("all {total} are in sync")),
-        (0, few) => (Verdict::Warning, format!("{few} of {total} are under-replicated: `rookery cluster` names them")),
-        _ => (Verdict::Failed, format!("{offline} of {total} have no leader: `rookery why partition` says why")),
+        (0, few) => (Verdict::Warning, format!("{few} of {total} are under-replicated: `rookery cluster` lists them")),
+        _ => (Verdict::Failed, format!("{offline} of {total} have no leader: `rookery why partition` shows the cause")),
     };
     vec![voters, Finding { what: "partitions".to_owned(), verdict, found }]
 }
@@ -327,7 +328,7 @@ mod tests {
     fn a_disk_that_cannot_be_written_is_told_and_nothing_is_left_on_one_that_can() {
         let directory = tempfile::tempdir().unwrap();
         let finding = syncs(&directory.path().join("not/there/yet"));
-        assert!(finding.found.starts_with("half of them within"), "{finding:?}");
+        assert!(finding.found.starts_with("fsync latency: median"), "{finding:?}");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
         assert_eq!(syncs(Path::new("/proc")).verdict, Verdict::Failed);
     }

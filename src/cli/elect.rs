@@ -20,21 +20,22 @@ use serde_json::json;
 
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Elect leaders now: the preferred ones, or, where there is none and none is to come, any that are left
+/// Run a preferred or unclean leader election
 #[derive(Args)]
 #[command(after_help = "\
-  rookery topic elect orders                 give all partitions back to their first replicas, if these are in sync
+Examples:
+  rookery topic elect orders                 elect the preferred replicas, if they are in sync
   rookery topic elect orders 3 --unclean     show what partition 3 may lose; on a terminal, prompt
   rookery topic elect orders 3 --unclean --accept-data-loss")]
 pub struct ElectArguments {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// The partition's number; all that need it if not given
+    /// Partition number [default: every partition that needs an election]
     partition: Option<i32>,
-    /// Let a replica lead that is not known to have every acknowledged record; only where there is no leader
+    /// For partitions without a leader, elect a replica that may lack acknowledged records
     #[arg(long)]
     unclean: bool,
-    /// The records that only absent replicas have may be lost for ever
+    /// Accept that records held only by offline replicas may be lost permanently
     #[arg(long, requires = "unclean")]
     accept_data_loss: bool,
     #[command(flatten)]
@@ -50,23 +51,23 @@ pub async fn run(arguments: ElectArguments) -> Result<()> {
     let partitions = partitions(&mut client, &topic).await?;
     let count = partitions.len();
     if let Some(number) = partition.filter(|number| !partitions.iter().any(|p| p.partition_index == *number)) {
-        let why = format!("topic {topic} has {count} partitions, 0 to {}: none is {number}", count - 1);
+        let why = format!("topic {topic} has no partition {number} (valid range: 0 to {})", count - 1);
         return Err(NotThere(why).into());
     }
     let asked = partitions.iter().filter(|p| partition.is_none_or(|number| p.partition_index == number));
     let needing: Vec<&Partition> = asked.filter(|p| needs(p, unclean)).collect();
     if needing.is_empty() {
-        let well = if unclean { "has a leader" } else { "is led by its first replica" };
+        let well = if unclean { "has a leader" } else { "is led by its preferred replica" };
         let what = partition.map_or_else(|| format!("every partition of {topic}"), |n| format!("{topic}-{n}"));
         let nothing = json!({ "topic": topic, "partitions": [] });
-        return output.show(&nothing, || format!("{what} {well}: nothing had to be done"));
+        return output.show(&nothing, || format!("{what} {well}: nothing to do"));
     }
     if unclean {
         let losses = abridged(needing.iter().map(|p| what_may_be_lost(&topic, p)));
         let confirm = Confirm::unless(accept_data_loss);
         confirm.ask(losses, "Elect unclean leaders?")?;
         if !accept_data_loss && !confirm.prompts() {
-            bail!("nothing was done: to go on with what is left, repeat this with --accept-data-loss");
+            bail!("nothing was changed: to run the unclean election, repeat the command with --accept-data-loss");
         }
     }
     let numbers: Vec<i32> = needing.iter().map(|p| p.partition_index).collect();
@@ -96,7 +97,8 @@ async fn elect(
         if result.error_code == ErrorCode::None.code() || result.error_code == ErrorCode::ElectionNotNeeded.code() {
             let leader =
                 leaders.iter().find(|p| p.partition_index == number).map(|p| p.leader_id).filter(|id| *id >= 0);
-            let said = leader.map_or_else(|| "no leader again".to_owned(), |id| format!("leader {id}"));
+            let said =
+                leader.map_or_else(|| "elected, but currently has no leader".to_owned(), |id| format!("leader {id}"));
             told.push(format!("{topic}-{number}: {said}"));
             elected.push(json!({ "partition": number, "leader": leader }));
         } else {
@@ -109,7 +111,8 @@ async fn elect(
     output.show(&json!({ "topic": topic, "partitions": elected }), || told.join("\n"))?;
     if failed > 0 {
         bail!(
-            "no leader was elected for {failed} of {topic}'s partitions: `rookery why partition {topic} N` says more"
+            "no leader was elected for {failed} of {topic}'s partitions: `rookery why partition {topic} N` \
+             shows the cause"
         );
     }
     Ok(())
@@ -125,12 +128,15 @@ fn what_may_be_lost(topic: &str, p: &Partition) -> String {
     let holders: Vec<i32> = p.isr_nodes.iter().chain(p.eligible_leader_replicas.iter().flatten()).copied().collect();
     let left: Vec<i32> = p.replica_nodes.iter().filter(|id| !p.offline_replicas.contains(id)).copied().collect();
     let lost = match holders.is_empty() {
-        true => "no replica is left that is known to hold every acknowledged record".to_owned(),
-        false => format!("only {} hold every acknowledged record", list(&holders)),
+        true => "no remaining replica is known to hold every acknowledged record".to_owned(),
+        false => format!("only replicas {} hold every acknowledged record", list(&holders)),
     };
     let then = match left.is_empty() {
-        true => "no replica is there to lead".to_owned(),
-        false => format!("one of {} would lead, and what it does not have is lost for ever", list(&left)),
+        true => "no replica is online to become leader".to_owned(),
+        false => format!(
+            "one of {} would become leader, and any records that it lacks would be lost permanently",
+            list(&left)
+        ),
     };
     format!("{topic}-{number} has no leader: {lost}; {then}")
 }
@@ -146,7 +152,7 @@ async fn partitions(client: &mut KafkaClient, topic: &str) -> Result<Vec<Partiti
             ..Default::default()
         };
         let response = client.ask_any(&request).await?;
-        let Some(found) = response.topics.into_iter().next() else { bail!("the broker said nothing of topic {topic}") };
+        let Some(found) = response.topics.into_iter().next() else { bail!("the response omits topic {topic}") };
         if found.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Err(NotThere(format!("there is no topic {topic}")).into());
         }
@@ -187,13 +193,13 @@ mod tests {
         let said = |p: Partition| what_may_be_lost("orders", &p);
         assert_eq!(
             said(partition(-1, &[], &[2], &[2])),
-            "orders-3 has no leader: only 2 hold every acknowledged record; \
-             one of 1, 3 would lead, and what it does not have is lost for ever"
+            "orders-3 has no leader: only replicas 2 hold every acknowledged record; \
+             one of 1, 3 would become leader, and any records that it lacks would be lost permanently"
         );
         assert_eq!(
             said(partition(-1, &[], &[], &[1, 2, 3])),
-            "orders-3 has no leader: no replica is left that is known to hold every acknowledged record; \
-             no replica is there to lead"
+            "orders-3 has no leader: no remaining replica is known to hold every acknowledged record; \
+             no replica is online to become leader"
         );
     }
 }

@@ -6,32 +6,32 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::Value;
 
-/// Show what happened in the cluster lately: fences, elections, ISR changes, suspicions, disks, topics, configs
+/// Show recent cluster events, such as fencing, elections, ISR changes and config changes
 #[derive(Args)]
 #[command(after_help = "\
-Every node has the same log: it is part of the metadata, and keeps the last 4,096 events. Times are the wall clock of the controller
-that decided. `rookery why` tells what of it explains a partition, a broker or a group.
+The cluster metadata keeps the last 4,096 events, so every node has the same log. \
+Times are from the controller's clock. `rookery why` picks out the events that explain a partition, broker or group.
 
   rookery events --kind leader_lost,unclean_leader_elected
   rookery events --broker 2 --limit 20
-  rookery events --after 117          what came after event 117, for scripts (--output json tells `next`)")]
+  rookery events --after 117          continue after event 117 (`next` in the JSON output)")]
 pub struct EventsArguments {
-    /// Events after this number, the oldest of them first; otherwise the newest are shown
+    /// Show the events that follow this event number, instead of the newest
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
-    /// Events before this number, the newest of them
+    /// Show the events that immediately precede this event number
     #[arg(long, value_name = "NUMBER", conflicts_with = "after")]
     before: Option<u64>,
-    /// At most so many
+    /// Maximum number of events to show
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
-    /// Only what is about this broker, or moved leadership or ISR places from or to it
+    /// Only events about this broker, including leader and ISR changes that involve it
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// Only what is about this topic
+    /// Only events about this topic
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// Only these kinds, comma-separated; an unknown one lists them all
+    /// Only these event kinds, comma-separated; the error for an unknown kind lists the valid ones
     #[arg(long, value_name = "KIND,...")]
     kind: Option<String>,
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub fn show(arguments: &EventsArguments) -> Result<()> {
     add("kind", arguments.kind.clone());
     let page = arguments.address.get_with("/admin/v1/events", &parameters)?;
     arguments.output.show(&page, || match rows(&page["events"]).map(line).collect::<Vec<_>>() {
-        none if none.is_empty() => "no such events".to_owned(),
+        none if none.is_empty() => "no matching events".to_owned(),
         some => some.join("\n"),
     })
 }

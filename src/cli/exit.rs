@@ -12,11 +12,11 @@ use ureq::http::StatusCode;
 /// What the codes say, for people.
 pub const CODES: &str = "\
 Exit codes:
-  0  done, or nobody reads the results any more
-  1  refused, or failed
-  2  wrong usage or settings
-  3  nothing has that name: no such topic, partition, group, broker or config
-  4  the cluster cannot be reached, or did not do it in time: it may be done nevertheless";
+  0  success (also when standard output is closed)
+  1  the operation failed or was rejected
+  2  invalid arguments or settings
+  3  no such topic, partition, group, broker or config
+  4  the cluster is unreachable or timed out; a change may still have been applied";
 
 /// Arguments that can only be found wrong where they are used.
 #[derive(Debug, thiserror::Error)]

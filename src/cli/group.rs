@@ -7,13 +7,13 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-/// List and describe consumer groups, delete them, or set where they go on
+/// List, describe and delete consumer groups, and reset their offsets
 #[derive(Args)]
 #[command(after_help = "\
 `list` and `describe` ask the HTTP admin API (--http), `delete` and `reset` Kafka's port (--bootstrap).
 
-  rookery group describe billing                       members, offsets, and how far they are behind
-  rookery group reset billing orders --to earliest     read everything again; the group must not run
+  rookery group describe billing                       show members, offsets and lag
+  rookery group reset billing orders --to earliest     rewind to the start; stop the consumers first
   rookery group reset billing orders --to 2026-03-01T14:00:00Z --dry-run")]
 pub struct GroupArguments {
     #[command(subcommand)]
@@ -29,9 +29,9 @@ enum GroupCommand {
         #[command(flatten)]
         address: HttpAddress,
     },
-    /// Show a group's members, offsets and lags
+    /// Show a group's members, offsets and lag
     Describe {
-        /// Its id
+        /// Group id
         group: String,
         #[command(flatten)]
         output: OutputArgument,

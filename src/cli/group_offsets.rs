@@ -24,7 +24,7 @@ use std::str::FromStr;
 /// Delete a group without active members, and its offsets
 #[derive(Args)]
 pub struct DeleteArguments {
-    /// Its id
+    /// Group id
     group: String,
     #[command(flatten)]
     confirm: Confirm,
@@ -37,11 +37,11 @@ pub struct DeleteArguments {
 /// Reset the offsets of a group without active members
 #[derive(Args)]
 pub struct ResetArguments {
-    /// Its id
+    /// Group id
     group: String,
-    /// The topic
+    /// Topic name
     topic: String,
-    /// One partition instead of all
+    /// Reset only this partition
     #[arg(long, value_name = "N")]
     partition: Option<i32>,
     /// `earliest`, `latest`, an offset, or a time such as 2026-03-01T14:00:00Z
@@ -224,7 +224,7 @@ async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to: Pl
     partitions.retain(|(number, _)| only.is_none_or(|only| only == *number));
     if partitions.is_empty() {
         let (count, wanted) = (found.partitions.len(), only.unwrap_or_default());
-        return Err(NotThere(format!("topic {topic} has {count} partitions: none is {wanted}")).into());
+        return Err(NotThere(format!("topic {topic} has no partition {wanted} (partition count: {count})")).into());
     }
     let mut offsets = Vec::new();
     for (number, leader) in partitions {
@@ -237,7 +237,7 @@ async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to: Pl
                 let inside = offset.clamp(earliest, latest);
                 if inside != offset {
                     say(format_args!(
-                        "{topic}-{number} has offsets from {earliest} to {latest}: {offset} becomes {inside}"
+                        "{topic}-{number} has offsets from {earliest} to {latest}: using {inside} instead of {offset}"
                     ));
                 }
                 inside

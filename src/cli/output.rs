@@ -24,7 +24,7 @@ const STDOUT: &str = "/dev/stdout";
 const ENXIO: i32 = 6;
 
 #[derive(Debug, thiserror::Error)]
-#[error("nobody reads the results any more")]
+#[error("standard output is closed")]
 struct ReaderGone;
 
 /// Standard output.
@@ -75,16 +75,16 @@ pub async fn reader_gone() {
 /// How results are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 
-/// The choice, as commands offer it.
+/// The `--output` flag.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct OutputArgument {
-    /// A table for people, or JSON for programs
+    /// Output format
     #[arg(long, global = true, default_value = "table", value_name = "FORMAT")]
     output: Output,
 }

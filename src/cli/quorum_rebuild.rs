@@ -11,9 +11,9 @@ use std::path::PathBuf;
 /// Rebuild a stopped voter's damaged metadata log from the other voters; partition data is kept
 #[derive(Args)]
 #[command(after_help = "\
-The old log is moved aside, not deleted. When the node starts, it copies the log and becomes a voter again,
-but only if the other voters form a majority without it. This command cannot check that: first run
-`rookery quorum status` against another voter and see that there is an active controller. Rebuild one voter
+The old log is moved aside, not deleted. When the node starts, it copies the log and becomes a voter again, \
+but only if the other voters form a majority without it. This command cannot check that: first run \
+`rookery quorum status` against another voter and see that there is an active controller. Rebuild one voter \
 at a time.
 
   rookery quorum rebuild --data-dir /var/lib/rookery")]

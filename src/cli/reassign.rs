@@ -26,15 +26,16 @@ const SILENT_MAX: Duration = Duration::from_secs(60);
 /// Balance or move replicas, change replication factors, and follow or cancel reassignments
 #[derive(Args)]
 #[command(after_help = "\
-  rookery reassign balance --dry-run             what would move
-  rookery reassign balance --throttle 50MB       move it, no faster than that into each broker, and wait until all is in sync
-  rookery reassign move orders:3 --to 4,1,2      one partition; broker 4 is to lead it
-  rookery reassign move orders --to 1,2,3        all partitions; each of the brokers leads its share
+Examples:
+  rookery reassign balance --dry-run             show the plan
+  rookery reassign balance --throttle 50MB       run it at up to 50 MB/s per broker, and wait
+  rookery reassign move orders:3 --to 4,1,2      move one partition, with preferred leader 4
+  rookery reassign move orders --to 1,2,3        move all partitions and spread their leaders evenly
   rookery reassign replication-factor 3          raise every topic that has fewer replicas
   rookery reassign apply plan.json               run a plan file of kafka-reassign-partitions
-  rookery reassign status                        which replicas move, and how much of them is copied
-  rookery reassign throttle 20MB                 go on at another rate; `none`: as fast as can be
-  rookery reassign wait                          until nothing moves, then take the throttle away
+  rookery reassign status                        show progress
+  rookery reassign throttle 20MB                 change the throttle; `none` removes it
+  rookery reassign wait                          wait for completion, then remove the throttle
   rookery reassign cancel")]
 pub struct ReassignArguments {
     #[command(subcommand)]
@@ -45,17 +46,17 @@ pub struct ReassignArguments {
 
 #[derive(Subcommand)]
 enum ReassignCommand {
-    /// Give every broker its share of replicas and leaders; moves no more than that takes
+    /// Balance replicas and preferred leaders across the brokers, moving only what is needed
     Balance {
         #[command(flatten)]
         course: Course,
     },
-    /// Move a partition, or all of a topic, to other brokers: either everything begins to move, or nothing
+    /// Reassign a partition or a whole topic; either all reassignments start or none does
     Move {
-        /// What to move
+        /// Topic or partition to reassign
         #[arg(value_name = "TOPIC[:PARTITION]", value_parser = subject)]
         subject: Subject,
-        /// The brokers that shall have a replica, the preferred leader first; as many as there are to be replicas
+        /// Target broker ids, preferred leader first; their count is the new replication factor
         #[arg(long, required = true, value_delimiter = ',', value_name = "ID,...")]
         to: Vec<i32>,
         #[command(flatten)]
@@ -85,41 +86,41 @@ enum ReassignCommand {
         #[command(flatten)]
         confirm: Confirm,
     },
-    /// Show which replicas move now, and how many of their bytes are copied
+    /// Show the reassignments in progress and the bytes copied
     Status {
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Copy what moves already at another rate
+    /// Change the throttle of the reassignments in progress
     Throttle {
-        /// Bytes a second into each broker, such as 50MB or 800KiB, or `none`
+        /// Bytes per second to each broker, such as 50MB or 800KiB, or `none`
         #[arg(value_name = "BYTES", value_parser = rate_or_none)]
         rate: NewRate,
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Wait until nothing moves any more, and take the throttle away
+    /// Wait for all reassignments to finish, then remove the throttle
     Wait {
         #[command(flatten)]
         output: OutputArgument,
     },
-    /// Leave all replicas where they were before they began to move, and take the throttle away
+    /// Cancel all reassignments in progress, restore the original replicas and remove the throttle
     Cancel {
         #[command(flatten)]
         output: OutputArgument,
     },
 }
 
-/// How replicas move.
+/// Options for starting reassignments.
 #[derive(Args, Clone, Copy)]
 struct Course {
-    /// Only show what would move
+    /// Show the plan without running it
     #[arg(long)]
     dry_run: bool,
-    /// Copy at most so many bytes a second into each broker, such as 50MB or 800KiB
+    /// Limit replication to each broker, in bytes per second, such as 50MB or 800KiB
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     throttle: Option<u64>,
-    /// Do not wait until everything is where it is to be; `rookery reassign wait` does so later
+    /// Return once the reassignments have started; use `rookery reassign wait` to wait later
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
@@ -139,7 +140,7 @@ struct Subject {
 
 const PATH: &str = "/admin/v1/reassignments";
 const FACTOR_PATH: &str = "/admin/v1/reassignments/replication-factor";
-const THROTTLE_STAYS: &str = "the throttle stays until `rookery reassign wait` takes it away";
+const THROTTLE_STAYS: &str = "the throttle stays until `rookery reassign wait` removes it";
 
 /// Ask, and wait for what takes long.
 pub fn run(arguments: &ReassignArguments) -> Result<()> {
@@ -177,7 +178,7 @@ pub fn run(arguments: &ReassignArguments) -> Result<()> {
         ReassignCommand::Cancel { output } => {
             let cancelled = http.delete(PATH)?;
             remove_throttle(http)?;
-            say(format_args!("{} partitions stay where they were", rows(&cancelled["moves"]).count()));
+            say(format_args!("cancelled the reassignment of {} partition(s)", rows(&cancelled["moves"]).count()));
             output.tell(&cancelled)
         }
     }
@@ -198,7 +199,8 @@ struct Request {
 
 impl Request {
     fn balance() -> Self {
-        let unchanged = "replicas and leaders are even, or will be: nothing more has to move";
+        let unchanged =
+            "nothing to move: replicas and leaders are balanced, or will be when current reassignments finish";
         Self { path: PATH, body: json!({}), unchanged, confirm: None, always_waits: false }
     }
 
@@ -300,12 +302,14 @@ fn moving(http: &HttpAddress) -> Result<Value> {
 }
 
 fn status(moving: &Value) -> String {
-    let moves = shown(&moving["moves"], "no replica moves");
+    let moves = shown(&moving["moves"], "no reassignments in progress");
     let Some(rate) = moving["bytes_per_second"].as_u64() else { return moves };
     let rate = DecimalBytes(rate);
     match rows(&moving["moves"]).next() {
-        Some(_) => format!("{moves}\n\nthrottled: {rate} a second into each broker"),
-        None => format!("{moves}, and a throttle of {rate} a second is left: `rookery reassign wait` takes it away"),
+        Some(_) => format!("{moves}\n\nthrottled: {rate} per second to each broker"),
+        None => {
+            format!("{moves}, but a throttle of {rate} per second is still set: `rookery reassign wait` removes it")
+        }
     }
 }
 
@@ -358,7 +362,7 @@ fn wait(http: &HttpAddress, all: usize, is_throttled: bool) -> Result<()> {
         sleep(POLL);
     }
     bar.finish_and_clear();
-    say(format_args!("all replicas are where they are to be"));
+    say(format_args!("all reassignments have finished"));
     if is_throttled { remove_throttle(http) } else { Ok(()) }
 }
 
@@ -385,7 +389,7 @@ fn subject(text: &str) -> Result<Subject, String> {
 /// Bytes a second.
 pub fn rate(text: &str) -> Result<u64, String> {
     let rate = size::bytes(text).filter(|rate| *rate > 0);
-    rate.ok_or_else(|| "expected bytes a second, such as 50MB or 800KiB".to_owned())
+    rate.ok_or_else(|| "expected bytes per second, such as 50MB or 800KiB".to_owned())
 }
 
 fn rate_or_none(text: &str) -> Result<NewRate, String> {
@@ -420,10 +424,13 @@ mod tests {
             "copied_bytes": 512, "total_bytes": 2048 });
         let moving = json!({ "moves": [m], "bytes_per_second": 50_000_000 });
         let said = status(&moving);
-        assert!(said.contains("512 B of 2.00 KiB") && said.contains("throttled: 50.00 MB a second"), "{said}");
+        assert!(said.contains("512 B of 2.00 KiB") && said.contains("throttled: 50.00 MB per second"), "{said}");
         assert_eq!(to_copy(&moving["moves"]), 1536);
         let said = status(&json!({ "moves": [], "bytes_per_second": 50_000_000 }));
-        assert!(said.starts_with("no replica moves, and a throttle of 50.00 MB a second is left"), "{said}");
-        assert_eq!(status(&json!({ "moves": [], "bytes_per_second": null })), "no replica moves");
+        assert!(
+            said.starts_with("no reassignments in progress, but a throttle of 50.00 MB per second is still set"),
+            "{said}"
+        );
+        assert_eq!(status(&json!({ "moves": [], "bytes_per_second": null })), "no reassignments in progress");
     }
 }

@@ -20,16 +20,16 @@ pub const CHANGE_MAX_MS: i32 = 10_000;
 /// The same, for a change that is tried again.
 const TRY_MAX_MS: i32 = 3_000;
 
-/// Create, list, describe, grow, delete topics, elect their leaders
+/// Create, list, describe, grow and delete topics, and elect partition leaders
 #[derive(Args)]
 #[command(after_help = "\
-Topic configs are Kafka's; `rookery config` changes them later.
+Topic configs use Kafka's names; `rookery config` changes them later.
 
   rookery topic create orders --partitions 12 --config retention.ms=3600000
-  rookery topic create orders --if-not-exists    for scripts: also well if it is there
+  rookery topic create orders --if-not-exists    succeed even if the topic exists
   rookery topic list --output json
-  rookery topic describe orders                  who leads, who has replicas, who is in sync
-  rookery topic grow orders --partitions 24      records with a key then go elsewhere than before
+  rookery topic describe orders                  show leaders, replicas and ISRs
+  rookery topic grow orders --partitions 24      changes which partition each key maps to
   rookery topic delete orders                    prompts on a terminal; --yes skips the prompt")]
 pub struct TopicArguments {
     #[command(subcommand)]
@@ -40,18 +40,18 @@ pub struct TopicArguments {
 enum TopicCommand {
     /// Create a topic
     Create {
-        /// Its name: letters, digits, `.`, `_` and `-`
+        /// Topic name: letters, digits, `.`, `_` and `-`
         name: String,
-        /// How many partitions; the cluster's default if not given
+        /// Number of partitions [default: the cluster's num.partitions]
         #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
         partitions: Option<i32>,
-        /// How many replicas of each; the cluster's default if not given
+        /// Replicas per partition [default: the cluster's default.replication.factor]
         #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
         replication_factor: Option<i16>,
-        /// Kafka's topic configs, any number of times
+        /// Topic config to set (repeatable)
         #[arg(long = "config", value_name = "NAME=VALUE")]
         configs: Vec<String>,
-        /// Say nothing if there is such a topic already
+        /// Succeed if the topic already exists
         #[arg(long)]
         if_not_exists: bool,
         #[command(flatten)]
@@ -68,18 +68,18 @@ enum TopicCommand {
     },
     /// Show a topic's partitions: leaders, replicas, in-sync replicas
     Describe {
-        /// Its name
+        /// Topic name
         name: String,
         #[command(flatten)]
         output: OutputArgument,
         #[command(flatten)]
         cluster: super::ClusterAddress,
     },
-    /// Give a topic more partitions
+    /// Increase the partition count of a topic
     Grow {
-        /// Its name
+        /// Topic name
         name: String,
-        /// How many there are to be in all
+        /// New total number of partitions
         #[arg(long)]
         partitions: i32,
         #[command(flatten)]
@@ -116,7 +116,7 @@ pub async fn run(arguments: TopicArguments) -> Result<()> {
             let request =
                 CreatePartitionsRequest { topics: vec![topic], timeout_ms: CHANGE_MAX_MS, validate_only: false };
             let response = cluster.client().ask_any(&request).await?;
-            let Some(result) = response.results.first() else { bail!("the broker said nothing of topic {name}") };
+            let Some(result) = response.results.first() else { bail!("the response omits topic {name}") };
             check(result.error_code, result.error_message.as_ref()).with_context(|| format!("topic {name}"))?;
             output.tell(&json!({ "topic": name, "status": "grown", "partitions": partitions }))
         }
@@ -146,7 +146,7 @@ pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exis
             Ok(response) => response,
             Err(error) => return Ok(Err(error)),
         };
-        let Some(result) = response.topics.first() else { bail!("the broker said nothing of topic {name}") };
+        let Some(result) = response.topics.first() else { bail!("the response omits topic {name}") };
         if (if_not_exists || may_be_created) && result.error_code == ErrorCode::TopicAlreadyExists.code() {
             return Ok(Ok(may_be_created));
         }

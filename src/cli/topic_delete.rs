@@ -23,7 +23,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delete a topic and all its records
 #[derive(Args)]
 pub struct DeleteArguments {
-    /// Its name
+    /// Topic name
     name: String,
     #[command(flatten)]
     confirm: Confirm,

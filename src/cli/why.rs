@@ -9,10 +9,11 @@ use serde_json::Value;
 /// As wide as a time, for what has none.
 const NOW: &str = "now                     ";
 
-/// Tell what is wrong with a partition, a broker or a group, how it came to that, and what it waits for
+/// Explain the state of a partition, broker or group: what is wrong, why, and what to do
 #[derive(Args)]
 #[command(after_help = "\
-Any node answers, from the metadata it has; for a group it asks the coordinator. Of something that is well it says so, and the last thing that happened to it.
+Any node can respond from its own metadata; for a group, it also queries the coordinator.
+If the subject is healthy, the output says so and shows its most recent event.
 
   rookery why partition orders 3
   rookery why broker 2
@@ -28,21 +29,21 @@ pub struct WhyArguments {
 
 #[derive(Subcommand)]
 enum Subject {
-    /// Why a partition has no leader, refuses writes, or is under-replicated
+    /// Explain why a partition has no leader, refuses writes, or is under-replicated
     Partition {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The partition's number
+        /// Partition number
         number: i32,
     },
-    /// Why a broker does not serve, and what hangs on it
+    /// Explain why a broker is out of service, and how that affects its partitions
     Broker {
-        /// Its node id
+        /// Node id
         id: i32,
     },
-    /// Why a consumer group does not go on
+    /// Explain why a consumer group is not making progress
     Group {
-        /// Its id
+        /// Group id
         id: String,
     },
 }

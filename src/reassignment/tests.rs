@@ -156,7 +156,7 @@ fn half_valid_plan() -> [PartitionReassignment; 2] {
     [to("a", &[1, 3]), to("b", &[1, 1])]
 }
 
-const REFUSED: &str = "b-0 does not move: INVALID_REPLICA_ASSIGNMENT: refused";
+const REFUSED: &str = "cannot reassign b-0: INVALID_REPLICA_ASSIGNMENT: refused";
 const A_THROTTLED: [&str; 2] = ["a", "3=1000 a=0:3"];
 const UNCHANGED: [&str; 2] = ["", ""];
 
@@ -179,8 +179,8 @@ async fn empty_operations_send_no_request() {
 #[tokio::test]
 async fn a_failure_at_any_step_is_rolled_back_or_reports_what_is_left() {
     use Fault::{LoseRequest, LoseResponse};
-    let not_throttled = "nothing moves, because it cannot be throttled";
-    let not_cancelled = "and what had begun could not all be cancelled";
+    let not_throttled = "no reassignment started, because the throttle could not be set";
+    let not_cancelled = "the rollback also failed, so some reassignments may still be running";
     for (fault, message, state) in [
         (None, REFUSED.to_owned(), UNCHANGED),
         (Some(LoseRequest(0)), format!("{not_throttled}: request lost"), UNCHANGED),
@@ -188,7 +188,7 @@ async fn a_failure_at_any_step_is_rolled_back_or_reports_what_is_left() {
         (Some(LoseRequest(2)), "request lost".to_owned(), UNCHANGED),
         (Some(LoseResponse(2)), "response lost".to_owned(), UNCHANGED),
         (Some(LoseRequest(3)), format!("{REFUSED}; {not_cancelled}: request lost"), A_THROTTLED),
-        (Some(LoseRequest(4)), format!("{REFUSED}; and the throttle is left: request lost"), ["", "3=1000"]),
+        (Some(LoseRequest(4)), format!("{REFUSED}; the throttle could not be removed: request lost"), ["", "3=1000"]),
     ] {
         let cluster = TestCluster::new(fault);
         let error = cluster.start(&half_valid_plan(), OnFailure::RollBack).await.unwrap_err();
@@ -221,7 +221,7 @@ async fn a_rollback_covers_every_request_of_a_large_plan() {
     plan.extend((0..PARTITIONS_PER_REQUEST).map(|n| to(&format!("deleted{n}"), &[1])));
     plan.push(to("b", &[1, 3]));
     let error = Executor::new(&cluster).start(cluster.image(), plan, None, OnFailure::RollBack).await.unwrap_err();
-    assert!(error.to_string().starts_with("deleted0-0 does not move, nor do 999 others: "), "{error}");
+    assert!(error.to_string().starts_with("cannot reassign deleted0-0 and 999 more: "), "{error}");
     assert_eq!(*cluster.steps.lock(), [Step::Start, Step::Start, Step::Cancel]);
     assert_eq!(cluster.state(), UNCHANGED);
 }

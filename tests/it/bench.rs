@@ -148,7 +148,7 @@ fn what_cannot_be_measured_is_refused_in_a_line() {
     for (code, command, more, part) in [
         (1, "produce", &["--partitions", "3"] as &[&str], "topic t has 2 partitions, not 3"),
         (2, "produce", &["--acks", "1", "--idempotent=true"], "needs --acks all"),
-        (2, "produce", &["--requests-in-flight", "6"], "need --idempotent=false"),
+        (2, "produce", &["--requests-in-flight", "6"], "use --idempotent=false"),
         (2, "end-to-end", &["--acks", "0"], "needs --acks all or 1"),
         (2, "consume", &["--tail"], "needs --records or --duration"),
         (1, "produce", &["--broker-pids", "4294967295", "--records", "1"], "process 4294967295"),
@@ -163,5 +163,5 @@ fn what_cannot_be_measured_is_refused_in_a_line() {
     }
     let other =
         cluster.rookery_fallible(&arguments("produce", "t", &["--config", "durability=os", "--records", "1"]), "");
-    assert!(String::from_utf8(other.stderr).unwrap().contains("measured as it is"));
+    assert!(String::from_utf8(other.stderr).unwrap().contains("already exists; using its replication factor"));
 }

@@ -31,7 +31,7 @@ impl Cluster {
         self.until("nothing moves and no throttle is left", || {
             let configs = String::from_utf8(self.rookery(&["config", "get", "topic", topic], "").stdout).unwrap();
             let status = self.admin_well(&["reassign", "status"]);
-            (configs.contains("nothing is set") && status.trim() == "no replica moves").then_some(())
+            (configs.contains("no configs are set") && status.trim() == "no reassignments in progress").then_some(())
         });
     }
 }
@@ -64,7 +64,7 @@ fn brokers_come_and_go_under_load() {
     cluster.rookery(&["topic", "create", "v", "--partitions", "4"], "");
     assert_eq!(cluster.replicas()[1], (2, 0));
     let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
-    assert!(!is_done && said.contains("broker 2 serves"), "{said}");
+    assert!(!is_done && said.contains("broker 2 is still running"), "{said}");
     assert!(cluster.admin_well(&["broker", "list"]).contains("drained"));
     cluster.admin_well(&["broker", "restore", "2"]);
     cluster.admin_well(&["reassign", "balance"]);
@@ -97,7 +97,7 @@ fn moved_by_hand(cluster: &Cluster) {
     let said = cluster.until("some of it is copied", || {
         Some(cluster.admin_well(&["reassign", "status"])).filter(|said| said.contains("iB of "))
     });
-    assert!(said.contains("large-0") && said.contains("throttled: 1 B a second"), "{said}");
+    assert!(said.contains("large-0") && said.contains("throttled: 1 B per second"), "{said}");
     let api = Api::of(cluster, 0);
     let moving = api.get("/topics/large/partitions/0/reassignment");
     let told = ["topic_name", "partition_id", "adding_replicas", "removing_replicas"].map(|field| &moving[field]);
@@ -107,10 +107,10 @@ fn moved_by_hand(cluster: &Cluster) {
     }
     cluster.admin_well(&["reassign", "throttle", "2KB"]);
     cluster.until("it has another throttle", || {
-        cluster.admin_well(&["reassign", "status"]).contains("throttled: 2.00 kB a second").then_some(())
+        cluster.admin_well(&["reassign", "status"]).contains("throttled: 2.00 kB per second").then_some(())
     });
     let (is_done, said) = cluster.admin(&["reassign", "move", "large", "--to", "1,2,3"]);
-    assert!(!is_done && said.contains("large-0 moves already"), "{said}");
+    assert!(!is_done && said.contains("large-0 is already being reassigned"), "{said}");
     cluster.admin_well(&["reassign", "cancel"]);
     cluster.wait_until_settled("large");
     assert_eq!(cluster.replicas()[3], (4, 0), "it is where it was");

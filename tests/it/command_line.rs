@@ -245,7 +245,7 @@ fn configs_groups_and_health_are_told_and_changed() {
     cluster.rookery(&["topic", "create", "t", "--partitions", "2"], "");
     cluster.produce("t", 0..100);
 
-    assert!(kafka(&["config", "get", "topic", "t"]).1.contains("nothing is set"));
+    assert!(kafka(&["config", "get", "topic", "t"]).1.contains("no configs are set"));
     let loss = "rookery: topic t: changing retention.ms from 604800000 to 3600000 deletes records older than that\n";
     assert_eq!(
         kafka(&["config", "set", "topic", "t", "retention.ms=3600000", "cleanup.policy=delete"]),
@@ -257,7 +257,7 @@ fn configs_groups_and_health_are_told_and_changed() {
     let (is_set, said) = kafka(&["config", "set", "topic", "t", "retention.ms=soon"]);
     assert!(!is_set && said.contains("INVALID_CONFIG"), "{said}");
     assert!(kafka(&["config", "unset", "topic", "t", "retention.ms", "cleanup.policy"]).0);
-    assert!(kafka(&["config", "get", "topic", "t"]).1.contains("nothing is set"));
+    assert!(kafka(&["config", "get", "topic", "t"]).1.contains("no configs are set"));
     assert!(kafka(&["topic", "describe", "t"]).1.contains("durability fsync"));
     assert!(kafka(&["config", "set", "topic", "t", "durability=os"]).0);
     assert!(kafka(&["topic", "describe", "t"]).1.contains("durability os"));
@@ -294,7 +294,7 @@ fn configs_groups_and_health_are_told_and_changed() {
     let data = data.path().to_str().unwrap();
     let listener = http.trim_start_matches("http://");
     let (is_fit, said) = ask(&["doctor", "--data-dir", data, "--http", listener], &[]);
-    assert!(is_fit && said.contains("all of them vote") && said.contains("are in sync"), "{said}");
-    assert!(said.contains(&format!("the same time as on {http}")), "{said}");
+    assert!(is_fit && said.contains("all voters are up") && said.contains("are in sync"), "{said}");
+    assert!(said.contains(&format!("in sync with {http}")), "{said}");
     assert!(ask(&["completions", "bash"], &[]).1.contains("_rookery()"));
 }

@@ -97,7 +97,7 @@ fn a_single_node_reports_its_risks_and_a_partition_that_a_group_never_read() {
     let printed = expect(&cluster, 0, &["why", "group", "g"], 0, "no offset is committed for t-1");
     assert!(printed.starts_with("group g: lagging: "), "{printed}");
     cluster.rookery(&["group", "reset", "g", "t", "--to", "latest"], "");
-    expect(&cluster, 0, &["why", "group", "g"], 0, "well: it has no members, and has no unread records");
+    expect(&cluster, 0, &["why", "group", "g"], 0, "healthy: it has no members, and has no unread records");
 
     expect(&cluster, 0, &["health", "--cluster"], 0, "at risk\n");
     expect(&cluster, 0, &["health", "--cluster", "--fail-on", "at-risk"], 1, "the cluster is at risk");

@@ -126,8 +126,8 @@ fn a_node_that_did_not_coordinate_a_group_said_that_all_was_well() {
     for i in 0..3 {
         let (status, why) = get(&cluster, i, "/admin/v1/why/groups/g");
         assert_eq!((status, &why["healthy"]), (200, &true.into()), "{why}");
-        assert!(why["summary"].as_str().unwrap().starts_with("well: it has no members"), "{why}");
-        assert!(said(&cluster, i, &["why", "group", "g"]).starts_with("group g: well: it has no members"));
+        assert!(why["summary"].as_str().unwrap().starts_with("healthy: it has no members"), "{why}");
+        assert!(said(&cluster, i, &["why", "group", "g"]).starts_with("group g: healthy: it has no members"));
         let (status, problem) = get(&cluster, i, "/admin/v1/why/groups/other");
         assert_eq!(status, 404, "{problem}");
     }

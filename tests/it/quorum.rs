@@ -87,7 +87,7 @@ fn a_wiped_voter_has_no_vote_until_it_is_replaced_and_then_counts_again() {
     for asked in [left, controller] {
         let again = cluster.add_voter(wiped, asked);
         let said = String::from_utf8_lossy(&again.stdout).into_owned();
-        assert!(again.status.success() && said.contains("nothing had to be done"), "{again:?}");
+        assert!(again.status.success() && said.contains("nothing to do"), "{again:?}");
     }
     cluster.wait_ready(wiped);
     let now = cluster.view(0).unwrap()["quorum"]["voters"].clone();
@@ -243,7 +243,7 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
 
     // The first one, which has led so far, goes; another comes, which is no broker and has to be found.
     let (is_done, told) = said(cluster.quorum(&["remove", "1"], 2));
-    assert!(is_done && told.contains("has no vote any more"), "{told}\n{}", cluster.tails());
+    assert!(is_done && told.contains("is no longer a voter"), "{told}\n{}", cluster.tails());
     let (is_done, told) = said(cluster.add_voter(3, 1));
     assert!(!is_done && told.contains("--peer"), "{told}");
     let peer = format!("127.0.0.1:{}", cluster.nodes[3].peer);

@@ -75,7 +75,7 @@ fn a_partition_whose_last_disks_are_gone_is_led_again_only_when_somebody_accepts
     let (mut cluster, stale) = two_of_three_disks_gone(&[]);
     BROKERS.into_iter().for_each(|i| cluster.launch(i));
     BROKERS.into_iter().for_each(|i| cluster.wait_ready(i));
-    let said = wait_for_summary(&cluster, "no replica is left that holds everything committed");
+    let said = wait_for_summary(&cluster, "no remaining replica has all committed records");
     assert!(said["summary"].as_str().unwrap().starts_with("leader none"), "{said}");
     assert_eq!(said["waiting_for"], "an unclean election");
     let command = format!("`rookery topic elect {TOPIC} 0 --unclean`");
@@ -90,12 +90,12 @@ fn a_partition_whose_last_disks_are_gone_is_led_again_only_when_somebody_accepts
     let refused = elect(&cluster, &["--unclean"]);
     let told = text(&refused.stderr);
     assert!(
-        !refused.status.success() && told.contains("lost for ever") && told.contains("--accept-data-loss"),
+        !refused.status.success() && told.contains("lost permanently") && told.contains("--accept-data-loss"),
         "{told}"
     );
     let command = format!("topic elect {TOPIC} --unclean --bootstrap {}", cluster.bootstrap());
     let (code, screen) = on_terminal(&command, Some("n\n"));
-    assert!(code == 1 && screen.contains("lost for ever"), "{screen}");
+    assert!(code == 1 && screen.contains("lost permanently"), "{screen}");
     assert!(unclean_elections(&cluster).is_empty() && counted(&cluster) == Some(0));
     assert!(why(&cluster)["summary"].as_str().unwrap().starts_with("leader none"));
 
@@ -116,10 +116,7 @@ fn a_partition_whose_last_disks_are_gone_is_led_again_only_when_somebody_accepts
     assert_eq!(cluster.consume(TOPIC), expected(150));
     cluster.until("it is well", || (why(&cluster)["healthy"] == true).then_some(()));
     let again = elect(&cluster, &["--unclean", "--accept-data-loss"]);
-    assert!(
-        again.status.success() && text(&again.stdout).contains("has a leader: nothing had to be done"),
-        "{again:?}"
-    );
+    assert!(again.status.success() && text(&again.stdout).contains("has a leader: nothing to do"), "{again:?}");
     assert_eq!(unclean_elections(&cluster).len(), 1);
 }
 
@@ -155,7 +152,7 @@ fn the_only_replica_without_its_disk_leads_an_empty_log_when_it_is_asked_to_and_
     cluster.wipe(1);
     cluster.launch(1);
     cluster.wait_ready(1);
-    wait_for_summary(&cluster, "no replica is left that holds everything committed");
+    wait_for_summary(&cluster, "no remaining replica has all committed records");
     let command = format!("topic elect {TOPIC} 0 --unclean --bootstrap {}", cluster.bootstrap());
     let (code, screen) = on_terminal(&command, Some("y\n"));
     assert_eq!(code, 0, "{screen}\n{}", cluster.tails());
@@ -184,5 +181,5 @@ fn leadership_that_was_handed_over_is_taken_back_by_hand() {
     assert_eq!(text(&elected.stdout).trim(), format!("{TOPIC}-0: leader {}", preferred + 1));
     assert_eq!(cluster.leader(TOPIC, "0"), preferred);
     let again = elect(&cluster, &[]);
-    assert!(again.status.success() && text(&again.stdout).contains("nothing had to be done"), "{again:?}");
+    assert!(again.status.success() && text(&again.stdout).contains("nothing to do"), "{again:?}");
 }

@@ -16,20 +16,21 @@ use rookery_raft::image::events::{ConfigValue, DirectoryTransition, Event, Happe
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// Which events are asked for.
+/// Selects events.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct EventQuery {
-    /// Those with higher numbers, the oldest of them first come. Without it and without `before`: the newest.
+    /// Return the events that follow this event number. Without `after` and `before`, the newest
+    /// events are returned.
     pub after: Option<u64>,
-    /// Those with lower numbers, the newest of them.
+    /// Return the events that immediately precede this event number.
     pub before: Option<u64>,
-    /// At most so many, [`EventQuery::LIMIT`] if nothing is said.
+    /// The maximum number of events to return (default 100).
     pub limit: Option<usize>,
-    /// Only what is about that broker, or led to or from it.
+    /// Only events about this broker, including leader and ISR changes that involve it.
     pub broker: Option<i32>,
-    /// Only what is about that topic, as far as an event lists its topics.
+    /// Only events that list this topic. A large event lists only its first topics.
     pub topic: Option<String>,
     /// Only these kinds, comma-separated.
     pub kind: Option<String>,
@@ -44,12 +45,12 @@ impl EventQuery {
     fn check(&self) -> Result<(), Problem> {
         let bad = |detail: String| Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         if self.after.is_some() && self.before.is_some() {
-            return bad("after and before exclude each other".to_owned());
+            return bad("`after` and `before` cannot be used together".to_owned());
         }
         let known = |kind: &&str| kinds().any(|known| known == *kind);
         if let Some(unknown) = self.kinds().find(|kind| !known(kind)) {
             let all = kinds().collect::<Vec<_>>().join(", ");
-            return bad(format!("there is no kind of event `{unknown}`; there are {all}"));
+            return bad(format!("unknown event kind `{unknown}`; expected one of {all}"));
         }
         Ok(())
     }
@@ -66,52 +67,52 @@ impl EventQuery {
     }
 }
 
-/// One page of the log, oldest first.
+/// One page of the event log, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, ToSchema)]
 pub struct EventPage {
     /// The events.
     pub events: Vec<EventView>,
-    /// `after=` of the next page: everything up to here has been looked at.
+    /// The `after` value for the next page: the last event number scanned.
     pub next: u64,
-    /// The oldest number that is still kept; absent while there are no events.
+    /// The number of the oldest retained event; null if there are no events.
     pub oldest: Option<u64>,
 }
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct EventView {
-    /// Counts events.
+    /// The sequence number of the event.
     pub number: u64,
-    /// The entry of the metadata log.
+    /// The offset of the event in the metadata log.
     pub offset: i64,
-    /// By the wall clock of the controller that decided it.
+    /// The time of the event by the controller's clock (RFC 3339).
     pub time: String,
-    /// Which node that was.
+    /// The node id of the controller that recorded the event.
     pub controller: i32,
-    /// Raft's term.
+    /// The Raft term.
     pub term: u64,
-    /// For filters.
+    /// The event kind, as used by the `kind` filter.
     pub kind: &'static str,
-    /// What happened, in words.
+    /// A description of the event.
     pub what: String,
-    /// Why, in words.
+    /// A description of the cause; empty for an observation.
     pub because: String,
-    /// The broker it is about.
+    /// The affected broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker: Option<BrokerPart>,
-    /// The partitions it is about, the first of them.
+    /// The affected partitions; may be truncated (see `more`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<PartitionPart>,
-    /// The topics it is about, the first of them.
+    /// The affected topics; may be truncated (see `more`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<String>,
-    /// The configs it is about, the first of them.
+    /// The changed configs; may be truncated (see `more`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub configs: Vec<ConfigPart>,
-    /// The data directories it is about, the first of them.
+    /// The affected data directories; may be truncated (see `more`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<DirectoryPart>,
-    /// How many more there were than are listed.
+    /// The number of items omitted from a truncated list.
     #[serde(skip_serializing_if = "is_zero")]
     pub more: u32,
 }
@@ -124,12 +125,12 @@ fn is_zero(more: &u32) -> bool {
 /// A broker in an event.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct BrokerPart {
-    /// Its node.
+    /// The node id.
     pub id: i32,
-    /// Its epoch, if the event is about one life of it.
+    /// The broker epoch, if the event concerns one registration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<i64>,
-    /// Which start of its process.
+    /// The incarnation id, which identifies one run of the broker process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
 }
@@ -137,45 +138,45 @@ pub struct BrokerPart {
 /// A partition in an event.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct PartitionPart {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition number.
     pub partition: i32,
-    /// Its leader before, if it had one.
+    /// The leader before the change, if any.
     pub leader_before: Option<i32>,
-    /// Its leader after, if it has one.
+    /// The leader after the change, if any.
     pub leader: Option<i32>,
-    /// The leader epoch after.
+    /// The leader epoch after the change.
     pub leader_epoch: i32,
-    /// The ISR before.
+    /// The ISR before the change.
     pub isr_before: Vec<i32>,
-    /// The ISR after.
+    /// The ISR after the change.
     pub isr: Vec<i32>,
-    /// Who is eligible outside the ISR, after.
+    /// The eligible leader replicas (ELR) after the change.
     pub elr: Vec<i32>,
 }
 
-/// A config in an event. A value that is not told is `(hidden)`; absent means the default.
+/// A config change. A redacted value is `(hidden)`; null means the default.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct ConfigPart {
-    /// `topic NAME`, `broker ID`, `cluster`, …
+    /// The resource, such as `topic NAME`, `broker ID` or `the cluster`.
     pub of: String,
-    /// Kafka's name.
+    /// The config name.
     pub name: String,
-    /// The value before.
+    /// The old value.
     pub before: Option<String>,
-    /// The value after.
+    /// The new value.
     pub after: Option<String>,
 }
 
 /// A data directory in an event.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct DirectoryPart {
-    /// Its id.
+    /// The directory id.
     pub id: String,
-    /// `online`, `offline`, `log_lost`; absent: the broker did not have it.
+    /// The old state: `online`, `offline` or `log_lost`; null if the directory is new.
     pub before: Option<&'static str>,
-    /// The same after; absent: it is gone.
+    /// The new state; null if the directory was removed.
     pub after: Option<&'static str>,
 }
 

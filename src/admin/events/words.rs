@@ -25,8 +25,10 @@ pub fn what(happening: &Happening) -> String {
             text
         }
         Happening::BrokerFenced { id, epoch } => format!("broker {id} fenced (epoch {epoch})"),
-        Happening::BrokerUnfenced { id, epoch } => format!("broker {id} unfenced (epoch {epoch}): it serves"),
-        Happening::BrokerShuttingDown { id, epoch } => format!("broker {id} shuts down in order (epoch {epoch})"),
+        Happening::BrokerUnfenced { id, epoch } => format!("broker {id} unfenced (epoch {epoch}): in service"),
+        Happening::BrokerShuttingDown { id, epoch } => {
+            format!("broker {id} began a controlled shutdown (epoch {epoch})")
+        }
         Happening::BrokerUnregistered { id, epoch } => format!("broker {id} unregistered (epoch {epoch})"),
         Happening::DirectoriesChanged { id, directories, .. } => {
             format!("broker {id}: {}", list(directories, of_directory))
@@ -47,7 +49,7 @@ pub fn what(happening: &Happening) -> String {
         }),
         Happening::FeatureChanged { name, level } => format!("feature {name} is at level {level}"),
         Happening::SecurityChanged { rules, quotas, credentials } => {
-            let parts = [(rules, "access rule"), (quotas, "quota"), (credentials, "credential")];
+            let parts = [(rules, "ACL"), (quotas, "quota"), (credentials, "credential")];
             let said = parts.iter().filter(|(n, _)| **n > 0).map(|(n, what)| count(**n, what));
             format!("changed {}", said.collect::<Vec<_>>().join(", "))
         }
@@ -67,12 +69,14 @@ pub fn because(event: &Event) -> String {
     // The words of a cause speak of the broker as "it"; where partitions changed, that would be the partition.
     let said = match cause {
         Cause::Observed => "",
-        Cause::Convicted(conviction) if about_partitions => return format!("a broker was found dead: {conviction}"),
-        Cause::SessionExpired if about_partitions => "a broker's session expired: no heartbeat came in time",
-        Cause::Registration if about_partitions => "a broker registered anew",
-        Cause::CaughtUp if about_partitions => "a broker came back",
-        Cause::FenceRequested if about_partitions => "a broker asked to be fenced",
-        Cause::ShutdownRequested | Cause::ShutdownCompleted if about_partitions => "a broker shuts down in order",
+        Cause::Convicted(conviction) if about_partitions => return format!("a broker was declared dead: {conviction}"),
+        Cause::SessionExpired if about_partitions => "a broker's session expired without a heartbeat",
+        Cause::Registration if about_partitions => "a broker re-registered",
+        Cause::CaughtUp if about_partitions => "a broker was unfenced",
+        Cause::FenceRequested if about_partitions => "a broker requested fencing",
+        Cause::ShutdownRequested | Cause::ShutdownCompleted if about_partitions => {
+            "a broker requested a controlled shutdown"
+        }
         Cause::UnregistrationRequested if about_partitions => "an operator unregistered a broker",
         cause => return cause.to_string(),
     };
@@ -83,14 +87,14 @@ fn partitions_changed(change: PartitionChangeKind, partitions: &Bounded<Partitio
     use PartitionChangeKind as Kind;
     let head = match change {
         Kind::UncleanLeader => "UNCLEAN leader election, committed records may be LOST: ",
-        Kind::LeaderLost => "no leader any more: ",
+        Kind::LeaderLost => "leader lost: ",
         Kind::LeaderElected => "leader elected: ",
-        Kind::LeaderRenewed => "the same leader in a new epoch: ",
+        Kind::LeaderRenewed => "leader epoch bumped: ",
         Kind::IsrShrunk => "ISR shrunk: ",
-        Kind::IsrGrown => "ISR grown: ",
+        Kind::IsrGrown => "ISR expanded: ",
         Kind::LeaderRecovered => "recovered from an unclean election: ",
-        Kind::EligibleChanged => "eligible replicas changed: ",
-        Kind::AssignmentChanged => "replicas moved: ",
+        Kind::EligibleChanged => "eligible leader replicas changed: ",
+        Kind::AssignmentChanged => "replica assignment changed: ",
     };
     head.to_owned() + &list(partitions, |p| transition(change, p))
 }
@@ -134,7 +138,7 @@ fn list<T>(bounded: &Bounded<T>, say: impl FnMut(&T) -> String) -> String {
 fn of_directory(directory: &DirectoryTransition) -> String {
     let id = directory.id;
     match (directory.before, directory.after) {
-        (Some(_), None) => format!("directory {id} is gone: what was on it counts no more"),
+        (Some(_), None) => format!("directory {id} was removed: its replicas are treated as lost"),
         (None, Some(DirectoryState::Online)) => format!("directory {id} is new"),
         (_, Some(DirectoryState::Online)) => format!("directory {id} is online again"),
         (_, Some(DirectoryState::Offline)) => format!("directory {id} is offline"),

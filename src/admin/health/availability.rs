@@ -12,7 +12,7 @@ pub fn node(id: NodeId, not_ready: &[String], warnings: &[String]) -> HealthChec
     let details = [not_ready, warnings].concat().join("; ");
     match (not_ready, warnings) {
         ([], []) => HealthCheck::new("node", Healthy, format!("node {id} is ready")),
-        ([], _) => HealthCheck::new("node", AtRisk, format!("node {id} warns: {details}")),
+        ([], _) => HealthCheck::new("node", AtRisk, format!("node {id} has warnings: {details}")),
         _ => HealthCheck::new("node", Degraded, format!("node {id} is not ready: {details}")),
     }
 }
@@ -30,10 +30,10 @@ pub fn voters(scene: &Scene, lagging: &[NodeId]) -> HealthCheck {
         () if !is_formed => (Unavailable, "this node has no cluster metadata yet"),
         () if scene.has_lost_majority() => (Unavailable, "no majority"),
         () if scene.controller.is_none() => (Unavailable, "no active controller"),
-        () if voting.len() < scene.voters.len() || !lagging.is_empty() => (Degraded, "a majority"),
-        () => return HealthCheck::new("voters", Healthy, "all of them vote"),
+        () if voting.len() < scene.voters.len() || !lagging.is_empty() => (Degraded, "majority available"),
+        () => return HealthCheck::new("voters", Healthy, "all voters are up"),
     };
-    let mut found = vec![format!("{summary}: {} of {} vote", voting.len(), scene.voters.len())];
+    let mut found = vec![format!("{summary}: {} of {} voting", voting.len(), scene.voters.len())];
     let mut repairs = Vec::new();
     if !unreachable.is_empty() {
         found.push(format!("unreachable: {}", list(&unreachable)));

@@ -46,7 +46,7 @@ fn dead_brokers_count_as_down_before_they_are_fenced() {
     assert_eq!(check(&scenario.scene(&[(3, Liveness::Down)]), "partitions").status, Degraded);
     let mut scene = scenario.scene(&[]);
     scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::Unreachable)));
-    assert_eq!(check(&scene, "voters").found, "no majority: 1 of 3 vote; unreachable: 2, 3");
+    assert_eq!(check(&scene, "voters").found, "no majority: 1 of 3 voting; unreachable: 2, 3");
     assert_eq!(check(&scene, "brokers").found, "1 of 3 in service; down or impaired: 2, 3");
     assert_eq!(check(&scene, "partitions").status, Unavailable);
 }

@@ -34,25 +34,28 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(remove_broker))
 }
 
-/// How a broker is to be emptied.
+/// Options for draining a broker.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct DrainToBegin {
-    /// The most that each broker copies a second of what it gets; it stays until `DELETE /admin/v1/reassignments/throttle`. Without it, as fast as can be.
+    /// The replication throttle for each receiving broker (default: none). It stays until
+    /// `DELETE /admin/v1/reassignments/throttle`.
     bytes_per_second: Option<u64>,
 }
 
-/// A broker that is being emptied.
+/// The progress of a drain.
 #[derive(Serialize, ToSchema)]
 struct Drain {
     broker_id: i32,
-    /// Replicas that it still has: it can leave when there are none.
+    /// The number of replicas still on the broker. At 0 it can be stopped and removed.
     replicas: usize,
-    /// Partitions that have begun to move with this request.
+    /// The number of partition reassignments that this request started.
     begun: usize,
 }
 
-/// Move everything away from a broker, and give it nothing new, so that it can leave; to be repeated for as long as `replicas` is not 0
+/// Drain a broker
+///
+/// Cordons the broker and reassigns all its replicas. Repeat the request until `replicas` is 0.
 #[utoipa::path(
     post,
     path = "/admin/v1/brokers/{broker}/drain",
@@ -86,16 +89,24 @@ async fn drain_broker(
     Ok(Json(drain))
 }
 
-/// Give a broker new partitions again, after it was drained
-#[utoipa::path(post, path = "/admin/v1/brokers/{broker}/restore", responses((status = 204, description = "It takes them")))]
+/// Uncordon a drained broker, so that it accepts new replicas
+#[utoipa::path(
+    post,
+    path = "/admin/v1/brokers/{broker}/restore",
+    responses((status = 204, description = "The broker is uncordoned"))
+)]
 async fn restore_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
     let id = broker(&caller.image(), &id?)?.id();
     cordon(caller.kafka(), id, None).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Forget a broker that has stopped for good, and has no replicas any more
-#[utoipa::path(delete, path = "/admin/v1/brokers/{broker}", responses((status = 204, description = "It is forgotten")))]
+/// Unregister a stopped broker that has no replicas
+#[utoipa::path(
+    delete,
+    path = "/admin/v1/brokers/{broker}",
+    responses((status = 204, description = "The broker is unregistered"))
+)]
 async fn remove_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
     let image = caller.image();
     let broker = broker(&image, &id?)?;
@@ -105,7 +116,9 @@ async fn remove_broker(caller: Caller, id: Result<Path<String>, PathRejection>) 
         return Err(Problem::conflict(format!("broker {id} has {replicas} replicas: drain it first")));
     }
     if !broker.fenced {
-        return Err(Problem::conflict(format!("broker {id} serves: stop it first, or it registers again")));
+        return Err(Problem::conflict(format!(
+            "broker {id} is still running: stop it first, or it will register again"
+        )));
     }
     let answer = caller.kafka().ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
     check(answer.error_code, answer.error_message.as_ref())?;

@@ -25,11 +25,12 @@ const PLAN_MAX: usize = 10_000;
 /// In `log_dirs`: the broker chooses the directory.
 const ANY_LOG_DIR: &str = "any";
 
-/// What is to move. A plan file of `kafka-reassign-partitions` is a valid body.
+/// The reassignments to start. A plan file of `kafka-reassign-partitions` is a valid body.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MovesToBegin {
-    /// A plan of one's own for at most 10000 partitions: all of them begin to move, or none. Without it, what evens out replicas and preferred leaders.
+    /// An explicit plan for at most 10000 partitions; either all reassignments start or none does.
+    /// If omitted, replicas and preferred leaders are balanced across the brokers.
     #[serde(default, deserialize_with = "not_null")]
     #[schema(nullable = false)]
     pub partitions: Option<Vec<PartitionToMove>>,
@@ -37,22 +38,23 @@ pub(super) struct MovesToBegin {
     #[serde(default, deserialize_with = "not_null")]
     #[schema(nullable = false)]
     version: Option<i32>,
-    /// Only tell what would move.
+    /// Only return the plan.
     #[serde(default)]
     pub dry_run: bool,
-    /// The most that each broker copies a second of what it gets; it stays until `DELETE /admin/v1/reassignments/throttle`. Without it, as fast as can be.
+    /// The replication throttle for each receiving broker (default: none). It stays until
+    /// `DELETE /admin/v1/reassignments/throttle`.
     pub bytes_per_second: Option<u64>,
 }
 
-/// Where the replicas of a partition shall be.
+/// The target replicas of a partition.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, expecting = "an object with topic, partition and replicas")]
 pub(crate) struct PartitionToMove {
-    /// Its topic.
+    /// The topic name.
     topic: String,
-    /// Its number.
+    /// The partition number.
     partition: i32,
-    /// The brokers, the preferred leader first. They may be more or fewer than now.
+    /// The broker ids, preferred leader first. Their count is the new replication factor.
     replicas: Vec<i32>,
     /// For each replica, `any` or the data directory of its broker.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -89,8 +91,7 @@ pub(super) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
 
 /// Validates the `bytes_per_second` of a request.
 pub(super) fn rate(bytes_per_second: u64) -> Result<NonZeroU64, Problem> {
-    NonZeroU64::new(bytes_per_second)
-        .ok_or_else(|| Problem::bad_request("bytes_per_second: at 0 nothing would ever arrive"))
+    NonZeroU64::new(bytes_per_second).ok_or_else(|| Problem::bad_request("bytes_per_second: must be at least 1"))
 }
 
 fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
@@ -151,7 +152,7 @@ impl MovesToBegin {
         };
         if asked.len() > PLAN_MAX {
             let count = asked.len();
-            return Err(Problem::bad_request(format!("partitions: {PLAN_MAX} can move at a time, not {count}")));
+            return Err(Problem::bad_request(format!("partitions: a plan can have at most {PLAN_MAX}, not {count}")));
         }
         let mut seen = BTreeSet::new();
         let checked = asked.iter().map(|asked| {
@@ -198,7 +199,7 @@ impl PartitionToMove {
         let invalid =
             |why: String| Err(refused(ErrorCode::InvalidReplicaAssignment, format!("{name}-{number}: {why}")));
         if replicas.is_empty() {
-            return invalid("a partition needs a replica".to_owned());
+            return invalid("a partition needs at least one replica".to_owned());
         }
         for (at, broker) in replicas.iter().enumerate() {
             if image.cluster.broker(NodeId(*broker)).is_none() {
@@ -219,7 +220,7 @@ impl PartitionToMove {
 
 fn check_not_reassigning(id: &TopicPartition, partition: &PartitionRegistration) -> Result<(), Problem> {
     if partition.is_reassigning() {
-        let why = format!("{id} moves already: wait until it has arrived, or cancel that first");
+        let why = format!("{id} is already being reassigned: wait for that to finish, or cancel it");
         return Err(Problem::conflict(why).kafka(ErrorCode::ReassignmentInProgress));
     }
     Ok(())

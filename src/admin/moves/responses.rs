@@ -7,42 +7,43 @@ use rookery_raft::ids::NodeId;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// A partition whose replicas move.
+/// A partition reassignment.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub(super) struct Move {
     pub topic: String,
     pub partition: i32,
-    /// Where it is to be in the end, the preferred leader first.
+    /// The target replicas, preferred leader first.
     pub to: Vec<i32>,
-    /// Brokers that are to get a replica.
+    /// The replicas being added.
     pub adding: Vec<i32>,
-    /// Those of them that are in sync already.
+    /// The replicas in `adding` that have joined the ISR.
     pub in_sync: Vec<i32>,
-    /// Brokers whose replica goes, once enough of the others are in sync.
+    /// The replicas to remove once enough target replicas are in sync.
     pub removing: Vec<i32>,
-    /// Bytes that the brokers in `adding` have by now; absent before they move, and while the leader does not tell its own.
+    /// The bytes copied so far by the replicas in `adding`; absent before the reassignment starts
+    /// and while the leader's log size is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copied_bytes: Option<u64>,
-    /// Bytes that they will have: as many as the leader, each of them.
+    /// The total bytes to copy: the leader's log size times the number of replicas in `adding`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total_bytes: Option<u64>,
 }
 
-/// A page of the partitions whose replicas move.
+/// A page of the reassignments in progress.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct MovePage {
-    /// The partitions, in the order of their topics' names.
+    /// The reassignments, sorted by topic name.
     pub moves: Vec<Move>,
-    /// `after=` of the next page; null at the end.
+    /// The `after` value for the next page; null on the last page.
     pub next: Option<String>,
-    /// The throttle: what a broker copies a second of replicas that move; null if there is none.
+    /// The replication throttle for each receiving broker; null if there is none.
     pub bytes_per_second: Option<u64>,
 }
 
-/// The partitions that a request is about.
+/// The reassignments that a request planned, started or cancelled.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Moves {
-    /// The partitions, each with where its replicas go, or would have gone.
+    /// The partitions and their target replicas.
     pub moves: Vec<Move>,
 }
 

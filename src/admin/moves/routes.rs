@@ -27,11 +27,11 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(change_throttle, remove_throttle))
 }
 
-/// How fast replicas that move may be copied.
+/// A replication throttle for reassignments.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Rate {
-    /// The most that each broker copies a second of what it gets.
+    /// The maximum copy rate of each receiving broker.
     bytes_per_second: u64,
 }
 
@@ -43,7 +43,7 @@ pub(super) fn page<'i>(
     query.cut(moving(image), |(topic, number, _)| PartitionKey::new(topic, *number))
 }
 
-/// List the partitions whose replicas move now, and how many bytes of each are copied
+/// List the reassignments in progress, with the bytes copied
 #[utoipa::path(
     get,
     path = "/admin/v1/reassignments",
@@ -66,7 +66,7 @@ async fn list_moves(
     Ok(Json(MovePage { moves, next, bytes_per_second: throttle_rate(&image) }))
 }
 
-/// Move replicas by a plan, or even them and preferred leaders out over the brokers, new ones included; tells what moves for it
+/// Start reassignments from a plan, or balance replicas and preferred leaders across all brokers
 #[utoipa::path(
     post,
     path = "/admin/v1/reassignments",
@@ -145,12 +145,12 @@ async fn start(
     Ok(Json(Moves { moves }))
 }
 
-/// Copy replicas that move already at another rate
+/// Change the throttle of the reassignments in progress
 #[utoipa::path(
     post,
     path = "/admin/v1/reassignments/throttle",
     request_body = Rate,
-    responses((status = 204, description = "They are copied at that rate"))
+    responses((status = 204, description = "The throttle is set"))
 )]
 async fn change_throttle(caller: Caller, body: Result<Json<Rate>, JsonRejection>) -> Result<StatusCode, Problem> {
     let Json(Rate { bytes_per_second }) = body?;
@@ -158,20 +158,21 @@ async fn change_throttle(caller: Caller, body: Result<Json<Rate>, JsonRejection>
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Let replicas that move be copied as fast as can be
+/// Remove the replication throttle
 ///
-/// Takes `follower.replication.throttled.rate` from all brokers, and `follower.replication.throttled.replicas` from all topics, whoever set them.
+/// Deletes `follower.replication.throttled.rate` from all brokers and
+/// `follower.replication.throttled.replicas` from all topics, even if another tool set them.
 #[utoipa::path(
     delete,
     path = "/admin/v1/reassignments/throttle",
-    responses((status = 204, description = "There is no throttle"))
+    responses((status = 204, description = "The throttle is removed"))
 )]
 async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
     Executor::new(caller.kafka()).remove_throttle(&caller.image()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Leave all replicas where they were before they began to move; tells which did
+/// Cancel all reassignments in progress and restore the original replicas
 #[utoipa::path(delete, path = "/admin/v1/reassignments", responses((status = 200, body = Moves)))]
 async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Problem> {
     refuse_query(query)?;

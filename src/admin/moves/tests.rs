@@ -57,12 +57,12 @@ async fn a_plan_is_refused_by_the_name_of_what_is_wrong_before_anything_moves() 
     let good = one("t", 0, &[2, 3]);
     for (partitions, status, kafka_error, part) in [
         (json!([good, one("nothing", 0, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "no topic `nothing`"),
-        (json!([good, one("t", 1, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "none is 1"),
+        (json!([good, one("t", 1, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "has no partition 1"),
         (json!([one("t", 0, &[1, 9])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 9 is not registered"),
         (json!([one("t", 0, &[1, 1])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 1 is named twice"),
-        (json!([one("t", 0, &[])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: a partition needs a replica"),
+        (json!([one("t", 0, &[])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: a partition needs at least one replica"),
         (json!([good, good]), 400, "INVALID_REQUEST", "t-0 is named twice"),
-        (json!([good, one("u", 0, &[1, 2])]), 409, "REASSIGNMENT_IN_PROGRESS", "u-0 moves already"),
+        (json!([good, one("u", 0, &[1, 2])]), 409, "REASSIGNMENT_IN_PROGRESS", "u-0 is already being reassigned"),
     ] {
         let plan = json!({ "partitions": partitions }).to_string();
         let request = post_of("/admin/v1/reassignments", "content-type: application/json\r\n", &plan);
@@ -165,10 +165,14 @@ async fn a_broker_that_is_needed_or_serves_is_not_removed() {
         (post_of("/admin/v1/reassignments", json, r#"{"dry":true}"#), 422, "dry"),
         (post_of("/admin/v1/reassignments", json, r#"{"bytes_per_second":0}"#), 400, "bytes_per_second"),
         (post_of("/admin/v1/reassignments/throttle", json, r#"{"bytes_per_second":0}"#), 400, "bytes_per_second"),
-        (post_of("/admin/v1/reassignments/throttle", json, r#"{"bytes_per_second":9}"#), 409, "no replica moves"),
-        (get_of("/admin/v1/reassignments?limit=0"), 400, "limit is from 1 to 10000, not 0"),
+        (
+            post_of("/admin/v1/reassignments/throttle", json, r#"{"bytes_per_second":9}"#),
+            409,
+            "no reassignments in progress",
+        ),
+        (get_of("/admin/v1/reassignments?limit=0"), 400, "limit must be from 1 to 10000, not 0"),
         (get_of("/admin/v1/brokers/1").replacen("GET", "DELETE", 1), 409, "1 replicas: drain it first"),
-        (get_of("/admin/v1/brokers/3").replacen("GET", "DELETE", 1), 409, "broker 3 serves"),
+        (get_of("/admin/v1/brokers/3").replacen("GET", "DELETE", 1), 409, "broker 3 is still running"),
     ] {
         let answer = ask_of(fake(&scenario), &request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{request}\n{answer}");

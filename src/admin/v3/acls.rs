@@ -13,11 +13,11 @@ pub fn routes() -> OpenApiRouter<Api> {
 }
 
 fn disabled() -> Problem {
-    let why = "there is no authorizer here: ACLs are neither kept nor enforced";
+    let why = "no authorizer is configured: Rookery does not store or enforce ACLs";
     ClientError::Refused { code: ErrorCode::SecurityDisabled.code(), message: Some(why.into()) }.into()
 }
 
-/// List ACLs (refused: there are none)
+/// List ACLs (not supported)
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/acls",
@@ -27,7 +27,7 @@ async fn list_acls(_scope: Scope) -> Problem {
     disabled()
 }
 
-/// Create an ACL (refused: it would not be enforced)
+/// Create an ACL (not supported)
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/acls",
@@ -37,7 +37,7 @@ async fn create_acl(_scope: Scope) -> Problem {
     disabled()
 }
 
-/// Delete ACLs (refused: there are none)
+/// Delete ACLs (not supported)
 #[utoipa::path(
     delete,
     path = "/v3/clusters/{cluster_id}/acls",
@@ -47,7 +47,7 @@ async fn delete_acls(_scope: Scope) -> Problem {
     disabled()
 }
 
-/// Create several ACLs (refused: they would not be enforced)
+/// Create several ACLs (not supported)
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/acls:batch",

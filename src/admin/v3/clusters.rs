@@ -28,7 +28,7 @@ struct ClusterData {
     kind: &'static str,
     metadata: Metadata,
     cluster_id: String,
-    /// A broker that takes requests for the controller.
+    /// A broker that accepts requests for the controller.
     #[serde(skip_serializing_if = "Option::is_none")]
     controller: Option<Link>,
     acls: Link,
@@ -86,7 +86,7 @@ fn broker(scope: &Scope, broker: &BrokerRegistration) -> BrokerData {
     }
 }
 
-/// List clusters: the one that this node belongs to
+/// List clusters (always one: this node's cluster)
 #[utoipa::path(get, path = "/v3/clusters", responses((status = 200, body = List<ClusterData>)))]
 async fn list_clusters(scope: Scope) -> Json<List<ClusterData>> {
     let data = cluster(&scope);

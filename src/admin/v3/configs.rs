@@ -17,33 +17,33 @@ use rookery_raft::record::ConfigResource;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A config, what it is and where that comes from.
+/// A config with its value and source.
 #[derive(Serialize, ToSchema)]
 struct ConfigData {
     kind: String,
     metadata: Metadata,
     cluster_id: String,
-    /// Of a topic's config.
+    /// The topic name, for a topic config.
     #[serde(skip_serializing_if = "Option::is_none")]
     topic_name: Option<String>,
-    /// Of a single broker's config.
+    /// The broker id, for a per-broker config.
     #[serde(skip_serializing_if = "Option::is_none")]
     broker_id: Option<i32>,
-    /// `BROKER`, of a config that all brokers share.
+    /// `BROKER`, for a cluster-wide broker config.
     #[serde(skip_serializing_if = "Option::is_none")]
     config_type: Option<&'static str>,
     name: String,
-    /// Null if it is a secret.
+    /// The value; null if the config is sensitive.
     value: Option<String>,
     is_default: bool,
     is_read_only: bool,
     is_sensitive: bool,
     source: &'static str,
-    /// What counts, then what would count without it.
+    /// The values from all sources, in order of precedence.
     synonyms: Vec<ConfigSynonymData>,
 }
 
-/// A value that a config has from some place.
+/// The value of a config from one source.
 #[derive(Serialize, ToSchema)]
 struct ConfigSynonymData {
     name: String,
@@ -51,38 +51,38 @@ struct ConfigSynonymData {
     source: &'static str,
 }
 
-/// The value that a config shall have.
+/// The new value of a config.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct UpdateConfigRequestData {
     value: Option<String>,
 }
 
-/// Several changes, of which either all are made or none.
+/// Config changes to apply atomically.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct AlterConfigBatchRequestData {
     data: Vec<ConfigChange>,
-    /// Only tell whether they could be made.
+    /// Validate the changes without applying them.
     validate_only: Option<bool>,
 }
 
-/// One change.
+/// One config change.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ConfigChange {
     name: String,
     value: Option<String>,
-    /// `SET` if nothing is said.
+    /// The operation (default `SET`).
     operation: Option<ConfigOperation>,
 }
 
-/// What is done to a config.
+/// An operation on a config.
 #[derive(Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 enum ConfigOperation {
     Set,
-    /// Back to what it is by default.
+    /// Reset the config to its default.
     Delete,
 }
 
@@ -200,7 +200,7 @@ async fn list(scope: &Scope, page: &Page) -> Result<Json<List<ConfigData>>, Prob
 async fn get(scope: &Scope) -> Result<Json<ConfigData>, Problem> {
     let (owner, name) = (Owner::of(scope)?, scope.text("name"));
     let found = owner.describe(scope, Some(name)).await?.into_iter().find(|config| config.name == name);
-    let found = found.ok_or_else(|| Problem::not_found(format!("{} has no `{name}`", owner.path)))?;
+    let found = found.ok_or_else(|| Problem::not_found(format!("{} has no config `{name}`", owner.path)))?;
     Ok(Json(owner.shown(scope, found)))
 }
 
@@ -284,7 +284,7 @@ macro_rules! configs_at {
                 path = concat!($path, "/{name}"),
                 operation_id = concat!("update_config_of_", stringify!($owner)),
                 request_body = UpdateConfigRequestData,
-                responses((status = 204, description = "It is set"))
+                responses((status = 204, description = "The config is set"))
             )]
             async fn update(
                 scope: Scope,
@@ -293,12 +293,12 @@ macro_rules! configs_at {
                 super::update(&scope, body).await
             }
 
-            /// Reset a config to what it is by default
+            /// Reset a config to its default
             #[utoipa::path(
                 delete,
                 path = concat!($path, "/{name}"),
                 operation_id = concat!("reset_config_of_", stringify!($owner)),
-                responses((status = 204, description = "It is reset"))
+                responses((status = 204, description = "The config is reset"))
             )]
             async fn reset(scope: Scope) -> Result<StatusCode, Problem> {
                 super::reset(&scope).await
@@ -310,7 +310,7 @@ macro_rules! configs_at {
                 path = concat!($path, ":alter"),
                 operation_id = concat!("alter_configs_of_", stringify!($owner)),
                 request_body = AlterConfigBatchRequestData,
-                responses((status = 204, description = "All are set, or could be, if only that was asked"))
+                responses((status = 204, description = "The changes are applied or, with `validate_only`, valid"))
             )]
             async fn alter(
                 scope: Scope,

@@ -40,7 +40,7 @@ struct ConsumerGroupData {
     metadata: Metadata,
     cluster_id: String,
     consumer_group_id: String,
-    /// It has offsets and never had members.
+    /// Whether the group only stores offsets and has never had members.
     is_simple: bool,
     partition_assignor: String,
     /// `STABLE`, `EMPTY`, `PREPARING_REBALANCE`, `COMPLETING_REBALANCE` or `DEAD`.
@@ -65,7 +65,7 @@ struct ConsumerData {
     assignments: Link,
 }
 
-/// A partition that a consumer reads.
+/// A partition assigned to a consumer.
 #[derive(Serialize, ToSchema)]
 struct ConsumerAssignmentData {
     kind: &'static str,
@@ -214,7 +214,7 @@ fn screaming(state: &str) -> String {
     name
 }
 
-/// List consumer groups, in the order of their ids
+/// List consumer groups, sorted by id
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/consumer-groups",
@@ -272,7 +272,7 @@ async fn get_consumer(scope: Scope) -> Result<Json<ConsumerData>, Problem> {
     Ok(Json(group.shown_member(&scope, group.member(&scope)?)))
 }
 
-/// List the partitions that a consumer reads
+/// List the partitions assigned to a consumer
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/consumers/{consumer_id}/assignments",
@@ -288,7 +288,7 @@ async fn list_assignments(scope: Scope, page: Page) -> Result<Json<List<Consumer
     page.list(&scope, ("KafkaConsumerAssignment", &path), assigned, PartitionKey::clone, shown).map(Json)
 }
 
-/// Get a partition that a consumer reads
+/// Get one partition assignment of a consumer
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/consumers/{consumer_id}/assignments/{topic_name}/partitions/{partition_id}",
@@ -299,7 +299,7 @@ async fn get_assignment(scope: Scope) -> Result<Json<ConsumerAssignmentData>, Pr
     let group = Group::of(&scope).await?;
     let member = group.member(&scope)?;
     if !group.assigned_to(member).contains(&key) {
-        return Err(Problem::not_found(format!("consumer `{}` does not read {key}", member.member_id)));
+        return Err(Problem::not_found(format!("consumer `{}` is not assigned {key}", member.member_id)));
     }
     Ok(Json(group.shown_assignment(&scope, member, key)))
 }

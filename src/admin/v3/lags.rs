@@ -18,7 +18,7 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_lags)).routes(routes!(get_lag)).routes(routes!(get_lag_summary))
 }
 
-/// How far a group is in a partition.
+/// The lag of a consumer group on one partition.
 #[derive(Serialize, ToSchema)]
 struct ConsumerLagData {
     kind: &'static str,
@@ -31,13 +31,13 @@ struct ConsumerLagData {
     current_offset: i64,
     log_end_offset: i64,
     lag: i64,
-    /// Empty if nobody reads the partition now.
+    /// The assigned consumer; empty if the partition is unassigned.
     consumer_id: String,
     instance_id: Option<String>,
     client_id: String,
 }
 
-/// How far a group is in everything, and where it is furthest behind.
+/// The total and maximum lag of a consumer group.
 #[derive(Serialize, ToSchema)]
 struct ConsumerGroupLagSummaryData {
     kind: &'static str,
@@ -87,7 +87,7 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
     }
 }
 
-/// List how far a group is in each partition
+/// List a consumer group's lag per partition
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/lags",
@@ -101,7 +101,7 @@ async fn list_lags(scope: Scope, page: Page) -> Result<Json<List<ConsumerLagData
     page.list(&scope, ("KafkaConsumerLag", &path), lags, |(key, _)| key.clone(), |(_, lag)| lag).map(Json)
 }
 
-/// Get how far a group is in a partition
+/// Get a consumer group's lag on one partition
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/lags/{topic_name}/partitions/{partition_id}",
@@ -114,7 +114,7 @@ async fn get_lag(scope: Scope) -> Result<Json<ConsumerLagData>, Problem> {
     lag.map(Json).ok_or_else(|| Problem::not_found(format!("group `{}` has no offset for {key}", group.id())))
 }
 
-/// Get how far a group is in everything
+/// Get a consumer group's total and maximum lag
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/lag-summary",
@@ -124,7 +124,8 @@ async fn get_lag_summary(scope: Scope) -> Result<Json<ConsumerGroupLagSummaryDat
     let group = Group::of(&scope).await?;
     let lags = lags(&scope, &group).await?;
     let total_lag = lags.values().fold(0i64, |total, lag| total.saturating_add(lag.lag));
-    let (id, max) = (group.id(), lags.into_values().max_by_key(|lag| lag.lag).expect("there is one at least"));
+    let (id, max) =
+        (group.id(), lags.into_values().max_by_key(|lag| lag.lag).expect("the group has at least one offset"));
     let path = format!("consumer-groups/{}", segment(id));
     let (topic, partition) = (&max.topic_name, max.partition_id);
     Ok(Json(ConsumerGroupLagSummaryData {

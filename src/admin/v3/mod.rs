@@ -62,8 +62,12 @@ pub fn routes() -> OpenApiRouter<Api> {
 }
 
 async fn in_time(request: Request, next: Next) -> Response {
-    let detail =
-        || format!("the cluster has not answered within {} s; a change may have been made", ANSWER_MAX.as_secs());
+    let detail = || {
+        format!(
+            "the cluster did not respond within {} s; a requested change may still have been applied",
+            ANSWER_MAX.as_secs()
+        )
+    };
     let answered = timeout(ANSWER_MAX, next.run(request)).await;
     answered.unwrap_or_else(|_| Problem::new(StatusCode::GATEWAY_TIMEOUT, detail()).into_response())
 }

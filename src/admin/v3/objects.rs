@@ -52,7 +52,7 @@ impl Objects {
             }
             if self.buffer.first().is_some_and(|byte| *byte != b'{') {
                 return Err(Problem::bad_request(
-                    "a record is a JSON object; several follow each other without commas",
+                    "each record must be a JSON object; concatenate several records without commas",
                 ));
             }
         }
@@ -62,7 +62,7 @@ impl Objects {
         }
         let is_whole = self.seen > 0 && self.depth == 0;
         if self.seen > self.bytes_max {
-            let detail = format!("a record takes more than {} bytes", self.bytes_max);
+            let detail = format!("a record is larger than {} bytes", self.bytes_max);
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
         }
         Ok(is_whole.then_some(self.seen))

@@ -29,14 +29,14 @@ struct PartitionData {
     cluster_id: String,
     topic_name: String,
     partition_id: i32,
-    /// The replica that leads; absent if none does.
+    /// The leader replica; absent if the partition is offline.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<Link>,
     replicas: Link,
     reassignment: Link,
 }
 
-/// Where a partition begins and ends.
+/// The offset range of a partition.
 #[derive(Serialize, ToSchema)]
 struct PartitionWithOffsetsData {
     kind: &'static str,
@@ -44,9 +44,9 @@ struct PartitionWithOffsetsData {
     cluster_id: String,
     topic_name: String,
     partition_id: i32,
-    /// Of the first record that is kept.
+    /// The log start offset.
     earliest_offset: i64,
-    /// Behind the last record that consumers see.
+    /// The offset after the last record that consumers can read.
     latest_offset: i64,
 }
 
@@ -126,7 +126,7 @@ async fn get_partition(scope: Scope) -> Result<Json<PartitionData>, Problem> {
     Ok(Json(partition(&scope, &topic.name, number, found)))
 }
 
-/// Get the first and the last offset of a partition
+/// Get the earliest and latest offsets of a partition
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/offset",

@@ -78,10 +78,11 @@ impl From<Result<WrittenRecord, Problem>> for ProduceResponse {
     }
 }
 
-/// Write one record, or several that follow each other
+/// Produce one record or a stream of records
 ///
-/// Each is answered by a JSON object of its own, in the same order, as soon as every in-sync replica has it: `error_code` is 200 then. The
-/// HTTP status is 200 as soon as there is a record to write. A stream may stay open; it ends when no record has come for half a minute.
+/// The response has one JSON object per record, in request order. Its `error_code` is 200 once all
+/// in-sync replicas have the record. The HTTP status is 200 even if records fail, so check each
+/// `error_code`. A stream is closed after 30 seconds without a record.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/records",
@@ -90,7 +91,7 @@ impl From<Result<WrittenRecord, Problem>> for ProduceResponse {
 )]
 async fn produce_records(State(api): State<Api>, scope: Scope, body: Body) -> Result<Response, Problem> {
     scope.topic()?;
-    let busy = |_| Problem::unavailable("too many streams of records are open here: try again, or another node");
+    let busy = |_| Problem::unavailable("this node has too many open produce streams: retry, or use another node");
     let mut writing = Writing {
         _place: api.streams.clone().try_acquire_owned().map_err(busy)?,
         memory: api.memory.hold(),
@@ -179,7 +180,7 @@ impl Writing {
                 Ok(None) if self.objects.is_at_end() => self.ended = true,
                 Ok(None) => return (records, Some(Problem::bad_request("the stream ends inside a record"))),
                 Err(_) => {
-                    let detail = format!("no record has come for {:?}", self.record_time);
+                    let detail = format!("no record arrived within {:?}", self.record_time);
                     return (records, Some(Problem::new(StatusCode::REQUEST_TIMEOUT, detail)));
                 }
             }

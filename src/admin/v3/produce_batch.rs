@@ -20,19 +20,19 @@ pub fn routes() -> OpenApiRouter<Api> {
 const ENTRIES_MAX: usize = 10;
 const ID_LENGTH_MAX: usize = 80;
 
-/// Records to write.
+/// A batch of records to produce.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ProduceBatchRequest {
-    /// At most 10.
+    /// From 1 to 10 records.
     entries: Vec<ProduceBatchRequestEntry>,
 }
 
-/// A record to write, as it is written alone, and its id.
+/// A record to produce, with an id that identifies its result.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ProduceBatchRequestEntry {
-    /// Of 1 to 80 characters; no other entry has it.
+    /// An id of 1 to 80 characters, unique within the batch.
     id: String,
     partition_id: Option<i32>,
     headers: Option<Vec<ProduceRequestHeader>>,
@@ -41,14 +41,14 @@ struct ProduceBatchRequestEntry {
     timestamp: Option<String>,
 }
 
-/// What became of the records.
+/// The result for each record.
 #[derive(Default, Serialize, ToSchema)]
 struct ProduceBatchResponse {
     successes: Vec<ProduceBatchResponseSuccessEntry>,
     failures: Vec<ProduceBatchResponseFailureEntry>,
 }
 
-/// A record that is written.
+/// A record that was written.
 #[derive(Serialize, ToSchema)]
 struct ProduceBatchResponseSuccessEntry {
     id: String,
@@ -56,18 +56,19 @@ struct ProduceBatchResponseSuccessEntry {
     written: WrittenRecord,
 }
 
-/// A record that is not written.
+/// A record whose write failed.
 #[derive(Serialize, ToSchema)]
 struct ProduceBatchResponseFailureEntry {
     id: String,
-    /// As in a problem document.
+    /// The error code, as in a problem document.
     error_code: u32,
     message: String,
 }
 
-/// Write up to ten records, and tell of each whether it is written
+/// Produce a batch of up to 10 records
 ///
-/// The answer comes once every in-sync replica has those that are. Its HTTP status says nothing of them.
+/// The response is sent once all in-sync replicas have the successful records. The HTTP status does
+/// not reflect failed records, so check `failures`.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/records:batch",
@@ -101,17 +102,17 @@ async fn produce_records_batch(
 fn check(entries: &[ProduceBatchRequestEntry]) -> Result<(), String> {
     if !(1..=ENTRIES_MAX).contains(&entries.len()) {
         return Err(format!(
-            "entries: there may be 1 to {ENTRIES_MAX}, not {}; more can follow in a stream to `records`",
+            "entries: expected 1 to {ENTRIES_MAX}, not {}; to send more, stream them to `records`",
             entries.len()
         ));
     }
     let mut ids = BTreeSet::new();
     for ProduceBatchRequestEntry { id, .. } in entries {
         if !(1..=ID_LENGTH_MAX).contains(&id.chars().count()) {
-            return Err(format!("entries: an id has 1 to {ID_LENGTH_MAX} characters, unlike `{id}`"));
+            return Err(format!("entries: id `{id}` must have 1 to {ID_LENGTH_MAX} characters"));
         }
         if !ids.insert(id) {
-            return Err(format!("entries: two have the id `{id}`"));
+            return Err(format!("entries: duplicate id `{id}`"));
         }
     }
     Ok(())

@@ -20,7 +20,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(get_reassignment))
 }
 
-/// A partition whose replicas move.
+/// A partition reassignment.
 #[derive(Serialize, ToSchema)]
 struct ReassignmentData {
     kind: &'static str,
@@ -28,9 +28,9 @@ struct ReassignmentData {
     cluster_id: String,
     topic_name: String,
     partition_id: i32,
-    /// Brokers that get a replica.
+    /// The replicas being added.
     adding_replicas: Vec<i32>,
-    /// Brokers whose replica goes in the end.
+    /// The replicas to remove when the reassignment completes.
     removing_replicas: Vec<i32>,
     replicas: Link,
 }
@@ -67,7 +67,7 @@ fn list<'i>(
     page.list(scope, ("KafkaReassignment", path), moving, key, shown).map(Json)
 }
 
-/// List the partitions whose replicas move
+/// List the reassignments in progress
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/topics/-/partitions/-/reassignment",
@@ -79,7 +79,7 @@ async fn list_reassignments(scope: Scope, page: Page) -> Result<Json<List<Reassi
     list(&scope, &page, "topics/-/partitions/-/reassignment", topics)
 }
 
-/// List the partitions of a topic whose replicas move
+/// List a topic's reassignments in progress
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/-/reassignment",
@@ -101,7 +101,7 @@ async fn list_reassignments_of_topic(scope: Scope, page: Page) -> Result<Json<Li
 async fn get_reassignment(scope: Scope) -> Result<Json<ReassignmentData>, Problem> {
     let (topic, number, partition) = scope.partition()?;
     if !partition.is_reassigning() {
-        let why = format!("the replicas of {}-{number} do not move", topic.name);
+        let why = format!("no reassignment is in progress for {}-{number}", topic.name);
         return Err(Problem::not_found(why).kafka(ErrorCode::NoReassignmentInProgress));
     }
     Ok(Json(reassignment(&scope, &topic.name, number, partition)))

@@ -36,14 +36,14 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 const SHOWN_COST: usize = 4;
 const READ_COMMITTED: i8 = 1;
 
-/// Which records are asked for.
+/// Selects the records to read.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 struct Range {
-    /// Of the first record; the oldest that is kept, if nothing is said.
+    /// The offset of the first record (default: the log start offset).
     offset: Option<i64>,
-    /// How many records at most, from 1 to 1000; 100 if nothing is said.
+    /// The maximum number of records, from 1 to 1000 (default 100).
     limit: Option<usize>,
 }
 
@@ -56,12 +56,12 @@ struct RecordData {
     topic_name: String,
     partition_id: i32,
     offset: i64,
-    /// RFC 3339, UTC; null if it has none.
+    /// The timestamp (RFC 3339, UTC); null if the record has none.
     timestamp: Option<String>,
     headers: Vec<RecordHeaderData>,
-    /// Null if it has none.
+    /// The key; null if the record has none.
     key: Option<Data>,
-    /// Null in a tombstone.
+    /// The value; null for a tombstone.
     value: Option<Data>,
 }
 
@@ -69,16 +69,16 @@ struct RecordData {
 #[derive(Serialize, ToSchema)]
 struct RecordHeaderData {
     name: String,
-    /// In base64.
+    /// The header value in base64.
     value: Option<String>,
 }
 
-/// Bytes, such that they can be written again as they are here.
+/// A key or value, in a form that the produce routes accept.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 struct Data {
-    /// `STRING` if they are UTF-8, else `BINARY`.
+    /// `STRING` if the bytes are valid UTF-8, otherwise `BINARY`.
     r#type: &'static str,
-    /// The text, or base64.
+    /// Text for `STRING`, base64 for `BINARY`.
     data: String,
 }
 
@@ -91,9 +91,10 @@ impl Data {
     }
 }
 
-/// Read records of a partition (not part of Confluent's API)
+/// Read records from a partition (not part of Confluent's API)
 ///
-/// The answer ends where a batch, some megabytes of records or the limit ends: `metadata.next` goes on. It is null at the end of the partition.
+/// A page may end before `limit`, at a batch boundary or after a few megabytes. Follow
+/// `metadata.next` to continue; it is null at the end of the partition.
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/records",
@@ -108,10 +109,10 @@ async fn list_records(
     let Query(Range { offset, limit }) = range?;
     let limit = limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(Problem::bad_request(format!("limit is from 1 to {LIMIT_MAX}, not {limit}")));
+        return Err(Problem::bad_request(format!("limit must be from 1 to {LIMIT_MAX}, not {limit}")));
     }
     if let Some(wrong) = offset.filter(|offset| *offset < 0) {
-        return Err(Problem::bad_request(format!("offset is 0 or more, not {wrong}")));
+        return Err(Problem::bad_request(format!("offset must be 0 or more, not {wrong}")));
     }
     let (topic, number, _) = scope.partition()?;
     let topic = topic.name.clone();
@@ -130,8 +131,8 @@ async fn list_records(
         Ok(Json(List { kind: "RookeryRecordList".to_owned(), metadata, data: data.collect() }).into_response())
     };
     let shown = api.unpackers.run(show, BatchError::is_beyond_limit).await;
-    shown.ok_or_else(|| Problem::unavailable("this node is stopping: ask another one"))?.map_err(|error| {
-        let detail = format!("the batch at offset {offset} cannot be shown: {error}; a Kafka client may read it");
+    shown.ok_or_else(|| Problem::unavailable("this node is shutting down: use another node"))?.map_err(|error| {
+        let detail = format!("cannot decode the batch at offset {offset}: {error}; try a Kafka client");
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
     })
 }

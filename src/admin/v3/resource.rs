@@ -9,51 +9,51 @@ use std::fmt;
 use std::str::FromStr;
 use utoipa::{IntoParams, ToSchema};
 
-/// Where a resource is, and its name.
+/// The URL and name of a resource.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Metadata {
-    /// Its URL.
+    /// The URL of the resource.
     #[serde(rename = "self")]
     pub this: String,
-    /// Its name in Confluent's notation.
+    /// The Confluent Resource Name (CRN).
     pub resource_name: String,
 }
 
-/// Another resource.
+/// A link to a related resource.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Link {
-    /// Its URL.
+    /// The URL of the resource.
     pub related: String,
 }
 
-/// A list, or a page of it.
+/// One page of a list.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct List<T> {
-    /// What the list is of, such as `KafkaTopicList`.
+    /// The list type, such as `KafkaTopicList`.
     pub kind: String,
-    /// Where it is, and where it goes on.
+    /// The pagination links.
     pub metadata: ListMetadata,
-    /// Its resources.
+    /// The resources on this page.
     pub data: Vec<T>,
 }
 
-/// Where a list is, and where it goes on.
+/// The pagination links of a list.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ListMetadata {
-    /// Its URL.
+    /// The URL of the list.
     #[serde(rename = "self")]
     pub this: String,
     /// The URL of the next page; null at the end.
     pub next: Option<String>,
 }
 
-/// Which page of a list is asked for.
+/// Selects a page of a list.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct Page {
-    /// How many resources at most, from 1 to 10000; 2000 if nothing is said.
+    /// The maximum number of resources, from 1 to 10000 (default 2000).
     page_size: Option<usize>,
-    /// Where to go on, from `metadata.next` of the page before.
+    /// The token from `metadata.next` of the previous page.
     page_token: Option<String>,
 }
 
@@ -70,7 +70,9 @@ impl Page {
     /// The key behind which this page begins.
     pub fn after<K: FromStr>(&self) -> Result<Option<K>, Problem> {
         let parsed = self.page_token.as_deref().map(str::parse).transpose();
-        parsed.map_err(|_| Problem::bad_request("page_token: take it from `metadata.next` of the page before"))
+        parsed.map_err(|_| {
+            Problem::bad_request("page_token: expected the token from `metadata.next` of the previous page")
+        })
     }
 
     /// One page of what comes in the order of its keys.
@@ -99,7 +101,7 @@ impl FromRequestParts<Api> for Page {
         let Query(page) = query?;
         match page.page_size {
             Some(size) if !(1..=Self::SIZE_MAX).contains(&size) => {
-                Err(Problem::bad_request(format!("page_size is from 1 to {}, not {size}", Self::SIZE_MAX)))
+                Err(Problem::bad_request(format!("page_size must be from 1 to {}, not {size}", Self::SIZE_MAX)))
             }
             _ => Ok(page),
         }

@@ -35,7 +35,7 @@ impl FromRequestParts<Api> for Scope {
         let parameters: Vec<_> = given.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let image = caller.image();
         let Some(cluster) = image.cluster.cluster_id().map(|id| id.to_string()) else {
-            return Err(Problem::unavailable("this node does not know its cluster yet: see /health/ready"));
+            return Err(Problem::unavailable("this node has no cluster metadata yet: see /health/ready"));
         };
         if let Some((_, asked)) = parameters.iter().find(|(name, asked)| name == "cluster_id" && *asked != cluster) {
             return Err(Problem::not_found(format!("cluster_id: this is cluster {cluster}, not `{asked}`")));
@@ -65,7 +65,7 @@ impl Scope {
     /// The same as a number.
     pub fn number(&self, name: &str) -> Result<i32, Problem> {
         let text = self.text(name);
-        text.parse().map_err(|_| Problem::bad_request(format!("{name} is a number, not `{text}`")))
+        text.parse().map_err(|_| Problem::bad_request(format!("{name} must be a number, not `{text}`")))
     }
 
     /// The topic that the path names.
@@ -88,7 +88,7 @@ impl Scope {
     pub fn broker(&self) -> Result<&Arc<BrokerRegistration>, Problem> {
         let id = self.number("broker_id")?;
         let found = self.brokers().find(|broker| broker.id().0 == id);
-        found.ok_or_else(|| Problem::not_found(format!("no broker {id} serves clients: see /admin/v1/brokers")))
+        found.ok_or_else(|| Problem::not_found(format!("broker {id} is not in service: see /admin/v1/brokers")))
     }
 
     /// The URL of something in the cluster.

@@ -107,8 +107,8 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
     for (request, status, error_code, part) in [
         (get_of("/v3/clusters/other"), 404, 404, "cluster_id"),
         (get("/topics/nothing"), 404, 40403, "there is no topic `nothing`"),
-        (get("/topics/orders/partitions/1"), 404, 40403, "none is 1"),
-        (get("/topics/orders/partitions/x"), 400, 400, "partition_id is a number, not `x`"),
+        (get("/topics/orders/partitions/1"), 404, 40403, "has no partition 1"),
+        (get("/topics/orders/partitions/x"), 400, 400, "partition_id must be a number, not `x`"),
         (get("/topics/%FF"), 400, 400, "topic_name"),
         (get("/topics/orders?include_authorized_operations=maybe"), 400, 400, "include_authorized_operations"),
         (get("/topics?page_size=0"), 400, 400, "page_size"),
@@ -119,7 +119,7 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
         (get("/acls"), 400, 40002, "SECURITY_DISABLED"),
         (post("/acls", "{}"), 400, 40002, "SECURITY_DISABLED"),
         (post("/acls:batch", "{}"), 400, 40002, "SECURITY_DISABLED"),
-        (get("/brokers/3"), 404, 404, "no broker 3 serves"),
+        (get("/brokers/3"), 404, 404, "broker 3 is not in service"),
         (get("/topics/orders/partitions/0/replicas/1"), 404, 404, "no replica"),
         (get("/topics/orders/partitions/0/records?limit=0"), 400, 400, "limit"),
         (get("/topics/orders/partitions/0/records?offset=-1"), 400, 400, "offset"),
@@ -134,17 +134,17 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
         ),
         (post("/topics/orders/configs:alter", "{\"data\":[{\"name\":\"a\"}]}"), 400, 400, "the value of `a`"),
         (post(records, ""), 422, 422, "at least one record"),
-        (post(records, "hello"), 400, 400, "a record is a JSON object"),
+        (post(records, "hello"), 400, 400, "each record must be a JSON object"),
         (post(records, "{\"value\":"), 400, 400, "ends inside a record"),
         (post("/topics/nothing/records", "{}"), 404, 40403, "there is no topic `nothing`"),
-        (post(records, &long), 413, 413, "more than"),
+        (post(records, &long), 413, 413, "larger than"),
         (post("/topics/nothing/records:batch", "{\"entries\":[]}"), 404, 40403, "there is no topic `nothing`"),
         (post(batch, "{\"entries\":[]}"), 422, 422, "not 0"),
         (post(batch, &format!("{{\"entries\":[{}]}}", ["{\"id\":\"1\"}"; 11].join(","))), 422, 422, "not 11"),
-        (post(batch, "{\"entries\":[{\"id\":\"1\"},{\"id\":\"1\"}]}"), 422, 422, "two have the id `1`"),
+        (post(batch, "{\"entries\":[{\"id\":\"1\"},{\"id\":\"1\"}]}"), 422, 422, "duplicate id `1`"),
         (post(batch, "{\"entries\":[{\"id\":\"\"}]}"), 422, 422, "1 to 80 characters"),
         (post(batch, "{\"entries\":[{\"value\":{}}]}"), 422, 422, "entries[0]"),
-        (post(batch, &long[..=1 << 20]), 413, 413, "more than"),
+        (post(batch, &long[..=1 << 20]), 413, 413, "larger than"),
     ] {
         let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
         let answer = ask_of(fake, &request).await;
@@ -175,7 +175,8 @@ async fn a_record_that_cannot_be_read_is_answered_in_its_turn() {
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     let answers: Vec<Value> =
         answer.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap()).collect();
-    let parts = ["partition_id", "none is 9", "AVRO", "type", "value.data", "key.data", "`h`", "timestamp", "valeu"];
+    let parts =
+        ["partition_id", "has no partition 9", "AVRO", "type", "value.data", "key.data", "`h`", "timestamp", "valeu"];
     assert_eq!(answers.len(), parts.len(), "{answer}");
     for (answer, part) in answers.iter().zip(parts) {
         let code = answer["error_code"].as_u64().unwrap();

@@ -48,26 +48,27 @@ struct TopicData {
     is_internal: bool,
     replication_factor: usize,
     partitions_count: usize,
-    /// Rookery's own: `fsync`, or `os` where records are acknowledged before they are on a disk.
+    /// A Rookery extension: `fsync`, or `os` if records are acknowledged before they reach the
+    /// disk.
     durability: String,
     partitions: Link,
     configs: Link,
     partition_reassignments: Link,
-    /// What whoever asks may do with it; only if that is asked for.
+    /// The operations that the caller may perform; present with `include_authorized_operations`.
     #[serde(skip_serializing_if = "Option::is_none")]
     authorized_operations: Option<Vec<&'static str>>,
 }
 
-/// What is told of a topic.
+/// Selects optional fields of a topic.
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(default)]
 #[into_params(parameter_in = Query)]
 struct TopicQuery {
-    /// Also `authorized_operations`.
+    /// Include `authorized_operations` in the response.
     include_authorized_operations: bool,
 }
 
-/// The topic to create. What is not said is the cluster's default.
+/// The topic to create. Omitted fields take the cluster's defaults.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct CreateTopicRequestData {
@@ -76,11 +77,12 @@ struct CreateTopicRequestData {
     replication_factor: Option<i16>,
     replicas_assignments: Option<ReplicasAssignments>,
     configs: Option<Vec<TopicConfig>>,
-    /// Only tell whether it could be created.
+    /// Validate the request without creating the topic.
     validate_only: Option<bool>,
 }
 
-/// The brokers of each partition, instead of the two counts: by its number, or as the list that Confluent's Go client sends.
+/// An explicit replica assignment, instead of `partitions_count` and `replication_factor`: a map
+/// from partition number to broker ids, or the list that Confluent's Go client sends.
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
 enum ReplicasAssignments {
@@ -111,7 +113,7 @@ impl<'de> Deserialize<'de> for ReplicasAssignments {
     }
 }
 
-/// The brokers of a partition.
+/// The replica assignment of a partition.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ReplicasAssignment {
@@ -119,15 +121,15 @@ struct ReplicasAssignment {
     broker_ids: Vec<i32>,
 }
 
-/// What can be changed of a topic itself.
+/// A new partition count for a topic.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct UpdatePartitionCountRequestData {
-    /// More than there are.
+    /// The new total, which must exceed the current count.
     partitions_count: i32,
 }
 
-/// A config that a topic begins with.
+/// An initial config of a topic.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct TopicConfig {
@@ -157,7 +159,7 @@ fn known(scope: &Scope, found: &rookery_raft::image::TopicImage) -> TopicData {
     topic(scope, &found.name, found.partitions.len(), replicas)
 }
 
-/// List topics, in the order of their names
+/// List topics, sorted by name
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/topics",
@@ -192,8 +194,8 @@ async fn get_topic(scope: Scope, query: Result<Query<TopicQuery>, QueryRejection
     path = "/v3/clusters/{cluster_id}/topics",
     request_body = CreateTopicRequestData,
     responses(
-        (status = 201, body = TopicData, description = "It is there"),
-        (status = 200, body = TopicData, description = "It could be created, and was not, because only that was asked")
+        (status = 201, body = TopicData, description = "The topic is created"),
+        (status = 200, body = TopicData, description = "The request is valid; nothing was created (`validate_only`)")
     )
 )]
 async fn create_topic(
@@ -224,7 +226,7 @@ fn creatable(asked: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
     let assignment = |(partition, broker_ids): (String, Vec<i32>)| match partition.parse() {
         Ok(partition_index) => Ok(CreatableReplicaAssignment { partition_index, broker_ids }),
         Err(_) => {
-            Err(Problem::bad_request(format!("replicas_assignments: a partition is a number, not `{partition}`")))
+            Err(Problem::bad_request(format!("replicas_assignments: a partition must be a number, not `{partition}`")))
         }
     };
     let config = |c: TopicConfig| CreatableTopicConfig { name: c.name.into(), value: c.value.map(SmolStr::from) };
@@ -246,7 +248,7 @@ fn creatable(asked: CreateTopicRequestData) -> Result<CreatableTopic, Problem> {
     })
 }
 
-/// Give a topic more partitions
+/// Increase the partition count of a topic
 #[utoipa::path(
     patch,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}",
@@ -272,7 +274,7 @@ async fn grow_topic(
 #[utoipa::path(
     delete,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}",
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The topic is deleted"))
 )]
 async fn delete_topic(scope: Scope) -> Result<StatusCode, Problem> {
     let name = SmolStr::new(scope.text("topic_name"));

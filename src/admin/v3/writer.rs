@@ -12,16 +12,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-/// A record to write.
+/// A record to produce.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProduceRequest {
-    /// Without it the key decides, or, without a key, chance.
+    /// The partition. By default it is chosen by the key's hash, or at random if there is no key.
     pub partition_id: Option<i32>,
     pub headers: Option<Vec<ProduceRequestHeader>>,
     pub key: Option<ProduceRequestData>,
     pub value: Option<ProduceRequestData>,
-    /// RFC 3339; now, if nothing is said.
+    /// The timestamp in RFC 3339 format (default: the current time).
     pub timestamp: Option<String>,
 }
 
@@ -30,7 +30,7 @@ pub struct ProduceRequest {
 #[serde(deny_unknown_fields)]
 pub struct ProduceRequestHeader {
     name: String,
-    /// In base64.
+    /// The header value in base64.
     value: Option<String>,
 }
 
@@ -38,14 +38,14 @@ pub struct ProduceRequestHeader {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProduceRequestData {
-    /// There is no schema registry: it has to be said.
+    /// The format of `data`. Required, because there is no schema registry.
     r#type: EmbeddedFormat,
-    /// Text for `STRING`, base64 for `BINARY`, anything for `JSON`, which is written as it stands here.
+    /// Text for `STRING`, base64 for `BINARY`, or any JSON value for `JSON` (stored verbatim).
     #[schema(value_type = serde_json::Value)]
     data: Option<Box<RawValue>>,
 }
 
-/// What the bytes of a key or a value are made from.
+/// The format of a key or value.
 #[derive(Debug, Clone, Copy, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 enum EmbeddedFormat {
@@ -54,7 +54,7 @@ enum EmbeddedFormat {
     String,
 }
 
-/// Where a record is, and what of it is there.
+/// The position and size of a produced record.
 #[derive(Serialize, ToSchema)]
 pub struct WrittenRecord {
     cluster_id: String,
@@ -68,7 +68,7 @@ pub struct WrittenRecord {
     value: Option<ProduceResponseData>,
 }
 
-/// What a key or a value was made from, and its size in bytes.
+/// The format of a key or value, and its size in bytes.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 struct ProduceResponseData {
     r#type: EmbeddedFormat,
@@ -146,7 +146,8 @@ fn read(asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Pro
     let count = u32::try_from(topic.partitions.len()).expect("partition numbers are i32");
     let partition = match (asked.partition_id, &key) {
         (Some(number), _) if topic.partition(number).is_none() => {
-            let detail = format!("partition_id: topic `{}` has {count} partitions: none is {number}", topic.name);
+            let detail =
+                format!("partition_id: topic `{}` has no partition {number} (partition count: {count})", topic.name);
             return Err(Problem::unknown_partition(detail));
         }
         (Some(number), _) => number,
@@ -156,12 +157,14 @@ fn read(asked: ProduceRequest, topic: &TopicImage, any: i32) -> Result<Read, Pro
     let timestamp = match &asked.timestamp {
         None => now_ms(),
         Some(text) => parse_rfc3339(text).filter(|ms| *ms >= 0).ok_or_else(|| {
-            Problem::bad_request(format!("timestamp: expected one like 2026-03-01T14:02:11Z, not `{text}`"))
+            Problem::bad_request(format!(
+                "timestamp: expected an RFC 3339 time such as 2026-03-01T14:02:11Z, not `{text}`"
+            ))
         })?,
     };
     let header = |header: ProduceRequestHeader| match header.value.map(|value| BASE64.decode(value)).transpose() {
         Ok(value) => Ok((header.name, value)),
-        Err(error) => Err(Problem::bad_request(format!("headers: `{}` is not in base64: {error}", header.name))),
+        Err(error) => Err(Problem::bad_request(format!("headers: `{}` is not valid base64: {error}", header.name))),
     };
     let headers = asked.headers.into_iter().flatten().map(header).collect::<Result<_, _>>()?;
     let told = |data: &Option<ProduceRequestData>, bytes: &Option<Vec<u8>>| {
@@ -183,7 +186,7 @@ fn bytes(field: &str, data: Option<&ProduceRequestData>) -> Result<Option<Vec<u8
         EmbeddedFormat::Binary => BASE64
             .decode(text()?)
             .map(Some)
-            .map_err(|error| Problem::bad_request(format!("{field}.data is not in base64: {error}"))),
+            .map_err(|error| Problem::bad_request(format!("{field}.data is not valid base64: {error}"))),
     }
 }
 

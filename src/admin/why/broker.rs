@@ -35,7 +35,7 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     }
     let hangs = [
         (share.waiting, "partitions have no leader until it is back"),
-        (share.out_of_sync, "partitions are out of sync here"),
+        (share.out_of_sync, "partitions are out of sync on this broker"),
     ];
     for (count, how) in hangs.into_iter().filter(|(count, _)| *count > 0) {
         chain.now(format!("{count} of its {} {how}", share.replicas));
@@ -48,14 +48,15 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
         match silenced {
             0 => format!("broker {id} still serves the {leads} partitions that it leads; {why}"),
             _ => format!(
-                "as node {} sees it, broker {id} does not serve {silenced} of the {leads} partitions that it leads: not all of their in-sync replicas confirm it, and {why}",
+                "as node {} sees it, broker {id} cannot serve {silenced} of the {leads} partitions that it \
+                 leads: not all in-sync replicas confirm its leadership, and {why}",
                 scene.node
             ),
         }
     } else if healthy {
         let catching_up =
-            if out_of_sync > 0 { format!(", {out_of_sync} of them still catch up") } else { String::new() };
-        format!("broker {id} serves: it leads {leads} of its {replicas} partitions{catching_up}")
+            if out_of_sync > 0 { format!(", and is catching up on {out_of_sync}") } else { String::new() };
+        format!("broker {id} is in service: it leads {leads} of its {replicas} partitions{catching_up}")
     } else {
         troubles.join("; ")
     };
@@ -64,14 +65,14 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
         () if is_undecidable.is_some() => (Some("the metadata quorum".to_owned()), scene.quorum_to_mend()),
         () if broker.fenced && !has_just_registered(scene, id) => (
             Some(format!("broker {id} to register again, or to send heartbeats")),
-            Some(format!("start broker {id}, or see why {place} cannot be reached from the controller")),
+            Some(format!("start broker {id}, or check why the controller cannot reach {place}")),
         ),
         () if broker.fenced => (Some(format!("broker {id} to apply the metadata log up to its registration")), None),
-        () if broker.shutting_down => (Some("its leaderships to move".to_owned()), None),
+        () if broker.shutting_down => (Some("partition leadership to move to other brokers".to_owned()), None),
         () if scene.accused(id).is_some() => {
-            (Some("the active controller to verify it".to_owned()), scene.quorum_to_mend())
+            (Some("the active controller to check whether the broker is down".to_owned()), scene.quorum_to_mend())
         }
-        () => (None, Some(format!("look at the disk and at the log of broker {id}"))),
+        () => (None, Some(format!("check the disk and the server log of broker {id}"))),
     };
     let mut answer = chain.answer(scene, format!("broker {id}"), summary, last);
     if healthy && scene.voters.get(&id) == Some(&VoterState::NoVote) {

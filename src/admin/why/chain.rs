@@ -62,12 +62,12 @@ pub(super) fn clause(event: &Event) -> String {
     let time = rfc3339(event.provenance.unix_ms);
     let clock = &time[11..19];
     match (&event.what, event.provenance.cause) {
-        (Happening::BrokerFenced { id, .. }, cause) => format!("broker {id} fenced {clock} because {cause}"),
+        (Happening::BrokerFenced { id, .. }, cause) => format!("broker {id} fenced at {clock} because {cause}"),
         (Happening::BrokerRegistered { id, .. }, _) => {
-            format!("broker {id} registered {clock} and has not caught up yet")
+            format!("broker {id} registered at {clock} and has not caught up yet")
         }
-        (happening, Cause::Observed) => format!("{} {clock}", what(happening)),
-        (happening, cause) => format!("{} {clock} because {cause}", what(happening)),
+        (happening, Cause::Observed) => format!("{} at {clock}", what(happening)),
+        (happening, cause) => format!("{} at {clock} because {cause}", what(happening)),
     }
 }
 
@@ -96,7 +96,7 @@ impl Chain {
     /// How a broker came to be fenced, with the suspicions that came before.
     pub(super) fn fence(&mut self, scene: &Scene, id: NodeId) {
         let Some(fence) = scene.fenced_by(id) else {
-            self.now(format!("broker {id} is fenced; the event log no longer says since when"));
+            self.now(format!("broker {id} is fenced; the event log no longer has the time or cause"));
             return;
         };
         self.event(fence);

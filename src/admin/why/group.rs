@@ -74,7 +74,8 @@ pub fn group_with_backlog(
 ) -> Result<Why, Problem> {
     let Some(topic) = scene.image.topics.by_name(GROUP_METADATA_TOPIC) else {
         let why = format!(
-            "there is no group `{id}`: {GROUP_METADATA_TOPIC} does not exist, because no client has asked for a group"
+            "there is no group `{id}`: {GROUP_METADATA_TOPIC} does not exist, because no client has used a \
+             consumer group yet"
         );
         return Err(Problem::not_found(why));
     };
@@ -87,26 +88,30 @@ pub fn group_with_backlog(
         return Ok(Why { subject, summary, ..below });
     };
     let unknown = || {
-        Err(Problem::not_found(format!("there is no group `{id}`: its coordinator, broker {coordinator}, has none")))
+        Err(Problem::not_found(format!(
+            "there is no group `{id}`: its coordinator, broker {coordinator}, does not know it"
+        )))
     };
-    let mut label = "well";
+    let mut label = "healthy";
     let (healthy, how, waiting_for) = match &state {
         Err(error) => match error.kafka() {
             Some(ErrorCode::GroupIdNotFound) => return unknown(),
-            Some(ErrorCode::CoordinatorLoadInProgress) => {
-                (false, "its coordinator is still reading its state".to_owned(), Some("the coordinator to load"))
-            }
+            Some(ErrorCode::CoordinatorLoadInProgress) => (
+                false,
+                "its coordinator is still loading the group's state".to_owned(),
+                Some("the coordinator to finish loading"),
+            ),
             Some(ErrorCode::NotCoordinator) => {
                 (false, "its coordinator has not taken over yet".to_owned(), Some("the coordinator to take over"))
             }
-            Some(_) => (false, format!("its coordinator says: {error}"), None),
-            None => (false, format!("its coordinator does not answer: {error}"), None),
+            Some(_) => (false, format!("its coordinator returned an error: {error}"), None),
+            None => (false, format!("its coordinator does not respond: {error}"), None),
         },
         Ok((GroupState { described, positions }, backlog)) => match described.group_state.as_str() {
             "Dead" => return unknown(),
-            "PreparingRebalance" => (false, "it rebalances".to_owned(), Some("every member to join again")),
+            "PreparingRebalance" => (false, "it is rebalancing".to_owned(), Some("every member to rejoin")),
             "CompletingRebalance" => {
-                (false, "it rebalances".to_owned(), Some("its leading member to assign partitions"))
+                (false, "it is rebalancing".to_owned(), Some("the group leader to assign partitions"))
             }
             state => {
                 let is_empty = state == "Empty";
@@ -120,17 +125,17 @@ pub fn group_with_backlog(
                         (false, summary, Some(awaited))
                     }
                     Ok(None) if positions.as_ref().is_ok_and(Positions::is_empty) => {
-                        (true, format!("{how}, and has committed nothing: how far it reads is not known"), None)
+                        (true, format!("{how}, and has no committed offsets, so its lag is unknown"), None)
                     }
                     Ok(None) => (true, format!("{how}, and has no unread records"), None),
                     Ok(Some(behind)) if is_empty => {
-                        (false, format!("nobody reads: {how}, and is {behind}"), Some("a consumer to join"))
+                        (false, format!("not consuming: {how}, and is {behind}"), Some("a consumer to join"))
                     }
                     Ok(Some(behind)) => {
                         label = "behind";
                         (true, format!("{how}, and {behind}"), None)
                     }
-                    Err(error) => (false, format!("{how}, and how far it can read is not known: {error}"), None),
+                    Err(error) => (false, format!("{how}, and its lag is unknown: {error}"), None),
                 }
             }
         },

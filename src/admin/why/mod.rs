@@ -41,42 +41,42 @@ pub struct Scene {
     pub liveness: BTreeMap<NodeId, Liveness>,
 }
 
-/// The answer.
+/// An explanation of the state of a partition, broker or group.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Why {
-    /// What was asked about.
+    /// The partition, broker or group.
     pub subject: String,
-    /// Whether all is as it should be.
+    /// Whether the subject is healthy.
     pub healthy: bool,
-    /// How it is, in one sentence.
+    /// The current state, in one sentence.
     pub summary: String,
-    /// How it came to that: what happened, oldest first, then what is the case now.
+    /// The causes: past events, oldest first, followed by current conditions.
     pub because: Vec<Reason>,
-    /// What the cluster waits for.
+    /// What the cluster is waiting for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
-    /// What a person can do.
+    /// The suggested action for an operator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what_to_do: Option<String>,
-    /// The last thing that happened to it, if the event log still has it.
+    /// The subject's most recent event, if the event log still has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_event: Option<EventView>,
-    /// Which node answers.
+    /// The id of the responding node.
     pub node_id: i32,
-    /// Up to where it has applied the metadata log.
+    /// The index of the last metadata record that this node has applied.
     pub applied_index: i64,
 }
 
-/// One link of the chain.
+/// One cause: a past event or a current condition.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Reason {
-    /// When it happened; absent for what is the case now.
+    /// The time of the event; absent for a current condition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
     /// The number of the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event: Option<u64>,
-    /// In words.
+    /// A description of the cause.
     pub text: String,
 }
 
@@ -99,10 +99,11 @@ impl Scene {
     /// What stands in the way of any decision at all.
     pub(super) fn undecidable(&self) -> Option<&'static str> {
         match (self.controller, self.has_lost_majority()) {
-            (_, true) => {
-                Some("the metadata quorum has no majority: nobody can be fenced or elected until more voters are back")
-            }
-            (None, _) => Some("no active controller is known here: nothing is decided until there is one"),
+            (_, true) => Some(
+                "the metadata quorum has no majority: no broker can be fenced and no leader elected until \
+                 more voters are back",
+            ),
+            (None, _) => Some("this node knows no active controller: metadata cannot change until one is elected"),
             _ => None,
         }
     }
@@ -116,12 +117,13 @@ impl Scene {
         let others: Vec<NodeId> = partition.isr.iter().copied().filter(|id| *id != leader).collect();
         let silent: Vec<NodeId> = others.iter().copied().filter(|id| self.accused(*id).is_some()).collect();
         let why = match (others.is_empty(), silent.is_empty()) {
-            (true, _) => "it is alone in sync".to_owned(),
-            (_, false) => format!("{} of them are silent", set(&silent)),
+            (true, _) => "it is the only in-sync replica".to_owned(),
+            (_, false) => format!("replicas {} do not respond", set(&silent)),
             _ => return None,
         };
         Some(format!(
-            "as node {} sees it, broker {leader} leads it and does not serve: without a controller all in-sync replicas have to confirm it, and {why}",
+            "as node {} sees it, leader {leader} cannot serve the partition: without a controller, the other \
+             in-sync replicas must confirm its leadership, but {why}",
             self.node
         ))
     }
@@ -129,15 +131,15 @@ impl Scene {
     /// What to do where nothing can be decided.
     fn quorum_to_mend(&self) -> Option<String> {
         self.has_lost_majority().then(|| {
-            "start more voters of the metadata quorum: `rookery quorum status` tells which do not answer".to_owned()
+            "start more voters of the metadata quorum: `rookery quorum status` shows which are unreachable".to_owned()
         })
     }
 
     /// What speaks against a node, in words. Gossip on a node that is alone accuses nobody: the voters are asked, too.
     fn accused(&self, id: NodeId) -> Option<String> {
         match (self.liveness.get(&id), self.voters.get(&id)) {
-            (Some(Liveness::Down), _) => Some(format!("gossip on node {} holds broker {id} down", self.node)),
-            (_, Some(VoterState::Unreachable)) => Some(format!("broker {id} does not answer node {}", self.node)),
+            (Some(Liveness::Down), _) => Some(format!("gossip on node {} reports broker {id} down", self.node)),
+            (_, Some(VoterState::Unreachable)) => Some(format!("broker {id} does not respond to node {}", self.node)),
             (Some(Liveness::Suspect), _) => Some(format!("node {} suspects that broker {id} is down", self.node)),
             _ => None,
         }

@@ -16,7 +16,7 @@ pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem
     let found = found.ok_or_else(|| Problem::not_found(format!("there is no topic `{topic}`")))?;
     let count = found.partitions.len();
     let p = found.partition(number).ok_or_else(|| {
-        Problem::not_found(format!("topic {topic} has {count} partitions, 0 to {}: none is {number}", count - 1))
+        Problem::not_found(format!("topic {topic} has no partition {number} (valid range: 0 to {})", count - 1))
     })?;
     let asked = Asked { scene, topic, number, p, min_isr: image.min_isr(topic, p.replication_factor()) };
     Ok(if p.has_leader() { asked.with_leader() } else { asked.without_leader() })
@@ -85,11 +85,11 @@ impl Asked<'_> {
         let directory = self.p.directory_of(replica).unwrap_or(DirectoryId::NONE);
         if directory == DirectoryId::LOST {
             return Some(format!(
-                "broker {replica} has given up its log, which is damaged: it begins another once others lead"
+                "broker {replica} marked its corrupt log as failed: it rebuilds the replica once another broker leads"
             ));
         }
         (!broker.can_host(directory))
-            .then(|| format!("broker {replica} no longer has the data directory {directory} the replica was in"))
+            .then(|| format!("broker {replica} no longer has the data directory {directory} that held the replica"))
     }
 
     fn without_leader(&self) -> Why {
@@ -115,31 +115,34 @@ impl Asked<'_> {
             said.extend(self.trouble(&mut chain, *replica));
         }
         let (waiting_for, what_to_do) = if holders.is_empty() {
-            chain.now("no replica is left that holds everything committed: they lost data, or their disks are gone");
-            said.push("no replica is left that holds everything committed".to_owned());
-            let lost = format!("{unclean} goes on with what is left: committed records are lost");
+            chain.now("no remaining replica has all committed records: the replicas lost data or their disks");
+            said.push("no remaining replica has all committed records".to_owned());
+            let lost = format!("{unclean} elects a remaining replica, which loses committed records");
             let lost = match given_up.is_empty() {
                 true => lost,
                 false => format!(
-                    "{lost}; it needs one of {} up, or a broker of {} started with an empty data directory",
+                    "{lost}; first start one of brokers {}, or start one of brokers {} with an empty data directory",
                     set(&rest),
                     set(&given_up)
                 ),
             };
             ("an unclean election".to_owned(), lost)
         } else {
-            chain.now(format!("everything committed is held by {} alone", set(&holders)));
+            chain.now(format!("only replicas {} have all committed records", set(&holders)));
             let names = holders.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(" or ");
             let or_unclean = if others { ", or an unclean election" } else { "" };
             let alternative = if others {
-                format!("; if that data is gone for good, {unclean} goes on without: what nobody else had is lost")
+                format!(
+                    "; if that data is unrecoverable, {unclean} elects another replica and loses the records that \
+                     it lacks"
+                )
             } else {
-                "; nobody else has a copy".to_owned()
+                "; no other broker has a replica".to_owned()
             };
             (format!("{names}{or_unclean}"), format!("bring {names} back{alternative}"))
         };
         if troubles.is_empty() && !holders.is_empty() {
-            said.push(scene.undecidable().unwrap_or("an election is due").to_owned());
+            said.push(scene.undecidable().unwrap_or("an election is pending").to_owned());
         }
         said.extend(troubles);
         said.push(format!("waiting for {waiting_for}"));
@@ -153,13 +156,13 @@ impl Asked<'_> {
         for replica in p.adding.iter().copied().filter(|id| !p.isr.contains(id)) {
             waiting.push(match self.trouble(chain, replica) {
                 Some(trouble) => {
-                    said.push(format!("the move is held up: {trouble}"));
-                    format!("broker {replica} to come back and copy what is there")
+                    said.push(format!("the reassignment is blocked: {trouble}"));
+                    format!("broker {replica} to come back and copy the log")
                 }
-                None => format!("broker {replica} to copy what is there"),
+                None => format!("broker {replica} to copy the log"),
             });
         }
-        format!("; its replicas move to {}", set(&p.target()))
+        format!("; being reassigned to {}", set(&p.target()))
     }
 
     fn with_leader(&self) -> Why {
@@ -190,14 +193,14 @@ impl Asked<'_> {
                     waiting.push(format!("broker {replica} to come back and catch up"));
                 }
                 None => {
-                    said.push(format!("broker {replica} is out of sync and copies what it misses"));
+                    said.push(format!("broker {replica} is out of sync and catching up"));
                     waiting.push(format!("broker {replica} to catch up"));
                 }
             }
         }
         if p.isr.len() < self.min_isr {
             chain.now(format!(
-                "in sync are {} of {} replicas, min.insync.replicas asks for {}: writes with acks=all are refused",
+                "{} of {} replicas are in sync, but min.insync.replicas is {}: writes with acks=all are refused",
                 p.isr.len(),
                 p.replicas.len(),
                 self.min_isr
@@ -206,8 +209,8 @@ impl Asked<'_> {
         }
         // A leader that is fenced or gone would not be one any more; one that is only doubted still is.
         if let Some(accused) = scene.accused(p.leader) {
-            said.push(format!("{accused}, and it still leads"));
-            waiting.push("the active controller to verify it".to_owned());
+            said.push(format!("{accused}, and it is still the leader"));
+            waiting.push("the active controller to check whether the broker is down".to_owned());
         }
         if let Some((found, finding)) = scene.bad_disk(p.leader) {
             chain.event(found);
@@ -238,10 +241,11 @@ impl Asked<'_> {
             () if p.leader != preferred => {
                 let by_hand = format!("`rookery topic elect {} {}`", self.topic, self.number);
                 format!(
-                    "well: {state}; leadership goes back to broker {preferred} with the next balancing, or by {by_hand}"
+                    "healthy: {state}; leadership returns to preferred replica {preferred} at the next leader \
+                     rebalance, or with {by_hand}"
                 )
             }
-            () => format!("well: {state}"),
+            () => format!("healthy: {state}"),
         };
         let fenced = |id: &NodeId| scene.image.cluster.broker(*id).is_none_or(|b| b.fenced);
         let missing: Vec<String> = p.target().into_iter().filter(fenced).map(|id| format!("broker {id}")).collect();

@@ -28,16 +28,16 @@ fn a_partition_whose_only_replica_was_killed() {
     let because = "its connection closed and nobody listens there any more";
     assert_eq!(
         why.summary,
-        format!("leader none: ISR was {{2}}; broker 2 fenced 12:00:07 because {because}; waiting for broker 2")
+        format!("leader none: ISR was {{2}}; broker 2 fenced at 12:00:07 because {because}; waiting for broker 2")
     );
     assert_eq!((why.healthy, why.waiting_for.as_deref()), (false, Some("broker 2")));
-    assert_eq!(why.what_to_do.as_deref(), Some("bring broker 2 back; nobody else has a copy"));
+    assert_eq!(why.what_to_do.as_deref(), Some("bring broker 2 back; no other broker has a replica"));
     assert_eq!(
         texts(&why),
         format!(
             "broker 2 fenced (epoch {}), because {because}\n\
-             t-0 2 → none (epoch 1, ISR {{2}} → {{}}), because a broker was found dead: {because}\n\
-             gossip on node 1 holds broker 2 down\neverything committed is held by {{2}} alone",
+             t-0 2 → none (epoch 1, ISR {{2}} → {{}}), because a broker was declared dead: {because}\n\
+             gossip on node 1 reports broker 2 down\nonly replicas {{2}} have all committed records",
             scenario.image.cluster.broker(NodeId(2)).unwrap().epoch()
         )
     );
@@ -45,7 +45,7 @@ fn a_partition_whose_only_replica_was_killed() {
     // It is back, and the answer with it.
     scenario.start(2);
     let why = partition(&scenario.scene(&[(2, Liveness::Alive)]), "t", 0).unwrap();
-    assert_eq!((why.healthy, why.summary.as_str()), (true, "well: leader 2 (epoch 2), in sync {2} of {2}"));
+    assert_eq!((why.healthy, why.summary.as_str()), (true, "healthy: leader 2 (epoch 2), in sync {2} of {2}"));
     assert_eq!(why.last_event.map(|event| event.kind), Some("leader_elected"));
 }
 
@@ -59,7 +59,7 @@ fn a_partition_that_waits_for_the_right_one_of_two() {
     // Both are needed by min.insync.replicas, so nothing was committed without broker 3: it leads.
     assert!(why.summary.starts_with("leader 3 (epoch 1), in sync {3} of {2, 3}; broker 2 fenced"), "{}", why.summary);
     assert!(why.summary.ends_with("writes with acks=all are refused"), "{}", why.summary);
-    assert!(texts(&why).contains("in sync are 1 of 2 replicas, min.insync.replicas asks for 2"), "{}", texts(&why));
+    assert!(texts(&why).contains("1 of 2 replicas are in sync, but min.insync.replicas is 2"), "{}", texts(&why));
     assert_eq!(why.waiting_for.as_deref(), Some("broker 2 to come back and catch up"));
     assert_eq!(why.what_to_do.as_deref(), Some("bring broker 2 back"));
     scenario.create("three", &[1, 2, 3]);
@@ -69,7 +69,7 @@ fn a_partition_that_waits_for_the_right_one_of_two() {
     scenario.alter_isr("three", &[1, 3]);
     let why = partition(&scenario.scene(&[]), "three", 0).unwrap();
     let state = "leader 1 (epoch 0), in sync {1, 3} of {1, 2, 3}";
-    assert_eq!(why.summary, format!("{state}; broker 2 is out of sync and copies what it misses"));
+    assert_eq!(why.summary, format!("{state}; broker 2 is out of sync and catching up"));
     assert!(texts(&why).contains("three-0 ISR {1, 3, 2} → {1, 3}, because leader 1 asked for it"), "{}", texts(&why));
 }
 
@@ -80,10 +80,10 @@ fn data_that_is_lost_and_an_unclean_election_are_said_loudly() {
     scenario.kill(2);
     scenario.register(2, DirectoryState::LogLost);
     let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
-    assert!(why.summary.contains("no replica is left that holds everything committed"), "{}", why.summary);
+    assert!(why.summary.contains("no remaining replica has all committed records"), "{}", why.summary);
     assert_eq!(why.waiting_for.as_deref(), Some("an unclean election"));
     let to_do = why.what_to_do.unwrap();
-    assert!(to_do.starts_with("`rookery topic elect t 0 --unclean` goes on with what is left"), "{to_do}");
+    assert!(to_do.starts_with("`rookery topic elect t 0 --unclean` elects a remaining replica"), "{to_do}");
     scenario.beat(2, false);
     scenario.elect_uncleanly();
     let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
@@ -112,7 +112,8 @@ fn what_to_do_names_the_command_that_does_it() {
     scenario.alter_isr("t", &[2, 1]);
     scenario.alter_isr("t", &[2, 1, 3]);
     let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
-    let by_hand = "leadership goes back to broker 1 with the next balancing, or by `rookery topic elect t 0`";
+    let by_hand =
+        "leadership returns to preferred replica 1 at the next leader rebalance, or with `rookery topic elect t 0`";
     assert!(why.healthy && why.summary.ends_with(by_hand), "{}", why.summary);
 }
 
@@ -122,7 +123,11 @@ fn a_leader_that_nobody_can_depose_yet() {
     scenario.create("t", &[2, 3]);
     let mut scene = scenario.scene(&[(2, Liveness::Down)]);
     let why = partition(&scene, "t", 0).unwrap();
-    assert!(!why.healthy && why.summary.contains("holds broker 2 down, and it still leads"), "{}", why.summary);
+    assert!(
+        !why.healthy && why.summary.contains("reports broker 2 down, and it is still the leader"),
+        "{}",
+        why.summary
+    );
     scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::NoVote)));
     let why = partition(&scene, "t", 0).unwrap();
     assert!(texts(&why).contains("the metadata quorum has no majority"), "{}", texts(&why));
@@ -142,11 +147,11 @@ fn leaders_that_nobody_confirms_do_not_serve() {
     assert!(!why.healthy && why.summary.starts_with("broker 1 still serves the 2 partitions"), "{}", why.summary);
     scene.liveness.extend([(NodeId(2), Liveness::Down), (NodeId(3), Liveness::Down)]);
     let why = broker(&scene, NodeId(1)).unwrap();
-    assert!(why.summary.contains("broker 1 does not serve 1 of the 2 partitions that it leads"), "{}", why.summary);
+    assert!(why.summary.contains("broker 1 cannot serve 1 of the 2 partitions that it leads"), "{}", why.summary);
     assert!(why.what_to_do.unwrap().starts_with("start more voters"));
     let why = partition(&scene, "t", 0).unwrap();
-    assert!(why.summary.contains("does not serve") && why.summary.ends_with("{2, 3} of them are silent"), "{why:?}");
-    assert!(!partition(&scene, "lonely", 0).unwrap().summary.contains("does not serve"), "it needs nobody");
+    assert!(why.summary.contains("cannot serve") && why.summary.ends_with("replicas {2, 3} do not respond"), "{why:?}");
+    assert!(!partition(&scene, "lonely", 0).unwrap().summary.contains("cannot serve"), "it needs nobody");
 }
 
 #[test]
@@ -155,7 +160,7 @@ fn a_broker_through_its_life() {
     scenario.create("t", &[2]);
     scenario.create("u", &[1, 2, 3]);
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();
-    assert_eq!((why.healthy, why.summary.as_str()), (true, "broker 2 serves: it leads 1 of its 2 partitions"));
+    assert_eq!((why.healthy, why.summary.as_str()), (true, "broker 2 is in service: it leads 1 of its 2 partitions"));
     assert_eq!(why.last_event.map(|event| event.kind), Some("broker_unfenced"));
     // What was seen shortly before comes along.
     let (id, epoch) = (NodeId(2), scenario.image.cluster.broker(NodeId(2)).unwrap().epoch());
@@ -164,14 +169,14 @@ fn a_broker_through_its_life() {
     scenario.replay(&[MetadataRecord::Provenance(seen), MetadataRecord::Observation(observation)]);
     scenario.kill(2);
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();
-    assert!(why.summary.starts_with("broker 2 fenced 12:00:00 because its connection closed"), "{}", why.summary);
+    assert!(why.summary.starts_with("broker 2 fenced at 12:00:00 because its connection closed"), "{}", why.summary);
     let said = texts(&why);
     assert!(said.starts_with("broker 2 is suspected by gossip (3 times)\nbroker 2 fenced"), "{said}");
     assert!(said.contains("1 of its 2 partitions have no leader until it is back"), "{said}");
-    assert!(why.what_to_do.unwrap().starts_with("start broker 2, or see why node2:9192 cannot be reached"));
+    assert!(why.what_to_do.unwrap().starts_with("start broker 2, or check why the controller cannot reach node2:9192"));
     scenario.register(2, DirectoryState::Online);
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();
-    assert!(why.summary.ends_with("registered 12:00:00 and has not caught up yet"), "{}", why.summary);
+    assert!(why.summary.ends_with("registered at 12:00:00 and has not caught up yet"), "{}", why.summary);
     scenario.beat(2, false);
     scenario.beat(2, true);
     assert!(broker(&scenario.scene(&[]), NodeId(2)).unwrap().summary.contains("is shutting down"));
@@ -230,7 +235,7 @@ fn a_group_is_as_well_as_it_reads() {
     create_group_topic(&mut scenario);
     let ask = |scenario: &Scenario, state| group(&scenario.scene(&[]), "g", state).unwrap();
     let why = ask(&scenario, lagging("Empty", &[0, 40_000, 2]));
-    let said = "nobody reads: it has no members, and is 40002 records behind, 40000 of them in t-1; ";
+    let said = "not consuming: it has no members, and is 40002 records behind, 40000 of them in t-1; ";
     assert!(!why.healthy && why.summary.starts_with(said), "{}", why.summary);
     assert_eq!(why.waiting_for.as_deref(), Some("a consumer to join"));
     assert!(ask(&scenario, lagging("Empty", &[0, 0])).healthy);
@@ -256,7 +261,7 @@ fn a_group() {
         scenario.kill(id);
     }
     let why = ask(&scenario, refused(ErrorCode::CoordinatorLoadInProgress)).unwrap();
-    assert!(!why.healthy && why.summary.contains("still reading its state"), "{}", why.summary);
+    assert!(!why.healthy && why.summary.contains("still loading the group's state"), "{}", why.summary);
     for none in [refused(ErrorCode::GroupIdNotFound), in_state("Dead")] {
         assert_eq!(ask(&scenario, none).unwrap_err().status, 404);
     }
@@ -266,11 +271,11 @@ fn a_group() {
         scenario.start(id);
     }
     let why = ask(&scenario, in_state("PreparingRebalance")).unwrap();
-    assert_eq!((why.healthy, why.waiting_for.as_deref()), (false, Some("every member to join again")));
+    assert_eq!((why.healthy, why.waiting_for.as_deref()), (false, Some("every member to rejoin")));
     // Only its coordinator knows how it is, and that hangs.
     let why = ask(&scenario, Err(ClientError::Interrupted("nothing came".into()))).unwrap();
     let expected =
-        format!("its coordinator does not answer: nothing came; coordinated by broker {}: ", led_by(&scenario));
+        format!("its coordinator does not respond: nothing came; coordinated by broker {}: ", led_by(&scenario));
     assert!(!why.healthy && why.summary.starts_with(&expected), "{}", why.summary);
     for id in 1..=3 {
         scenario.kill(id);
@@ -299,9 +304,9 @@ fn the_last_node_said_that_dead_brokers_serve() {
     let mut scene = scenario.scene(&[]);
     scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::Unreachable)));
     let why = broker(&scene, NodeId(2)).unwrap();
-    assert_eq!(why.summary, "broker 2 does not answer node 1; it is not fenced");
+    assert_eq!(why.summary, "broker 2 does not respond to node 1; it is not fenced");
     assert!(why.what_to_do.unwrap().starts_with("start more voters"));
-    assert!(partition(&scene, "t", 0).unwrap().summary.contains("does not serve"));
+    assert!(partition(&scene, "t", 0).unwrap().summary.contains("cannot serve"));
 }
 
 #[test]
@@ -317,7 +322,7 @@ fn a_move_to_a_dead_broker_looked_well() {
     assert!(partition(&scenario.scene(&[]), "t", 0).unwrap().healthy);
     scenario.kill(3);
     let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
-    assert!(!why.healthy && why.summary.contains("the move is held up: broker 3 fenced"), "{why:?}");
+    assert!(!why.healthy && why.summary.contains("the reassignment is blocked: broker 3 fenced"), "{why:?}");
 }
 
 #[test]

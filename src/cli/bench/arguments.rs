@@ -12,96 +12,100 @@ use std::time::Duration;
 /// A run without an end of its own.
 const DURATION_DEFAULT: Duration = Duration::from_secs(10);
 
-/// Where to, and how to tell of it.
+/// Options that all benchmarks share.
 #[derive(Args, Clone, Debug)]
 pub struct CommonArguments {
     #[command(flatten)]
     pub cluster: super::super::ClusterAddress,
-    /// The topic
+    /// Topic name
     #[arg(long, default_value = "rookery-bench", value_name = "NAME")]
     pub topic: String,
     /// Connections to each broker; partitions are spread over them
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub connections: u16,
-    /// Threads of this tool
+    /// Number of client threads
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
-    /// How the results are printed: a table, or one line of JSON with everything
+    /// Output format: a summary table, or the full results as one line of JSON
     #[arg(long, default_value = "table", value_name = "FORMAT")]
     pub output: Output,
-    /// No progress bar
+    /// Hide the progress bar
     #[arg(long)]
     pub quiet: bool,
-    /// Process ids of the brokers, if they run on this machine: their CPU time, memory and bytes written are measured too
+    /// Process ids of local brokers, to also measure their CPU time, memory and bytes written
     #[arg(long, value_delimiter = ',', value_name = "PID,...")]
     pub broker_pids: Vec<u32>,
-    /// A request that is not answered within this time is given up, and sent again
+    /// Retry a request that gets no response within this time
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = duration)]
     pub request_timeout: Duration,
-    /// End in failure when there was no progress for so long
+    /// Fail after this long without progress
     #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration)]
     pub patience: Duration,
 }
 
-/// What to write, and how.
+/// Producer options.
 #[derive(Args, Clone, Debug)]
 pub struct LoadArguments {
-    /// Partitions of the topic if it has to be created [default: 12]; it is an error if it has others
+    /// Partition count if the topic is created [default: 12]; if given, an existing topic must
+    /// match
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
-    /// Replication factor if the topic has to be created [default: 3, or 1 with a single broker]
+    /// Replication factor if the topic is created [default: 3, or 1 with a single broker]
     #[arg(long, value_name = "N")]
     pub replication_factor: Option<i16>,
-    /// Kafka's topic configs if the topic has to be created, any number of times
+    /// Topic config to set if the topic is created (repeatable)
     #[arg(long = "config", value_name = "NAME=VALUE")]
     pub configs: Vec<String>,
-    /// Records to write after the warm-up
+    /// Number of records to produce after the warm-up
     #[arg(long, value_name = "N")]
     pub records: Option<u64>,
-    /// Time to write for after the warm-up [default: 10s, if --records is not given]
+    /// How long to produce after the warm-up [default: 10s, unless --records is given]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub duration: Option<Duration>,
-    /// Time to write for before anything is measured
+    /// How long to produce before measuring starts
     #[arg(long, default_value = "0s", value_name = "TIME", value_parser = duration)]
     pub warm_up: Duration,
-    /// Open loop: records a second, due at even distances. A record's latency counts from when it was due, so that a stall counts for
-    /// all that were due meanwhile. Without it: closed loop, as fast as --in-flight lets it
+    /// Produce at a fixed rate in records per second (open loop). Latency is measured from each
+    /// record's scheduled time, so it includes stalls. By default, produce as fast as --in-flight
+    /// allows (closed loop)
     #[arg(long, value_name = "RECORDS", value_parser = rate)]
     pub rate: Option<f64>,
-    /// Records that may be written and not yet acknowledged, or bytes of them with a unit, such as 4MiB
+    /// Limit on unacknowledged data: a number of records, or a size with a unit such as 4MiB
     #[arg(long, default_value = "16MiB", value_name = "RECORDS|BYTES", value_parser = in_flight)]
     pub in_flight: InFlight,
-    /// Bytes of each value
+    /// Size of each record's value
     #[arg(long, default_value = "1024", value_name = "BYTES", value_parser = record_bytes)]
     pub record_bytes: u64,
-    /// Bytes of each key; 0 is no key. Keys do not decide on the partition
+    /// Size of each record's key, or 0 for no key. Keys do not affect partitioning
     #[arg(long, default_value = "0", value_name = "BYTES", value_parser = bytes)]
     pub key_bytes: u64,
-    /// none, gzip, snappy, lz4 or zstd
+    /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_name = "CODEC", value_parser = codec)]
     pub codec: Compression,
-    /// The part of each value that a codec can save, from 0 to 1
+    /// Fraction of each value that compression can remove, from 0 to 1
     #[arg(long, default_value = "0.5", value_name = "PART", value_parser = part)]
     pub compressibility: f64,
-    /// Bytes of a full batch before compression
+    /// Batch size before compression (`batch.size`)
     #[arg(long, default_value = "64KiB", value_name = "BYTES", value_parser = bytes)]
     pub batch_bytes: u64,
-    /// How long a batch that could be sent waits for more records
+    /// How long a batch waits for more records (`linger.ms`)
     #[arg(long, default_value = "0ms", value_name = "TIME", value_parser = duration)]
     pub linger: Duration,
-    /// Bytes of a request above which it takes no further batch
+    /// Stop adding batches to a request once it exceeds this size
     #[arg(long, default_value = "1MiB", value_name = "BYTES", value_parser = bytes)]
     pub request_bytes: u64,
-    /// Requests under way on a connection, and batches of a partition
+    /// Maximum in-flight requests per connection, and in-flight batches per partition
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub requests_in_flight: u16,
-    /// Who must have a record before it counts: all in-sync replicas, the leader (1), nobody (0)
+    /// Required acknowledgements: all (in-sync replicas), 1 (leader) or 0 (none)
     #[arg(long, default_value = "all", value_name = "ACKS", value_parser = acks)]
     pub acks: i16,
-    /// Records are there once even if they have to be sent twice [default: true with --acks all, otherwise false]
+    /// Enable idempotence, so that retries write no duplicates [default: true with --acks all,
+    /// otherwise false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub idempotent: Option<bool>,
-    /// Producers, each with connections and a producer id of its own; --rate and --in-flight are of all together
+    /// Number of producers, each with its own connections and producer id; --rate and --in-flight
+    /// are totals across them
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub producers: u16,
 }
@@ -133,8 +137,8 @@ impl LoadArguments {
         }
         if idempotent && self.requests_in_flight > IDEMPOTENT_IN_FLIGHT_MAX {
             bail!(WrongUsage(format!(
-                "--requests-in-flight {}: brokers remember {IDEMPOTENT_IN_FLIGHT_MAX} batches of an idempotent producer; \
-                 more need --idempotent=false",
+                "--requests-in-flight {}: an idempotent producer allows at most {IDEMPOTENT_IN_FLIGHT_MAX}; \
+                 lower it or use --idempotent=false",
                 self.requests_in_flight
             )));
         }
@@ -162,19 +166,19 @@ impl LoadArguments {
     }
 }
 
-/// How to read.
+/// Fetch options.
 #[derive(Args, Clone, Debug)]
 pub struct FetchArguments {
-    /// Bytes of an answer
+    /// Maximum bytes per fetch response (`fetch.max.bytes`)
     #[arg(long, default_value = "16MiB", value_name = "BYTES", value_parser = bytes)]
     pub fetch_bytes: u64,
-    /// Bytes of one partition in an answer
+    /// Maximum bytes per partition in a fetch response (`max.partition.fetch.bytes`)
     #[arg(long, default_value = "1MiB", value_name = "BYTES", value_parser = bytes)]
     pub partition_bytes: u64,
-    /// An answer waits for so many bytes
+    /// Minimum bytes per fetch response (`fetch.min.bytes`)
     #[arg(long, default_value = "1", value_name = "BYTES", value_parser = bytes)]
     pub min_bytes: u64,
-    /// but not longer than this
+    /// Maximum time that the broker waits for --min-bytes (`fetch.max.wait.ms`)
     #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = duration)]
     pub max_wait: Duration,
 }
@@ -185,12 +189,12 @@ const BYTES_MAX: u64 = i32::MAX as u64;
 /// Parses a size in bytes, with or without a unit.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let all = units::bytes(text).ok_or("expected bytes, such as 65536, 64KiB or 1MB")?;
-    if all <= BYTES_MAX { Ok(all) } else { Err(format!("at most {BYTES_MAX} bytes")) }
+    if all <= BYTES_MAX { Ok(all) } else { Err(format!("must be at most {BYTES_MAX} bytes")) }
 }
 
 fn record_bytes(text: &str) -> Result<u64, String> {
     let all = bytes(text)?;
-    if all >= STAMP_BYTES as u64 { Ok(all) } else { Err(format!("a value has at least {STAMP_BYTES} bytes")) }
+    if all >= STAMP_BYTES as u64 { Ok(all) } else { Err(format!("must be at least {STAMP_BYTES} bytes")) }
 }
 
 fn in_flight(text: &str) -> Result<InFlight, String> {
@@ -199,19 +203,23 @@ fn in_flight(text: &str) -> Result<InFlight, String> {
         Err(_) => InFlight::Bytes(bytes(text)?),
     };
     match bound {
-        InFlight::Records(0) | InFlight::Bytes(0) => Err("at least one".to_owned()),
+        InFlight::Records(0) | InFlight::Bytes(0) => Err("must be at least 1".to_owned()),
         bound => Ok(bound),
     }
 }
 
 /// Parses a duration with a unit.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    units::duration(text).ok_or_else(|| "expected a time, such as 500ms, 10s, 5m or 1h".to_owned())
+    units::duration(text).ok_or_else(|| "expected a duration, such as 500ms, 10s, 5m or 1h".to_owned())
 }
 
 fn rate(text: &str) -> Result<f64, String> {
-    let rate: f64 = text.parse().map_err(|_| "expected records a second, such as 1000".to_owned())?;
-    if (0.001..=1e9).contains(&rate) { Ok(rate) } else { Err("from 0.001 to 1000000000 records a second".to_owned()) }
+    let rate: f64 = text.parse().map_err(|_| "expected records per second, such as 1000".to_owned())?;
+    if (0.001..=1e9).contains(&rate) {
+        Ok(rate)
+    } else {
+        Err("must be from 0.001 to 1000000000 records per second".to_owned())
+    }
 }
 
 fn part(text: &str) -> Result<f64, String> {

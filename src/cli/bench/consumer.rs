@@ -246,7 +246,7 @@ impl Consumer {
             let now = self.clock.now();
             let (header, response) = read_response::<FetchRequest>(frame, version)?;
             if header.correlation_id != correlation_id {
-                bail!("the broker answered another request");
+                bail!("the response has the wrong correlation id");
             }
             correlation_id = correlation_id.wrapping_add(1);
             check(response.error_code, None)?;
@@ -343,7 +343,7 @@ impl Consumer {
                 }
             }
         });
-        answered.await.context("a fetch was not answered in time")?
+        answered.await.context("a fetch request timed out")?
     }
 
     fn look(&self, positions: &mut [Position], arrived: Vec<Arrived>, tally: &mut Tally) {
@@ -391,7 +391,7 @@ fn take_batches(
             Err(BatchError::Truncated { .. }) => break,
             Err(error) => {
                 let (partition, offset) = (position.partition, position.check.next_offset());
-                return Err(Hopeless(format!("partition {partition}, behind offset {offset}: {error}")).into());
+                return Err(Hopeless(format!("partition {partition}, reading from offset {offset}: {error}")).into());
             }
         };
         let before = position.check.pass(&batch, tally);

@@ -34,7 +34,7 @@ impl Lookup {
 
     /// Ask until one answers, each node once.
     pub async fn ask(&mut self) -> Result<Leaders> {
-        let mut last = anyhow!("there is nobody to ask");
+        let mut last = anyhow!("no broker address is known");
         for _ in 0..self.addresses.len() {
             let address = self.addresses[self.next % self.addresses.len()].clone();
             let mut client = KafkaClient::quiet(Bootstrap::one(address.clone()));
@@ -47,7 +47,7 @@ impl Lookup {
                     return Ok(Leaders { of, addresses });
                 }
                 Ok(Err(error)) => last = error,
-                Err(_) => last = anyhow!("{address} gave no answer within {} s", ANSWER_MAX.as_secs()),
+                Err(_) => last = anyhow!("{address} did not respond within {} s", ANSWER_MAX.as_secs()),
             }
             self.next = (self.next + 1) % self.addresses.len();
         }

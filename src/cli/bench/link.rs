@@ -51,7 +51,7 @@ impl Answers {
                 Some(prefix) => {
                     let length = i32::from_be_bytes(*prefix);
                     let Some(length) = usize::try_from(length).ok().filter(|l| *l <= FRAME_BYTES_MAX) else {
-                        bail!("that is no Kafka answer: a frame of {length} bytes");
+                        bail!("not a Kafka response: invalid frame length {length}");
                     };
                     let whole = PREFIX_BYTES + length;
                     if self.buffer.len() >= whole {
@@ -63,7 +63,7 @@ impl Answers {
             };
             // If nobody looks at earlier frames any more, this finds room where they were.
             self.buffer.reserve(missing);
-            if self.half.read_buf(&mut self.buffer).await.context("the connection broke")? == 0 {
+            if self.half.read_buf(&mut self.buffer).await.context("the connection failed")? == 0 {
                 bail!("the broker closed the connection");
             }
         }

@@ -59,7 +59,7 @@ use std::time::Duration;
 /// What this client calls itself.
 const CLIENT_ID: &str = "rookery-bench";
 
-/// Put load on any Kafka-compatible cluster and measure it
+/// Benchmark any Kafka-compatible cluster
 #[derive(Args)]
 pub struct BenchArguments {
     #[command(subcommand)]
@@ -68,14 +68,14 @@ pub struct BenchArguments {
 
 #[derive(Subcommand)]
 enum BenchCommand {
-    /// Write records: throughput, and latencies of acknowledgements
+    /// Measure produce throughput and acknowledgement latency
     Produce {
         #[command(flatten)]
         common: CommonArguments,
         #[command(flatten)]
         load: LoadArguments,
     },
-    /// Read a topic: throughput, and whether everything is there
+    /// Measure consume throughput and check for missing records
     Consume {
         #[command(flatten)]
         common: CommonArguments,
@@ -84,7 +84,7 @@ enum BenchCommand {
         #[command(flatten)]
         reading: Reading,
     },
-    /// Write and read: latencies until receipt
+    /// Measure the latency from producer to consumer
     EndToEnd {
         #[command(flatten)]
         common: CommonArguments,
@@ -93,7 +93,7 @@ enum BenchCommand {
         #[command(flatten)]
         fetch: FetchArguments,
     },
-    /// Write once, read many times: each reader reads everything
+    /// Produce while several consumers each read every record
     FanOut {
         #[command(flatten)]
         common: CommonArguments,
@@ -101,7 +101,7 @@ enum BenchCommand {
         load: LoadArguments,
         #[command(flatten)]
         fetch: FetchArguments,
-        /// Readers
+        /// Number of consumers
         #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
         consumers: u16,
     },

@@ -101,7 +101,7 @@ impl Layout {
         let plain = batch.plain_records(usize::MAX)?;
         let (mut ends, mut stamps) = (Vec::new(), Vec::new());
         for record in batch.walk(&plain) {
-            let value = record?.value.context("a record without value")?;
+            let value = record?.value.context("a record has no value")?;
             let at = HEADER_BYTES + (value.as_ptr().addr() - plain.as_ptr().addr());
             stamps.push(at);
             // Behind the value comes one byte more: there are no headers.
@@ -182,7 +182,7 @@ impl Mold {
     /// For one producer.
     pub fn new(shape: Shape, producer: ProducerIdentity) -> Result<Self> {
         if shape.value_bytes < STAMP_BYTES {
-            bail!("--record-bytes {}: a value has at least {STAMP_BYTES} bytes", shape.value_bytes);
+            bail!("--record-bytes {}: must be at least {STAMP_BYTES} bytes", shape.value_bytes);
         }
         let seed = producer.run ^ u64::from(producer.number);
         let mut mold = Self {
@@ -254,7 +254,7 @@ impl Mold {
     pub fn seal(&self, batch: OpenBatch, timestamp: i64, base_sequence: i32) -> Result<SealedBatch> {
         let OpenBatch { mut buffer, count, runs } = batch;
         let end = self.layout.ends[count - 1];
-        let records_count = i32::try_from(count).context("a batch of too many records")?;
+        let records_count = i32::try_from(count).context("a batch has too many records")?;
         let (producer_id, producer_epoch, base_sequence) = match self.producer.id {
             Some((id, epoch)) => (id, epoch, base_sequence),
             None => (NO_PRODUCER_ID, NO_PRODUCER_EPOCH, NO_SEQUENCE),

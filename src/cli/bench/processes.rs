@@ -31,7 +31,7 @@ fn usage(process: &str) -> Result<Usage> {
     let stat = read("stat")?;
     let status = read("status")?;
     Ok(Usage {
-        cpu_s: cpu_ticks(&stat).context("an unknown format of /proc/PID/stat")? as f64 / TICKS_PER_SECOND,
+        cpu_s: cpu_ticks(&stat).context("cannot parse /proc/PID/stat")? as f64 / TICKS_PER_SECOND,
         written_bytes: read("io").ok().and_then(|io| field(&io, "write_bytes:")),
         anonymous_bytes: field(&status, "RssAnon:").unwrap_or(0) * 1024,
     })

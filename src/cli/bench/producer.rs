@@ -283,7 +283,7 @@ impl Producer {
         while self.links.iter().any(|link| link.partitions > 0 && !matches!(link.state, LinkState::Open(..))) {
             let now = self.clock.now();
             if now > give_up {
-                bail!("not every leader could be connected to: {:?}", self.result.errors);
+                bail!("cannot connect to all partition leaders: {:?}", self.result.errors);
             }
             self.reconnect(now);
             tokio::select! {
@@ -512,7 +512,9 @@ impl Producer {
             }],
         };
         let link = &mut self.links[at];
-        let LinkState::Open(frames, version) = &link.state else { bail!("a request without connection") };
+        let LinkState::Open(frames, version) = &link.state else {
+            bail!("cannot send a request on a closed connection")
+        };
         link.correlation_id = link.correlation_id.wrapping_add(1);
         let frame = request_frame(&request, *version, link.correlation_id, Some(super::CLIENT_ID))?;
         // There is room for as many as may be in flight; one that has closed says so by an event.
@@ -546,12 +548,15 @@ impl Producer {
     }
 
     fn answered(&mut self, link: usize, frame: Bytes, now: Nanos) -> Result<()> {
-        let LinkState::Open(_, version) = self.links[link].state else { bail!("an answer without connection") };
+        let LinkState::Open(_, version) = self.links[link].state else {
+            bail!("received a response on a closed connection")
+        };
         let (header, response) = read_response::<ProduceRequest>(frame, version)?;
-        let request = self.links[link].in_flight.pop_front().context("an answer to no request")?;
+        let request =
+            self.links[link].in_flight.pop_front().context("received a response with no request in flight")?;
         if header.correlation_id != request.correlation_id {
             self.links[link].in_flight.push_front(request);
-            bail!("the broker answered another request");
+            bail!("the response has the wrong correlation id");
         }
         let answers: Vec<_> = response.responses.into_iter().flat_map(|topic| topic.partition_responses).collect();
         let mut acknowledged = Vec::with_capacity(request.batches.len());
@@ -561,7 +566,7 @@ impl Producer {
             let answer = answers.get(place).filter(|a| a.index == index);
             let answer = answer.or_else(|| answers.iter().find(|a| a.index == index));
             let Some(answer) = answer else {
-                self.came_back(at, sent, "no answer for a partition", now);
+                self.came_back(at, sent, "the response omits a partition", now);
                 continue;
             };
             match self.partitions[at].answered(sent, answer.error_code, answer.base_offset, now) {
@@ -644,7 +649,7 @@ impl Producer {
             // The leader may take the whole time-out; its answer needs a moment more.
             let late = |request: &Request| now.saturating_sub(request.sent) > timeout + timeout / 2;
             if self.links[at].in_flight.front().is_some_and(late) {
-                self.close_link(at, "no answer in time", now);
+                self.close_link(at, "request timed out", now);
             }
         }
         self.reconnect(now);

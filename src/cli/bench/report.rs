@@ -231,8 +231,8 @@ impl Report {
             let of = [
                 (consumed.missing, "records are missing"),
                 (consumed.gaps, "offsets are missing"),
-                (consumed.damaged, "batches are damaged"),
-                (consumed.repeated, "records came again or out of order"),
+                (consumed.damaged, "batches are corrupt"),
+                (consumed.repeated, "records were duplicated or out of order"),
             ];
             wrong.extend(of.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")));
         }
@@ -254,45 +254,52 @@ impl Report {
         if let Some(produced) = &self.produced {
             throughput(&mut row, "written", &produced.throughput);
             if produced.throughput.records > 0 {
-                latencies(&mut row, "acknowledged after", &produced.ack_ms);
+                latencies(&mut row, "ack latency", &produced.ack_ms);
             }
             if let Some(late) = &produced.late_ms {
-                latencies(&mut row, "of that made late by", late);
+                latencies(&mut row, "of which send delay", late);
             }
             if produced.retried_batches > 0 {
-                row("sent again", format!("{} batches", produced.retried_batches));
+                row("retried", format!("{} batches", produced.retried_batches));
             }
             if produced.unacknowledged > 0 || produced.unsent > 0 {
                 let (unacknowledged, unsent) = (produced.unacknowledged, produced.unsent);
-                row("not there", format!("{unacknowledged} records not acknowledged, {unsent} due and never sent"));
+                row(
+                    "not delivered",
+                    format!("{unacknowledged} records not acknowledged, {unsent} scheduled but never sent"),
+                );
             }
             errors(&mut row, &produced.errors);
         }
         if let Some(consumed) = &self.consumed {
             throughput(&mut row, "read", &consumed.throughput);
             if let Some(end_to_end) = &consumed.end_to_end_ms {
-                latencies(&mut row, "received after", end_to_end);
+                latencies(&mut row, "end-to-end latency", end_to_end);
             }
             let expected = consumed.expected.map_or(String::new(), |expected| {
-                format!("{expected} records expected of {} readers, {} missing; ", consumed.consumers, consumed.missing)
+                format!(
+                    "{expected} records expected by {} consumers, {} missing; ",
+                    consumed.consumers, consumed.missing
+                )
             });
             row(
                 "found",
                 format!(
-                    "{expected}{} records in {} batches; {} offsets missing, {} batches damaged, {} records repeated",
+                    "{expected}{} records in {} batches; {} offsets missing, {} batches corrupt, {} records repeated",
                     consumed.read, consumed.batches, consumed.gaps, consumed.damaged, consumed.repeated
                 ),
             );
             errors(&mut row, &consumed.errors);
         }
         let client = &self.client;
-        row("this tool", format!("{} s CPU, {} s/GB, {} MB", client.cpu_s, client.cpu_s_per_gb, client.anonymous_mb));
+        row("client", format!("{} s CPU, {} s/GB, {} MB", client.cpu_s, client.cpu_s_per_gb, client.anonymous_mb));
         if let Some(brokers) = &self.brokers {
             let written = brokers.written_per_user_byte.map_or("-".to_owned(), |written| written.to_string());
             row(
                 "brokers",
                 format!(
-                    "{} s CPU, {} s/GB, {written} bytes written per byte, {} MB of anonymous memory in the largest",
+                    "{} s CPU, {} s/GB, {written} bytes written per byte produced, {} MB of anonymous memory \
+                     in the largest broker",
                     brokers.cpu_s, brokers.cpu_s_per_gb, brokers.anonymous_mb_max
                 ),
             );
@@ -316,6 +323,6 @@ fn latencies(row: &mut impl FnMut(&str, String), name: &str, found: &LatencySumm
 
 fn errors(row: &mut impl FnMut(&str, String), errors: &BTreeMap<String, u64>) {
     for (error, count) in errors {
-        row("went wrong", format!("{count} × {error}"));
+        row("error", format!("{count} × {error}"));
     }
 }

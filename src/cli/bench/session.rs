@@ -36,22 +36,23 @@ use tokio_util::sync::CancellationToken;
 /// Partitions of a topic that is created.
 const PARTITIONS_DEFAULT: i32 = 12;
 
-/// What to read, of `consume`.
+/// Options of `bench consume`.
 #[derive(Args, Clone, Debug)]
 pub struct Reading {
-    /// Read what comes from now on, not what is there; needs --records or --duration
+    /// Start at the end of the topic and read only new records; requires --records or --duration
     #[arg(long)]
     pub tail: bool,
-    /// End after so many records
+    /// Stop after this number of records
     #[arg(long, value_name = "N")]
     pub records: Option<u64>,
-    /// End after so long
+    /// Stop after this duration
     #[arg(long, value_name = "TIME", value_parser = super::arguments::duration)]
     pub duration: Option<Duration>,
-    /// Look into every batch: checksum, records
+    /// Verify the checksum and records of every batch
     #[arg(long)]
     pub verify: bool,
-    /// Bytes of key and value of each record, if that is known: throughput is that of those, and not of whole batches
+    /// Key and value size of each record, if known; throughput then counts these bytes instead of
+    /// whole batches
     #[arg(long, value_name = "BYTES", value_parser = super::arguments::bytes)]
     pub record_bytes: Option<u64>,
 }
@@ -76,7 +77,7 @@ impl Signals {
                     _ = terminate.recv() => {}
                 }
                 token.cancel();
-                say("waiting for what is under way; once more ends at once");
+                say("waiting for in-flight requests; interrupt again to stop immediately");
             }
         });
         Ok(Self { stop, abandon })
@@ -92,7 +93,9 @@ pub async fn write(
 ) -> Result<Report> {
     let load_report = LoadReport::of(load)?;
     if reading.is_some() && load.acks == 0 {
-        bail!(WrongUsage(format!("{command} needs --acks all or 1: otherwise nobody knows what there is to be read")));
+        bail!(WrongUsage(format!(
+            "{command} needs --acks all or 1 to know which records the consumers should receive"
+        )));
     }
     Brokers::begin(&common.broker_pids)?; // the wrong ones are noticed before anything is done
     let (clock, run) = (Clock::start(), random());
@@ -114,7 +117,7 @@ pub async fn write(
     let stop_reading = CancellationToken::new();
     let mut readers = JoinSet::new();
     for _ in 0..reading.map_or(0, |(_, consumers)| consumers) {
-        let (fetch, _) = reading.context("there is a way to read")?;
+        let (fetch, _) = reading.context("the fetch options are missing")?;
         let consumer = Consumer {
             settings: ConsumerSettings {
                 record_bytes: Some(load.record_bytes + load.key_bytes),
@@ -186,7 +189,7 @@ pub async fn write(
 /// Read a topic.
 pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Reading) -> Result<Report> {
     if reading.tail && reading.records.is_none() && reading.duration.is_none() {
-        bail!(WrongUsage("--tail needs --records or --duration: there is no end otherwise".to_owned()));
+        bail!(WrongUsage("--tail needs --records or --duration to know when to stop".to_owned()));
     }
     Brokers::begin(&common.broker_pids)?;
     let clock = Clock::start();
@@ -289,11 +292,11 @@ async fn prepare(client: &mut KafkaClient, common: &CommonArguments, load: &Load
     if let Some(asked) = load.partitions
         && usize::try_from(asked)? != partitions
     {
-        bail!("topic {name} has {partitions} partitions, not {asked}: name another one (--topic), or delete it");
+        bail!("topic {name} has {partitions} partitions, not {asked}: choose another with --topic, or delete it");
     }
     if !is_new && (!load.configs.is_empty() || usize::try_from(replication_factor) != Ok(replicas)) {
         say(format_args!(
-            "topic {name} is there already, and is measured as it is: with {replicas} replicas and its own configs"
+            "topic {name} already exists; using its replication factor ({replicas}) and configs unchanged"
         ));
     }
     Ok(partitions)
@@ -391,8 +394,10 @@ async fn gather(
             Ok(None) => break,
             Err(_) if stop.is_cancelled() => break,
             Err(_) => {
-                all.failure =
-                    Some(format!("not everything could be read within {} s (--patience)", patience.as_secs()));
+                all.failure = Some(format!(
+                    "the consumers did not read all records within {} s (--patience)",
+                    patience.as_secs()
+                ));
                 stop.cancel();
             }
         }
