@@ -1,7 +1,8 @@
 //! The Kafka client as the command line uses it: it tries again where Kafka says that trying again helps, until its time is
 //! over, and whoever waits is told for what and why.
 
-use super::output::say;
+use super::client_properties::ClientProperties;
+use super::output::{counted, say};
 use super::tries::{NotThere, Tries};
 use crate::client::{ClientConfig, ClientError, Cluster, Silence, configs};
 use anyhow::{Context, Result, bail};
@@ -25,22 +26,31 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A cluster, and the patience with it.
 pub struct KafkaClient {
     cluster: Cluster,
+    retry_timeout: Duration,
 }
 
 impl KafkaClient {
     /// A client of the nodes at these addresses.
-    pub fn new(bootstrap: Bootstrap) -> KafkaClient {
-        Self::with(bootstrap, Some(tell_for_whom_it_waits()))
+    pub fn new(bootstrap: Bootstrap, properties: &ClientProperties) -> KafkaClient {
+        Self::with(bootstrap, properties, Some(tell_for_whom_it_waits()))
     }
 
     /// One of many: it does not say for whom it waits.
     pub fn quiet(bootstrap: Bootstrap) -> KafkaClient {
-        Self::with(bootstrap, None)
+        Self::with(bootstrap, &ClientProperties::default(), None)
     }
 
-    fn with(bootstrap: Bootstrap, silence: Option<Silence>) -> KafkaClient {
-        let config = ClientConfig { client_id: CLIENT_ID, answer_max: PATIENCE, connections_max: 1, silence };
-        KafkaClient { cluster: Cluster::new(bootstrap, config) }
+    fn with(bootstrap: Bootstrap, properties: &ClientProperties, silence: Option<Silence>) -> KafkaClient {
+        let config = ClientConfig {
+            client_id: properties.client_id.unwrap_or(CLIENT_ID),
+            answer_max: properties.request_timeout.unwrap_or(PATIENCE),
+            connections_max: 1,
+            silence,
+        };
+        KafkaClient {
+            cluster: Cluster::new(bootstrap, config),
+            retry_timeout: properties.api_timeout.unwrap_or(PATIENCE),
+        }
     }
 
     /// Addresses of the brokers, as the metadata had them last.
@@ -55,7 +65,7 @@ impl KafkaClient {
 
     /// Try until it succeeds, or until no further try is of use.
     pub async fn patiently<T>(&mut self, mut once: impl AsyncFnMut(&mut KafkaClient) -> Result<T>) -> Result<T> {
-        let mut tries = KafkaClient::tries();
+        let mut tries = self.retries();
         loop {
             match once(self).await {
                 Ok(done) => return Ok(done),
@@ -64,9 +74,9 @@ impl KafkaClient {
         }
     }
 
-    /// From now on, for as long as anything may take.
-    pub fn tries() -> Tries {
-        Tries::new(PATIENCE)
+    /// Starts a retry period of `default.api.timeout.ms`.
+    pub fn retries(&self) -> Tries {
+        Tries::new(self.retry_timeout)
     }
 
     /// Ask any node.
@@ -81,11 +91,21 @@ impl KafkaClient {
 
     /// A topic, if every partition of it has a leader now.
     pub async fn topic_with_leaders(&mut self, name: &str) -> Result<MetadataResponseTopic> {
-        let topic = self.topic(name).await?;
+        self.partitions_with_leaders(name, &[]).await
+    }
+
+    /// A topic with only the `wanted` partitions, or all if that is empty. Each must have a leader.
+    pub async fn partitions_with_leaders(&mut self, name: &str, wanted: &[i32]) -> Result<MetadataResponseTopic> {
+        let mut topic = self.topic(name).await?;
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             let why = format!("there is no topic {name}: create it with `rookery topic create {name}`");
             return Err(NotThere(why).into());
         }
+        check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
+        for partition in wanted {
+            partition_index(name, *partition, topic.partitions.len())?;
+        }
+        topic.partitions.retain(|p| wanted.is_empty() || wanted.contains(&p.partition_index));
         led(topic)
     }
 
@@ -111,6 +131,14 @@ impl KafkaClient {
     pub async fn topic(&mut self, name: &str) -> Result<MetadataResponseTopic, ClientError> {
         self.cluster.topic(name).await
     }
+}
+
+/// Checks that a topic with `count` partitions has this one.
+pub fn partition_index(topic: &str, partition: i32, count: usize) -> Result<usize, NotThere> {
+    let index = usize::try_from(partition).ok().filter(|index| *index < count);
+    index.ok_or_else(|| {
+        NotThere(format!("partition {partition} does not exist: topic {topic} has {}", counted(count, "partition")))
+    })
 }
 
 /// Once for each address, as long as no other one keeps silent.

@@ -1,136 +1,185 @@
-//! `rookery consume`: records to standard output, one a line.
+//! `rookery consume`: prints the records of topics, alone or as a member of a consumer group.
 
-use super::client::{KafkaClient, check};
-use super::output::{OutputArgument, Results, reader_gone};
-use super::tries::Tries;
-use crate::client::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, unpack};
-use crate::text::{escape, escape_bytes};
-use anyhow::Result;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
+use super::client::KafkaClient;
+use super::client_properties::OffsetReset;
+use super::consumer::{Consumer, Selection, Start};
+use super::exit::WrongUsage;
+use super::group_offsets::Place;
+use super::member::Member;
+use super::output::{OutputArgument, reader_gone, say};
+use super::record_encoding::Encodings;
+use super::record_json::parse_timestamp;
+use super::record_output::{Layout, Printer, Template};
+use crate::client::{ClientError, EARLIEST, LATEST, now_ms};
+use anyhow::{Context, Result, bail};
 use clap::Args;
-use rookery_protocol::batch::Record;
-use rookery_protocol::codec::SmolStr;
-use rookery_protocol::messages::FetchRequest;
-use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
+use clap::builder::NonEmptyStringValueParser;
+use rookery_raft::image::config_def::units;
+use std::io::IsTerminal;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 
-/// Read records: one a line, from now on or from the beginning
+/// Print records from topics, by default the value of each new record
 #[derive(Args)]
 #[command(after_help = "\
-With --output json each line is an object: topic, partition, offset, timestamp (milliseconds since 1970), key, value, headers. What is no
-UTF-8 is in key_base64 or value_base64 instead.
+A POSITION applies to each partition. It is earliest, latest, an offset, a time (2026-03-01T14:00:00Z, or \
+@1772373600000 in milliseconds) or an age (15m).
+
+--format takes %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %K and %V their lengths (-1 for \
+null), %h headers, and escapes such as \\n.
+
+With --output json each line is an object with topic, partition, offset, timestamp, key, value and headers. Bytes that \
+are not UTF-8 appear in key_base64 or value_base64. `rookery produce --input json` reads these lines.
 
 Keys and values go to a pipe or a file unchanged. On a terminal, control characters are escaped.
 
-  rookery consume orders                                    what comes from now on
   rookery consume orders --from-beginning --max-messages 10 --details
-  rookery consume orders --from-beginning --exit-at-end --output json | jq .offset")]
+  rookery consume orders --last 5 --format '%p@%o %k %h %v\\n'
+  rookery consume orders --offset 2h --until 1h --output json
+  rookery consume orders refunds --group billing")]
 pub struct ConsumeArguments {
-    /// The topic
-    topic: String,
-    /// Begin with the oldest record instead of what comes from now on
-    #[arg(long)]
+    /// Topics to read
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Read only these partitions
+    #[arg(short, long, value_name = "N,...", value_delimiter = ',', conflicts_with = "group")]
+    partition: Vec<i32>,
+    /// Start at the earliest offset instead of the latest
+    #[arg(long, group = "start")]
     from_beginning: bool,
-    /// End after what was there at the start
-    #[arg(long)]
+    /// Start at this position; -N means --last N
+    #[arg(short, long, group = "start", value_name = "POSITION", value_parser = start, allow_negative_numbers = true)]
+    offset: Option<Start>,
+    /// Start N offsets before the end of each partition
+    #[arg(long, group = "start", value_name = "N")]
+    last: Option<u32>,
+    /// Stop before this position; implies --exit-at-end
+    #[arg(long, value_name = "POSITION", value_parser = place)]
+    until: Option<Place>,
+    /// Exit at the end offsets that the partitions had at the start
+    #[arg(short, long)]
     exit_at_end: bool,
-    /// End after so many records
-    #[arg(long, value_name = "N")]
+    /// Exit after N records
+    #[arg(short = 'n', long, value_name = "N")]
     max_messages: Option<usize>,
+    /// Join this consumer group and commit printed records; committed offsets override the start
+    #[arg(short, long, value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
     /// Also print partition, offset, timestamp and key; JSON always has them
     #[arg(long)]
     details: bool,
+    /// Print each record with this template
+    #[arg(short, long, value_name = "TEMPLATE", conflicts_with = "details")]
+    format: Option<Template>,
+    /// Print null keys and values as TEXT, except in JSON
+    #[arg(long, value_name = "TEXT")]
+    null: Option<String>,
+    #[command(flatten)]
+    encodings: Encodings,
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
     cluster: super::ClusterAddress,
 }
 
-const RECORD_BYTES_MAX: usize = 256 << 20;
+/// For the last commit and LeaveGroup together.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Position {
-    leader: i32,
-    offset: i64,
-    /// Where to end, if at all.
-    end: Option<i64>,
+impl ConsumeArguments {
+    /// Inspecting a position with an application's properties file must not move its offsets.
+    fn group(&self) -> Option<&str> {
+        let mut from_file = self.cluster.properties.group.as_deref();
+        let inspects = !self.partition.is_empty() || self.offset.is_some() || self.last.is_some();
+        if inspects && self.group.is_none() && from_file.take().is_some() {
+            say("ignoring group.id because of --partition, --offset or --last");
+        }
+        self.group.as_deref().or(from_file)
+    }
+
+    fn selection(&self, in_group: bool) -> Selection {
+        let default = match self.cluster.properties.offset_reset {
+            _ if self.from_beginning => Start::At(Place::Time(EARLIEST)),
+            Some(OffsetReset::Earliest) => Start::At(Place::Time(EARLIEST)),
+            Some(OffsetReset::Fail) if in_group => Start::Committed,
+            _ => Start::At(Place::Time(LATEST)),
+        };
+        Selection {
+            topics: self.topics.clone(),
+            partitions: self.partition.clone(),
+            start: self.offset.or(self.last.map(|count| Start::Last(count.into()))).unwrap_or(default),
+            end: self.until.or(self.exit_at_end.then_some(Place::Time(LATEST))),
+            records_max: self.max_messages.unwrap_or(usize::MAX),
+        }
+    }
+
+    fn printer(&self) -> Result<Printer> {
+        let layout = match (&self.format, self.output.is_json()) {
+            (Some(_), true) => bail!(WrongUsage("--format cannot be used with --output json".to_owned())),
+            (Some(template), false) => Layout::Template(template.clone()),
+            (None, true) => Layout::Json,
+            (None, false) if self.details => Layout::Details,
+            (None, false) => Layout::Value,
+        };
+        let is_terminal = std::io::stdout().is_terminal();
+        Ok(Printer { layout, encodings: self.encodings, null: self.null.clone(), is_terminal })
+    }
 }
 
-/// Print until told to stop, or until nobody reads it.
+fn start(text: &str) -> Result<Start> {
+    match text.parse::<i64>() {
+        Ok(offset) if offset < 0 => Ok(Start::Last(offset.saturating_neg())),
+        _ => place(text).map(Start::At),
+    }
+}
+
+/// The positions of `group reset --to`, the names that kcat and rpk use, and ages.
+fn place(text: &str) -> Result<Place> {
+    if let Some(time) = text.strip_prefix('@') {
+        return parse_timestamp(time).map(Place::Time);
+    }
+    let ago = |age: Duration| Place::Time((now_ms() - age.as_millis().try_into().unwrap_or(i64::MAX)).max(0));
+    let place = match text {
+        "earliest" | "beginning" | "start" => Some(Place::Time(EARLIEST)),
+        "latest" | "end" => Some(Place::Time(LATEST)),
+        _ => text.parse().ok().filter(|place| !matches!(place, Place::Time(..0))).or(units::duration(text).map(ago)),
+    };
+    place.context("expected earliest, latest, an offset, a time such as 2026-03-01T14:00:00Z, or an age such as 15m")
+}
+
+/// Prints records until the selection ends, standard output is closed or a signal arrives.
 pub async fn run(arguments: ConsumeArguments) -> Result<()> {
+    let member =
+        arguments.group().map(|group| Member::new(&arguments.cluster, group, &arguments.topics)).transpose()?;
+    let selection = arguments.selection(member.is_some());
+    let printer = arguments.printer()?;
+    let starting = Consumer::start(arguments.cluster.client(), selection, printer);
+    if let Some(member) = member {
+        return run_in_group(starting.await?, member).await;
+    }
     tokio::select! {
-        done = consume(arguments) => done,
+        result = async { starting.await?.read(None).await } => result,
         () = reader_gone() => Ok(()),
     }
 }
 
-async fn consume(arguments: ConsumeArguments) -> Result<()> {
-    let ConsumeArguments { topic, from_beginning, exit_at_end, max_messages, details, output, cluster } = arguments;
-    let mut client = cluster.client();
-    let mut positions =
-        client.patiently(async |client| start(client, &topic, from_beginning, exit_at_end).await).await?;
-    let mut left = max_messages.unwrap_or(usize::MAX);
-    let mut out = std::io::BufWriter::new(Results::new());
-    let is_terminal = std::io::stdout().is_terminal();
-    let mut failing: Option<Tries> = None;
-    while left > 0 && positions.values().any(|p| p.end.is_none_or(|end| p.offset < end)) {
-        let leaders: std::collections::BTreeSet<i32> =
-            positions.values().filter(|p| p.end.is_none_or(|end| p.offset < end)).map(|p| p.leader).collect();
-        let mut trouble = None;
-        for leader in leaders {
-            match fetch(&mut client, &topic, leader, &mut positions).await {
-                Ok((records, failed)) => {
-                    trouble = failed.or(trouble);
-                    for (partition, record) in records.into_iter().take(left) {
-                        left -= 1;
-                        match output.is_json() {
-                            true => writeln!(out, "{}", escape(&object(&topic, partition, &record).to_string()))?,
-                            false => print(&mut out, details, is_terminal, partition, &record)?,
-                        }
-                    }
-                }
-                Err(error) => trouble = Some(error),
-            }
-        }
-        out.flush()?;
-        let Some(error) = trouble else {
-            failing = None;
-            continue;
-        };
-        failing.get_or_insert_with(KafkaClient::tries).failed(error).await?;
-        for (partition, leader) in client.leaders(&topic).await.unwrap_or_default() {
-            if let Some(position) = positions.get_mut(&partition) {
-                position.leader = leader;
-            }
-        }
-    }
-    Ok(())
+async fn run_in_group(mut consumer: Consumer, mut member: Member) -> Result<()> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let result = tokio::select! {
+        result = consumer.read_in_group(&mut member) => result,
+        () = reader_gone() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+    };
+    let left = timeout(LEAVE_TIMEOUT, consumer.leave(&member)).await;
+    result?;
+    left.map_err(|_| {
+        ClientError::Interrupted("timed out leaving the group; it may read the last records again".into())
+    })?
 }
 
-async fn start(
-    client: &mut KafkaClient,
-    topic: &str,
-    from_beginning: bool,
-    exit_at_end: bool,
-) -> Result<BTreeMap<i32, Position>> {
-    let mut positions = BTreeMap::new();
-    for p in client.topic_with_leaders(topic).await?.partitions {
-        let at = if from_beginning { EARLIEST } else { LATEST };
-        let offset = list_offset(client, topic, p.leader_id, p.partition_index, at).await?;
-        let end = if exit_at_end {
-            Some(list_offset(client, topic, p.leader_id, p.partition_index, LATEST).await?)
-        } else {
-            None
-        };
-        positions.insert(p.partition_index, Position { leader: p.leader_id, offset, end });
-    }
-    Ok(positions)
-}
-
-/// See [`LATEST`] and [`EARLIEST`].
+/// The offset at `timestamp`, which may be [`LATEST`] or [`EARLIEST`].
 pub async fn list_offset(
     client: &mut KafkaClient,
     topic: &str,
@@ -140,123 +189,4 @@ pub async fn list_offset(
 ) -> Result<i64> {
     let leader = client.cluster().address_of(leader)?;
     Ok(client.cluster().connections().list_offset(leader, topic, partition, timestamp).await?)
-}
-
-/// What has come, and what went wrong with a partition beside it.
-async fn fetch(
-    client: &mut KafkaClient,
-    topic: &str,
-    leader: i32,
-    positions: &mut BTreeMap<i32, Position>,
-) -> Result<(Vec<(i32, Record)>, Option<anyhow::Error>)> {
-    let wanted = |(partition, position): (&i32, &Position)| FetchPartition {
-        partition: *partition,
-        fetch_offset: position.offset,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    };
-    let mine = positions.iter().filter(|(_, p)| p.leader == leader && p.end.is_none_or(|end| p.offset < end));
-    let request = FetchRequest {
-        max_wait_ms: 500,
-        min_bytes: 1,
-        max_bytes: 16 << 20,
-        topics: vec![FetchTopic {
-            topic: SmolStr::new(topic),
-            partitions: mine.map(wanted).collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let response = client.cluster().ask_node(leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
-    check(response.error_code, None)?;
-    let (mut records, mut trouble) = (Vec::new(), None);
-    for answer in response.responses.into_iter().flat_map(|t| t.partitions) {
-        let Some(position) = positions.get_mut(&answer.partition_index) else { continue };
-        let batches = answer.records.unwrap_or_default().into_bytes();
-        let unpacked = check(answer.error_code, None).map_err(anyhow::Error::from);
-        let unpacked = unpacked.and_then(|()| Ok(unpack(batches, position.offset, usize::MAX, RECORD_BYTES_MAX)?));
-        let fetched = match unpacked {
-            Ok(fetched) => fetched,
-            Err(error) => {
-                trouble = Some(error);
-                continue;
-            }
-        };
-        let wanted = fetched.records.into_iter().filter(|r| position.end.is_none_or(|end| r.offset < end));
-        records.extend(wanted.map(|record| (answer.partition_index, record)));
-        position.offset = fetched.next_offset;
-    }
-    Ok((records, trouble))
-}
-
-fn print<W: Write>(out: &mut W, details: bool, is_terminal: bool, partition: i32, record: &Record) -> Result<()> {
-    let write_field = |out: &mut W, bytes: &[u8]| match is_terminal {
-        true => out.write_all(escape_bytes(bytes).as_bytes()),
-        false => out.write_all(bytes),
-    };
-    if details {
-        write!(out, "{partition}\t{}\t{}\t", record.offset, record.timestamp)?;
-        write_field(out, record.key.as_deref().unwrap_or(b"null"))?;
-        out.write_all(b"\t")?;
-    }
-    write_field(out, record.value.as_deref().unwrap_or_default())?;
-    out.write_all(b"\n")?;
-    Ok(())
-}
-
-/// A record for programs.
-fn object(topic: &str, partition: i32, record: &Record) -> Value {
-    let headers = record.headers.iter().map(|header| {
-        let mut object = json!({ "name": header.key.as_str() });
-        put(&mut object, "value", header.value.as_ref());
-        object
-    });
-    let mut object = json!({
-        "topic": topic,
-        "partition": partition,
-        "offset": record.offset,
-        "timestamp": (record.timestamp >= 0).then_some(record.timestamp),
-        "headers": headers.collect::<Vec<_>>(),
-    });
-    put(&mut object, "key", record.key.as_ref());
-    put(&mut object, "value", record.value.as_ref());
-    object
-}
-
-/// Bytes as text under a name; in base64 under another one if they are none, so that nobody takes one for the other.
-fn put(object: &mut Value, name: &str, bytes: Option<&Bytes>) {
-    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| BASE64.encode(bytes))) {
-        None => object[name] = Value::Null,
-        Some(Ok(text)) => object[name] = text.into(),
-        Some(Err(encoded)) => object[format!("{name}_base64")] = encoded.into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rookery_protocol::batch::RecordHeader;
-
-    #[test]
-    fn bytes_that_are_no_text_are_not_taken_for_text() {
-        let bytes = Bytes::from_static;
-        let header = |key: &str, value| RecordHeader { key: SmolStr::new(key), value };
-        let record = Record {
-            offset: 7,
-            timestamp: -1,
-            key: Some(bytes(b"\xff\x00")),
-            value: None,
-            headers: vec![header("trace", Some(bytes(b"a"))), header("trace", Some(bytes(b"\xfe")))],
-        };
-        let expected = json!({
-            "topic": "t",
-            "partition": 3,
-            "offset": 7,
-            "timestamp": null,
-            "key_base64": "/wA=",
-            "value": null,
-            "headers": [{ "name": "trace", "value": "a" }, { "name": "trace", "value_base64": "/g==" }],
-        });
-        assert_eq!(object("t", 3, &record), expected);
-    }
 }

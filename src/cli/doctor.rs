@@ -51,6 +51,8 @@ pub struct DoctorArguments {
     #[command(flatten)]
     server: ServerArguments,
     #[command(flatten)]
+    discovery: super::address::DiscoveryFlags,
+    #[command(flatten)]
     output: OutputArgument,
 }
 
@@ -89,6 +91,8 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let named = std::env::var(super::HTTP_VARIABLE).ok().filter(|_| !arguments.server.names_http());
     let named = named.map(|url| url.parse::<HttpAddress>());
     let named = named.transpose().map_err(|why| WrongUsage(format!("{}: {why}", super::HTTP_VARIABLE)))?;
+    let bootstrap = arguments.discovery.cluster().filter(|_| !arguments.server.names_http());
+    let named = bootstrap.as_ref().map(super::discovery::admin_api).transpose()?.or(named);
     let expects_node = named.is_some();
     let http = named.or_else(|| config.http.as_ref().map(HttpAddress::of));
     let cluster = http.as_ref().map(|http| http.get("/admin/v1/cluster"));
@@ -240,7 +244,8 @@ fn ports(config: &ServerConfig) -> Finding {
 /// API on the same port.
 fn ask_clocks(http: &HttpAddress, view: &serde_json::Value) -> Vec<(HttpAddress, i64)> {
     let peers = rows(&view["brokers"]).filter_map(|broker| HostPort::parse(broker["peer_address"].as_str()?));
-    let others: BTreeSet<HttpAddress> = peers.map(|peer| http.on(&peer.host)).filter(|other| other != http).collect();
+    let hosts: BTreeSet<String> = peers.map(|peer| peer.host).collect();
+    let others = hosts.iter().map(|host| http.on(host)).filter(|other| other.to_string() != http.to_string());
     let ask = |node: HttpAddress| {
         thread::spawn(move || {
             let ahead_ms = node.clock_ahead_ms().ok()?;

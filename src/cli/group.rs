@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// List, describe and delete consumer groups, and reset their offsets
 #[derive(Args)]
 #[command(after_help = "\
-`list` and `describe` ask the HTTP admin API (--http), `delete` and `reset` Kafka's port (--bootstrap).
+`list` and `describe` use the admin API, which they find through --bootstrap unless --http is given.
 
   rookery group describe billing                       show members, offsets and lag
   rookery group reset billing orders --to earliest     rewind to the start; stop the consumers first

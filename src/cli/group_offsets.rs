@@ -60,7 +60,7 @@ pub struct ResetArguments {
 
 /// Where in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+pub enum Place {
     Offset(i64),
     /// Milliseconds since 1970, or what stands for an end.
     Time(i64),

@@ -1,14 +1,17 @@
 //! The admin API of a node, asked by a command.
 
+use super::address::{ClusterAddress, DiscoveryFlags, args_from_flags, is_flag};
+use super::discovery;
 use crate::admin::parse_rfc3339;
 use crate::client::now_ms;
 use crate::config::listeners::HostPort;
 use crate::text::escape;
 use anyhow::{Context, Result};
-use clap::Args;
+use clap::{ArgMatches, Args};
 use serde_json::Value;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::OnceLock;
 use std::time::Duration;
 use ureq::http::{StatusCode, Uri};
 
@@ -31,47 +34,81 @@ pub struct Refusal {
     pub detail: String,
 }
 
-/// The HTTP address of a node.
-#[derive(Args, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HttpAddress {
+#[derive(Args)]
+struct HttpFlags {
     /// HTTP admin API of any node: HOST:PORT, or http://HOST:PORT
     #[arg(long, global = true, env = super::HTTP_VARIABLE, default_value = "http://127.0.0.1:8090", value_name = "URL", value_parser = base_url)]
     http: String,
+    #[command(flatten)]
+    discovery: DiscoveryFlags,
 }
+
+/// The admin API of a node.
+#[derive(Clone)]
+pub enum HttpAddress {
+    /// A base URL.
+    Url(String),
+    /// A cluster, and the URL that the first request discovers through its Kafka port.
+    Bootstrap(ClusterAddress, OnceLock<String>),
+}
+
+args_from_flags!(HttpAddress, HttpFlags);
 
 impl FromStr for HttpAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        base_url(text).map(|http| Self { http })
+        base_url(text).map(Self::Url)
     }
 }
 
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.http)
+        f.write_str(match self {
+            Self::Url(url) => url,
+            Self::Bootstrap(_, url) => url.get().map_or("the admin API", String::as_str),
+        })
     }
 }
 
 impl HttpAddress {
+    fn resolve(flags: HttpFlags, matches: &ArgMatches) -> Self {
+        match flags.discovery.cluster().filter(|_| !is_flag(matches, "http")) {
+            Some(cluster) => Self::Bootstrap(cluster, OnceLock::new()),
+            None => Self::Url(flags.http),
+        }
+    }
+
+    /// After this succeeds, `self` displays as its base URL.
+    fn discover(&self) -> Result<()> {
+        if let Self::Bootstrap(cluster, url) = self
+            && url.get().is_none()
+        {
+            let found = discovery::admin_api(cluster)?;
+            url.get_or_init(|| found.to_string());
+        }
+        Ok(())
+    }
+
     /// Of a node with this `http.listener`.
     pub fn of(listener: &HostPort) -> Self {
         let is_any = ["", "0.0.0.0", "::"].contains(&listener.host.as_str());
         let host = if is_any { "127.0.0.1" } else { &listener.host };
-        Self { http: format!("http://{}", crate::client::address(host, listener.port)) }
+        Self::Url(format!("http://{}", crate::client::address(host, listener.port)))
     }
 
     /// The same port on another machine, where other nodes of the cluster mostly have their admin API.
     pub fn on(&self, host: &str) -> Self {
-        let port = self.http.parse::<Uri>().ok().and_then(|uri| uri.port_u16()).unwrap_or(80);
-        Self { http: format!("http://{}", crate::client::address(host, port)) }
+        let port = self.to_string().parse::<Uri>().ok().and_then(|uri| uri.port_u16()).unwrap_or(80);
+        Self::Url(format!("http://{}", crate::client::address(host, port)))
     }
 
     /// How far the node's clock is ahead of this machine's, in milliseconds; negative if it is behind. It is so far at least: HTTP tells whole
     /// seconds, and the answer takes its time.
     pub fn clock_ahead_ms(&self) -> Result<i64> {
+        self.discover()?;
         let before = now_ms();
-        let answer = agent(ANSWER_MAX).get(format!("{}/health/live", self.http)).call()?;
+        let answer = agent(ANSWER_MAX).get(format!("{self}/health/live")).call()?;
         let after = now_ms();
         let date = answer.headers().get("date").and_then(|date| http_date(date.to_str().ok()?));
         Ok(ahead_ms(before, date.with_context(|| format!("{self} does not tell the time"))?, after))
@@ -79,18 +116,18 @@ impl HttpAddress {
 
     /// `GET` of a path.
     pub fn get(&self, path: &str) -> Result<Value> {
-        self.ask(|agent| agent.get(format!("{}{path}", self.http)).call(), ANSWER_MAX)
+        self.ask(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)
     }
 
     /// `GET` of a path that answers with an error where something is not well, and what is not; whether all is.
     pub fn status(&self, path: &str) -> Result<(bool, Value)> {
-        let (status, body) = self.answer(|agent| agent.get(format!("{}{path}", self.http)).call(), ANSWER_MAX)?;
+        let (status, body) = self.answer(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
         Ok((status.is_success(), body))
     }
 
     /// `DELETE` of a path.
     pub fn delete(&self, path: &str) -> Result<Value> {
-        self.ask(|agent| agent.delete(format!("{}{path}", self.http)).call(), CHANGE_MAX)
+        self.ask(|agent| agent.delete(format!("{self}{path}")).call(), CHANGE_MAX)
     }
 
     /// A resource of the cluster, below `/v3/clusters/ID`.
@@ -102,8 +139,7 @@ impl HttpAddress {
     pub fn list(&self, path: &str) -> Result<Value> {
         let (mut all, mut next) = (Vec::new(), Some(format!("{}/{path}", self.cluster()?)));
         while let Some(path) = next {
-            let (status, mut page) =
-                self.answer(|agent| agent.get(format!("{}{path}", self.http)).call(), ANSWER_MAX)?;
+            let (status, mut page) = self.answer(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
             // Confluent's API says so of a list without anything in it.
             if status == StatusCode::NOT_FOUND {
                 break;
@@ -126,7 +162,7 @@ impl HttpAddress {
     /// `GET` of a path with parameters.
     pub fn get_with(&self, path: &str, parameters: &[(&str, String)]) -> Result<Value> {
         let pairs = parameters.iter().map(|(name, value)| (*name, value.as_str()));
-        self.ask(|agent| agent.get(format!("{}{path}", self.http)).query_pairs(pairs).call(), ANSWER_MAX)
+        self.ask(|agent| agent.get(format!("{self}{path}")).query_pairs(pairs).call(), ANSWER_MAX)
     }
 
     /// The elements of a list below `/admin/v1` over all its pages, and the last page with what else it says.
@@ -142,7 +178,7 @@ impl HttpAddress {
 
     /// `POST` of JSON to a path.
     pub fn post(&self, path: &str, body: &impl serde::Serialize, answer_max: Duration) -> Result<Value> {
-        self.ask(|agent| agent.post(format!("{}{path}", self.http)).send_json(body), answer_max)
+        self.ask(|agent| agent.post(format!("{self}{path}")).send_json(body), answer_max)
     }
 
     fn ask(
@@ -160,10 +196,10 @@ impl HttpAddress {
         request: impl FnOnce(&ureq::Agent) -> Result<ureq::http::Response<ureq::Body>, ureq::Error>,
         answer_max: Duration,
     ) -> Result<(StatusCode, Value)> {
-        let http = &self.http;
+        self.discover()?;
         let mut answer = request(&agent(answer_max)).with_context(|| {
             format!(
-                "{http} (--http, {}) cannot be asked: is it the HTTP address of a node that runs?",
+                "{self} (--http, {}) cannot be asked: is it the HTTP address of a node that runs?",
                 super::HTTP_VARIABLE
             )
         })?;
@@ -172,7 +208,7 @@ impl HttpAddress {
             return Ok((status, Value::Null));
         }
         let body = answer.body_mut().read_json();
-        Ok((status, body.with_context(|| format!("{http} (--http) is not the admin API of a node"))?))
+        Ok((status, body.with_context(|| format!("{self} (--http) is not the admin API of a node"))?))
     }
 }
 

@@ -3,13 +3,17 @@
 //! In: arguments. Out: text on standard output (results) and standard error (what went wrong, in one line), and an
 //! exit code, which `exit` makes of an error and `rookery --help` explains.
 
+mod address;
 mod bench;
 mod broker;
 mod client;
+mod client_properties;
 mod cluster;
 mod config;
 mod confirm;
 mod consume;
+mod consumer;
+mod discovery;
 mod doctor;
 mod elect;
 mod events;
@@ -19,11 +23,16 @@ mod group_offsets;
 mod health;
 mod http;
 mod lines;
+mod member;
 mod output;
 mod produce;
 mod producer;
 mod quorum_rebuild;
 mod reassign;
+mod record_encoding;
+mod record_input;
+mod record_json;
+mod record_output;
 mod retention;
 mod server;
 mod topic;
@@ -32,7 +41,8 @@ mod tries;
 mod upgrade;
 mod why;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use address::ClusterAddress;
+use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use std::io::Write;
 use std::process::ExitCode;
@@ -97,20 +107,6 @@ The shell completes commands and flags with them.
 const BOOTSTRAP_VARIABLE: &str = "ROOKERY_BOOTSTRAP";
 const HTTP_VARIABLE: &str = "ROOKERY_HTTP";
 
-/// Where the cluster is.
-#[derive(Args, Clone, Debug)]
-struct ClusterAddress {
-    /// Kafka addresses of some nodes, comma-separated
-    #[arg(long, global = true, env = BOOTSTRAP_VARIABLE, default_value = "127.0.0.1:9092", value_name = "HOST:PORT,...")]
-    bootstrap: client::Bootstrap,
-}
-
-impl ClusterAddress {
-    fn client(self) -> client::KafkaClient {
-        client::KafkaClient::new(self.bootstrap)
-    }
-}
-
 /// Parse the arguments of this process and do what they say.
 pub fn run() -> ExitCode {
     ExitCode::from(execute())
@@ -159,7 +155,7 @@ fn completions(shell: Shell) -> anyhow::Result<()> {
 }
 
 /// A client's work needs no more than this thread.
-fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let done = runtime.block_on(work);
     // A name service that hangs, or input that never comes, must not hold the process.

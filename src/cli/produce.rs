@@ -1,15 +1,18 @@
 //! `rookery produce`: each line of standard input becomes a record, written once even if it has to be sent twice.
 
+use super::client_properties::{acks, codec};
 use super::exit::WrongUsage;
 use super::lines::{Lines, Separator, resembles_utf16};
 use super::output::{OutputArgument, counted, say};
-use super::producer::Producer;
+use super::producer::{Delivery, Producer};
+use super::record_input::{RecordFlags, RecordParser};
 use anyhow::{Context, Result, bail};
-use bytes::Bytes;
 use clap::Args;
 use memchr::memmem;
+use rookery_protocol::compression::Compression;
 use serde_json::json;
 use std::io::IsTerminal;
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
 /// Write records: one for each line of standard input
@@ -25,16 +28,22 @@ Records with a key go where Kafka's own producer puts them, the others to one pa
   rookery produce orders < lines.txt
   echo 'customer-7=two apples' | rookery produce orders --key-separator =
   rookery produce orders --key-separator '\\t' < orders.tsv
-  rookery produce orders --output json < lines.txt")]
+  echo | rookery produce orders --key customer-7 --header reason=closed --tombstone
+  rookery consume orders --from-beginning -e --output json | rookery produce copy --input json")]
 pub struct ProduceArguments {
     /// The topic
     topic: String,
-    /// Split each line at the first of these into key and value
-    #[arg(long, value_name = "TEXT")]
-    key_separator: Option<Separator>,
+    #[command(flatten)]
+    records: RecordFlags,
     /// End lines only at this separator; CR and byte-order marks are then data
     #[arg(long, value_name = "TEXT")]
     line_separator: Option<Separator>,
+    /// Replicas that must acknowledge a batch: all or 1 [default: all]
+    #[arg(long, value_parser = acks, allow_negative_numbers = true)]
+    acks: Option<i16>,
+    /// Compression: none, gzip, snappy, lz4 or zstd [default: none]
+    #[arg(short = 'z', long, value_name = "CODEC", value_parser = codec)]
+    compression: Option<Compression>,
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
@@ -44,38 +53,62 @@ pub struct ProduceArguments {
 const READ_BYTES: usize = 256 << 10;
 /// Bounds the memory of one line, unless the topic accepts more.
 const LINE_BYTES_MAX: usize = 100 << 20;
-/// Further lines without a key separator are only counted.
-const WARNINGS_MAX: u64 = 5;
+/// The default of `batch.size`.
+const BATCH_BYTES: usize = 256 << 10;
+/// The default of `linger.ms`.
+const LINGER: Duration = Duration::from_millis(20);
 
 /// Sends all lines and reports how many were written.
 pub async fn run(arguments: ProduceArguments) -> Result<()> {
     check_separators(&arguments)?;
-    let ProduceArguments { topic, key_separator, line_separator, output, cluster } = arguments;
-    let mut producer = Producer::start(cluster.client(), topic.clone()).await?;
+    let delivery = delivery(&arguments)?;
+    let ProduceArguments { topic, records, line_separator, output, cluster, .. } = arguments;
+    let mut parser = RecordParser::new(records)?;
+    let mut producer = Producer::start(cluster.client(), topic.clone(), delivery).await?;
+    if let Some(partition) = parser.partition() {
+        producer.check_partition(partition)?;
+    }
     if std::io::stdin().is_terminal() {
         say(format_args!("each line becomes a record of topic {topic}; end with Ctrl-D"));
     }
     let lines = Lines::new(line_separator, producer.topic_limit().unwrap_or(0).max(LINE_BYTES_MAX));
-    let mut keys = KeySplitter { separator: key_separator, missing: 0 };
-    let done = send_lines(&mut producer, lines, &mut keys).await;
-    if keys.missing > WARNINGS_MAX {
-        say(format_args!("warning: {} lines in total have no key separator", keys.missing));
-    }
+    let done = send_lines(&mut producer, lines, &mut parser).await;
+    parser.summarize_warnings();
     let records = producer.acknowledged();
     if let Err(error) = done {
         let line = producer.first_unacknowledged_line();
         // The failure takes precedence over a closed standard output.
         let _ = output.tell(&json!({ "topic": topic, "records": records, "first_unacknowledged_line": line }));
-        return Err(error.context(progress(records, line - 1)));
+        return Err(error.context(progress(records, line - 1, producer.acknowledged_after_gap())));
     }
     if !output.is_json() {
-        say(format_args!("{records} records written and acknowledged by every in-sync replica"));
+        let replicas = if delivery.acks == -1 { "every in-sync replica" } else { "the leader" };
+        say(format_args!("{records} records written and acknowledged by {replicas}"));
     }
     output.tell(&json!({ "topic": topic, "records": records }))
 }
 
+fn delivery(arguments: &ProduceArguments) -> Result<Delivery> {
+    let properties = &arguments.cluster.properties;
+    let mut acks = arguments.acks.or(properties.acks).unwrap_or(-1);
+    if acks != -1 && properties.idempotence == Some(true) {
+        bail!(WrongUsage("enable.idempotence=true requires acks=all".to_owned()));
+    }
+    if acks == 0 {
+        say("warning: using acks=1 instead of 0, in order to report which records were written");
+        acks = 1;
+    }
+    Ok(Delivery {
+        acks,
+        is_idempotent: properties.idempotence.unwrap_or(acks == -1),
+        compression: arguments.compression.or(properties.compression).unwrap_or_default(),
+        batch_bytes: properties.batch_bytes.unwrap_or(BATCH_BYTES),
+        linger: properties.linger.unwrap_or(LINGER),
+    })
+}
+
 fn check_separators(arguments: &ProduceArguments) -> Result<()> {
-    let key = arguments.key_separator.as_ref().map_or(&[][..], |separator| &separator.0);
+    let key = arguments.records.key_separator.as_ref().map_or(&[][..], |separator| &separator.0);
     let contains_line_end = match &arguments.line_separator {
         Some(Separator(line)) if line.is_empty() => bail!(WrongUsage("--line-separator is empty".to_owned())),
         Some(Separator(line)) => memmem::find(key, line).is_some(),
@@ -87,9 +120,9 @@ fn check_separators(arguments: &ProduceArguments) -> Result<()> {
     Ok(())
 }
 
-/// Describes `records` written, of which `prefix` are the first lines of the input without a gap.
-fn progress(records: u64, prefix: u64) -> String {
-    let which = match (prefix, records - prefix) {
+/// Describes `records` written: those of the first `prefix` lines, and `later` ones after a gap.
+fn progress(records: u64, prefix: u64, later: u64) -> String {
+    let which = match (prefix, later) {
         (0, 0) => String::new(),
         (0, _) => " (not line 1)".to_owned(),
         (_, 0) => format!(" (up to line {prefix})"),
@@ -98,7 +131,7 @@ fn progress(records: u64, prefix: u64) -> String {
     format!("stopped with {} written{which}", counted(records, "record"))
 }
 
-async fn send_lines(producer: &mut Producer, mut lines: Lines, keys: &mut KeySplitter) -> Result<()> {
+async fn send_lines(producer: &mut Producer, mut lines: Lines, parser: &mut RecordParser) -> Result<()> {
     let mut input = tokio::io::stdin();
     let mut piece = vec![0; READ_BYTES];
     let read = 'input: loop {
@@ -124,34 +157,23 @@ async fn send_lines(producer: &mut Producer, mut lines: Lines, keys: &mut KeySpl
             if producer.next_line() == 1 && resembles_utf16(&line) {
                 say("warning: line 1 resembles UTF-16; the bytes are written unchanged");
             }
-            let (key, value) = keys.split(producer.next_line(), line);
-            producer.push(key, value).await?;
+            let record = match parser.parse(producer.next_line(), line) {
+                Ok(Some(record)) => record,
+                Ok(None) => {
+                    producer.skip_line();
+                    continue;
+                }
+                Err(error) => break 'input Err(error),
+            };
+            if let Some(Err(error)) = record.partition.map(|partition| producer.check_partition(partition)) {
+                break 'input Err(error.context("invalid `partition` (--repartition ignores the field)"));
+            }
+            producer.push(record).await?;
         }
     };
     // Also after bad input, so that exactly the lines before it are written.
     producer.flush().await?;
     read.with_context(|| format!("line {}", producer.next_line()))
-}
-
-struct KeySplitter {
-    separator: Option<Separator>,
-    /// The number of lines without the separator.
-    missing: u64,
-}
-
-impl KeySplitter {
-    /// The key and the value of a line. Warns if the separator is missing.
-    fn split(&mut self, number: u64, line: Bytes) -> (Option<Bytes>, Bytes) {
-        let Some(Separator(separator)) = &self.separator else { return (None, line) };
-        if let Some(position) = memmem::find(&line, separator) {
-            return (Some(line.slice(..position)), line.slice(position + separator.len()..));
-        }
-        self.missing += 1;
-        if self.missing <= WARNINGS_MAX {
-            say(format_args!("warning: line {number} has no key separator; its record has a null key"));
-        }
-        (None, line)
-    }
 }
 
 #[cfg(test)]
@@ -160,8 +182,8 @@ mod tests {
 
     #[test]
     fn progress_reports_lines_written_after_a_gap() {
-        assert_eq!(progress(0, 0), "stopped with 0 records written");
-        assert_eq!(progress(1, 0), "stopped with 1 record written (not line 1)");
-        assert_eq!(progress(7, 4), "stopped with 7 records written (up to line 4, and 3 later lines)");
+        assert_eq!(progress(0, 0, 0), "stopped with 0 records written");
+        assert_eq!(progress(1, 0, 1), "stopped with 1 record written (not line 1)");
+        assert_eq!(progress(7, 4, 3), "stopped with 7 records written (up to line 4, and 3 later lines)");
     }
 }

@@ -1,33 +1,59 @@
-//! The idempotent producer of `rookery produce`.
+//! The producer of `rookery produce`, idempotent by default.
 //!
-//! Records are numbered from 1, like the lines that they come from. Each stays in its partition's
+//! Records carry the numbers of the input lines that they come from. Each stays in its partition's
 //! queue until it is acknowledged, so after a failure the queues show which lines are missing. A
 //! batch that the broker rejects for its size or content is halved until one line is at fault.
 
-use super::client::{KafkaClient, check};
+use super::client::{KafkaClient, check, partition_index};
 use super::tries::GaveUp;
 use crate::client::{ClientError, now_ms, partition_of_key};
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder};
+use rookery_protocol::batch::{HEADER_BYTES, RecordBatchBuilder, RecordHeader};
+use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::InitProducerIdRequest;
 use std::future::pending;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The size of a full batch, unless the topic's limit is lower.
-const BATCH_BYTES: usize = 256 << 10;
-/// How long a record waits for its batch to fill.
-const LINGER: Duration = Duration::from_millis(20);
-/// Upper bound of a record's framing: attributes, header count, one varlong and four varints.
-const RECORD_OVERHEAD: usize = 32;
+/// Upper bound of a record's framing: attributes, one varlong and five varints.
+const RECORD_OVERHEAD: usize = 36;
+/// Upper bound of a header's framing: two varints.
+const HEADER_OVERHEAD: usize = 10;
 
-/// Writes to one topic with `acks=all`, one request at a time.
+/// How records are batched and acknowledged.
+#[derive(Clone, Copy)]
+pub struct Delivery {
+    /// -1 or 1.
+    pub acks: i16,
+    pub is_idempotent: bool,
+    pub compression: Compression,
+    /// The size of a full batch, unless the topic's limit is lower.
+    pub batch_bytes: usize,
+    /// How long a record waits for its batch to fill.
+    pub linger: Duration,
+}
+
+/// A record to write.
+#[derive(Clone, Default)]
+pub struct NewRecord {
+    /// `None` to choose by the key.
+    pub partition: Option<i32>,
+    /// Milliseconds since 1970; `None` for the current time.
+    pub timestamp: Option<i64>,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<RecordHeader>,
+}
+
+/// Writes to one topic, one request at a time.
 pub struct Producer {
     client: KafkaClient,
     topic: String,
-    id: i64,
+    delivery: Delivery,
+    /// `None` without idempotence.
+    id: Option<i64>,
     topic_limit: Option<usize>,
     partitions: Vec<PartitionQueue>,
     /// The partition that currently receives records without a key.
@@ -35,6 +61,8 @@ pub struct Producer {
     /// When the queued records must be sent.
     due: Option<Instant>,
     next_line: u64,
+    /// The number of records that were ever queued.
+    pushed: u64,
     acknowledged: u64,
 }
 
@@ -49,9 +77,10 @@ struct PartitionQueue {
 
 struct LineRecord {
     line: u64,
+    /// The number of records before this one; blank JSON lines make it differ from `line - 1`.
+    index: u64,
     timestamp: i64,
-    key: Option<Bytes>,
-    value: Bytes,
+    content: NewRecord,
 }
 
 /// A new one, with epoch 0.
@@ -65,15 +94,27 @@ pub async fn producer_id(client: &mut KafkaClient) -> Result<i64> {
 
 impl Producer {
     /// Waits until every partition of the topic has a leader.
-    pub async fn start(mut client: KafkaClient, topic: String) -> Result<Self> {
+    pub async fn start(mut client: KafkaClient, topic: String, delivery: Delivery) -> Result<Self> {
         let mut found = client.patiently(async |client| client.topic_with_leaders(&topic).await).await?.partitions;
         found.sort_unstable_by_key(|partition| partition.partition_index);
         let partitions = found.iter().map(|p| PartitionQueue { leader: p.leader_id, ..Default::default() }).collect();
-        let id = client.patiently(producer_id).await?;
+        let id = if delivery.is_idempotent { Some(client.patiently(producer_id).await?) } else { None };
         let topic_limit = read_topic_limit(&mut client, &topic).await;
         // Many short runs spread over all partitions.
         let sticky = rand::random_range(0..found.len().max(1));
-        Ok(Self { client, topic, id, topic_limit, partitions, sticky, due: None, next_line: 1, acknowledged: 0 })
+        Ok(Self {
+            client,
+            topic,
+            delivery,
+            id,
+            topic_limit,
+            partitions,
+            sticky,
+            due: None,
+            next_line: 1,
+            pushed: 0,
+            acknowledged: 0,
+        })
     }
 
     /// The topic's `max.message.bytes`, if the broker reports it.
@@ -86,15 +127,33 @@ impl Producer {
         self.next_line
     }
 
-    /// The number of records that every in-sync replica has.
+    /// Counts a line that holds no record.
+    pub fn skip_line(&mut self) {
+        self.next_line += 1;
+    }
+
+    /// Fails unless the topic has this partition.
+    pub fn check_partition(&self, partition: i32) -> Result<usize> {
+        Ok(partition_index(&self.topic, partition, self.partitions.len())?)
+    }
+
+    /// The number of acknowledged records.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
     /// All lines before this one are acknowledged.
     pub fn first_unacknowledged_line(&self) -> u64 {
-        let queued = self.partitions.iter().filter_map(|queue| queue.records.first());
-        queued.map(|record| record.line).min().unwrap_or(self.next_line)
+        self.oldest_queued().map_or(self.next_line, |record| record.line)
+    }
+
+    /// The number of acknowledged records after the first unacknowledged line.
+    pub fn acknowledged_after_gap(&self) -> u64 {
+        self.oldest_queued().map_or(0, |record| self.acknowledged - record.index)
+    }
+
+    fn oldest_queued(&self) -> Option<&LineRecord> {
+        self.partitions.iter().filter_map(|queue| queue.records.first()).min_by_key(|record| record.line)
     }
 
     /// Resolves when it is time to [`flush`](Self::flush).
@@ -107,22 +166,27 @@ impl Producer {
 
     /// Queues a record, after sending its partition's batch if that is full. Fails if the record
     /// exceeds the topic's limit; all earlier lines are then written.
-    pub async fn push(&mut self, key: Option<Bytes>, value: Bytes) -> Result<()> {
-        let bytes = RECORD_OVERHEAD + key.as_ref().map_or(0, Bytes::len) + value.len();
-        let record = LineRecord { line: self.next_line, timestamp: now_ms(), key, value };
-        let capacity = self.topic_limit.unwrap_or(BATCH_BYTES).min(BATCH_BYTES).saturating_sub(HEADER_BYTES);
+    pub async fn push(&mut self, content: NewRecord) -> Result<()> {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers = content.headers.iter().map(|header| HEADER_OVERHEAD + header.key.len() + length(&header.value));
+        let bytes = RECORD_OVERHEAD + length(&content.key) + length(&content.value) + headers.sum::<usize>();
+        let timestamp = content.timestamp.unwrap_or_else(now_ms);
+        let record = LineRecord { line: self.next_line, index: self.pushed, timestamp, content };
+        let capacity =
+            self.topic_limit.unwrap_or(usize::MAX).min(self.delivery.batch_bytes).saturating_sub(HEADER_BYTES);
         if bytes > capacity {
             self.flush().await?;
             self.check_size(&record).await.with_context(|| format!("line {}", record.line))?;
         }
-        let mut partition = self.partition_for(&record);
+        let mut partition = self.partition_for(&record.content)?;
         while !self.partitions[partition].records.is_empty() && self.partitions[partition].bytes + bytes > capacity {
             self.drain(partition).await?;
-            partition = self.partition_for(&record);
+            partition = self.partition_for(&record.content)?;
         }
         self.partitions[partition].records.push(record);
         self.partitions[partition].bytes += bytes;
-        self.due.get_or_insert_with(|| Instant::now() + LINGER);
+        self.due.get_or_insert_with(|| Instant::now() + self.delivery.linger);
+        self.pushed += 1;
         self.next_line += 1;
         Ok(())
     }
@@ -138,21 +202,28 @@ impl Producer {
         Ok(())
     }
 
-    async fn check_size(&mut self, record: &LineRecord) -> Result<(), ClientError> {
-        let bytes = batch_of(std::slice::from_ref(record)).plain_size();
+    async fn check_size(&mut self, record: &LineRecord) -> Result<()> {
+        let batch = batch_of(std::slice::from_ref(record));
+        let bytes = match self.delivery.compression {
+            Compression::None => batch.plain_size(),
+            codec => batch.compression(codec).build()?.into_bytes().len(),
+        };
         if self.topic_limit.is_some_and(|limit| bytes > limit) {
             // The limit may have been raised since the start.
             self.topic_limit = read_topic_limit(&mut self.client, &self.topic).await;
         }
         let Some(limit) = self.topic_limit.filter(|limit| bytes > *limit) else { return Ok(()) };
         let message = format!("the record needs {bytes} bytes; topic {} has max.message.bytes={limit}", self.topic);
-        Err(ClientError::Refused { code: ErrorCode::MessageTooLarge.code(), message: Some(message.into()) })
+        Err(ClientError::Refused { code: ErrorCode::MessageTooLarge.code(), message: Some(message.into()) }.into())
     }
 
     /// Records with one key stay in one partition, whichever client wrote them.
-    fn partition_for(&self, record: &LineRecord) -> usize {
+    fn partition_for(&self, record: &NewRecord) -> Result<usize> {
+        if let Some(partition) = record.partition {
+            return self.check_partition(partition);
+        }
         let count = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
-        record.key.as_ref().map_or(self.sticky, |key| partition_of_key(key, count) as usize)
+        Ok(record.key.as_ref().map_or(self.sticky, |key| partition_of_key(key, count) as usize))
     }
 
     /// Sends the queue of one partition.
@@ -179,10 +250,14 @@ impl Producer {
 
     /// Sends the first `count` records of a queue as one batch, with retries, and dequeues them.
     async fn send(&mut self, partition: usize, count: usize) -> Result<()> {
-        let Self { client, topic, id, partitions, acknowledged, .. } = self;
+        let Self { client, topic, delivery, id, partitions, acknowledged, .. } = self;
         let index = i32::try_from(partition)?;
         let queue = &partitions[partition];
-        let batch = batch_of(&queue.records[..count]).producer(*id, 0, queue.sequence).build()?.into_bytes();
+        let mut batch = batch_of(&queue.records[..count]).compression(delivery.compression);
+        if let Some(id) = id {
+            batch = batch.producer(*id, 0, queue.sequence);
+        }
+        let batch = batch.build()?.into_bytes();
         let mut is_retry = false;
         let sent = client.patiently(async |client| {
             if std::mem::replace(&mut is_retry, true) {
@@ -193,7 +268,11 @@ impl Producer {
                 }
             }
             let leader = client.cluster().address_of(partitions[partition].leader)?;
-            let produced = client.cluster().connections().produce(leader, topic, index, batch.clone()).await;
+            let produced = client
+                .cluster()
+                .connections()
+                .produce_with_acks(leader, topic, index, batch.clone(), delivery.acks)
+                .await;
             produced.with_context(|| format!("topic {topic} partition {partition}"))
         });
         sent.await?;
@@ -213,14 +292,16 @@ async fn read_topic_limit(client: &mut KafkaClient, topic: &str) -> Option<usize
 
 fn batch_of(records: &[LineRecord]) -> RecordBatchBuilder {
     let mut batch = RecordBatchBuilder::new();
-    for record in records {
-        batch.push(record.timestamp, record.key.as_deref(), Some(&record.value), &[]);
+    for LineRecord { timestamp, content, .. } in records {
+        let headers: Vec<_> = content.headers.iter().map(|h| (h.key.as_str(), h.value.as_deref())).collect();
+        batch.push(*timestamp, content.key.as_deref(), content.value.as_deref(), &headers);
     }
     batch
 }
 
 /// Whether the broker wrote nothing and may accept a part of the batch.
 fn is_caused_by_records(error: &anyhow::Error) -> bool {
+    use ErrorCode as E;
     let code = error.downcast_ref::<ClientError>().and_then(ClientError::kafka);
-    matches!(code, Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord))
+    matches!(code, Some(E::MessageTooLarge | E::RecordListTooLarge | E::InvalidRecord | E::InvalidTimestamp))
 }

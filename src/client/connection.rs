@@ -65,8 +65,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     async fn handshake(stream: S, address: &str, client_id: &'static str) -> Result<Self, ClientError> {
         let offered = Offered(BTreeMap::new());
         let mut connection = Connection { address: address.to_owned(), client_id, stream, offered, correlation_id: 0 };
+        // A client id may be any text, but brokers validate the software name (KIP-511).
+        let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        let software = if client_id.split(['-', '.']).all(is_word) { client_id } else { "rookery" };
         let hello = ApiVersionsRequest {
-            client_software_name: client_id.into(),
+            client_software_name: software.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };

@@ -11,9 +11,11 @@
 //! | [`Connections`] | a pool of connections by broker address |
 //! | [`Cluster`] | requests to a cluster that is known by its bootstrap addresses |
 //! | [`configs`], `groups`, `partition` | common requests and their responses |
+//! | `partitioner`, `assignor` | Kafka's mapping of keys to partitions and of partitions to members |
 //!
 //! The client never prints and never retries; the caller decides both.
 
+mod assignor;
 mod cluster;
 pub mod configs;
 mod connection;
@@ -26,6 +28,7 @@ mod partition;
 mod partitioner;
 mod stream;
 
+pub(crate) use assignor::Assignor;
 pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
 pub use connections::{ClientConfig, Connections, Silence};

@@ -27,11 +27,23 @@ impl Connections {
         partition: i32,
         batch: Bytes,
     ) -> Result<PartitionProduceResponse, ClientError> {
+        self.produce_with_acks(leader, topic, partition, batch, -1).await
+    }
+
+    /// Appends one batch. `acks` is -1 or 1, because the call waits for the response.
+    pub(crate) async fn produce_with_acks(
+        &self,
+        leader: &str,
+        topic: &str,
+        partition: i32,
+        batch: Bytes,
+        acks: i16,
+    ) -> Result<PartitionProduceResponse, ClientError> {
         let data = PartitionProduceData { index: partition, records: Some(Records::from(batch)) };
         let name = SmolStr::new(topic);
         let request = ProduceRequest {
             transactional_id: None,
-            acks: -1,
+            acks,
             timeout_ms: ACKS_MAX_MS,
             topic_data: vec![TopicProduceData { name, partition_data: vec![data], ..Default::default() }],
         };

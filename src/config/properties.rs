@@ -3,19 +3,25 @@
 
 /// All pairs in their order. Everything is a pair of this format, even if it is not meant to be: there are no errors.
 pub fn parse(text: &str) -> Vec<(String, String)> {
+    parse_numbered(text).into_iter().map(|(_, name, value)| (name, value)).collect()
+}
+
+/// Like [`parse`], with the number of the line on which each pair starts.
+pub(crate) fn parse_numbered(text: &str) -> Vec<(usize, String, String)> {
     let mut pairs = Vec::new();
-    let mut lines = text.lines().map(str::trim_start);
-    while let Some(first) = lines.next() {
+    let mut lines = text.lines().map(str::trim_start).zip(1..);
+    while let Some((first, number)) = lines.next() {
         if first.is_empty() || first.starts_with(['#', '!']) {
             continue;
         }
         let mut line = first.to_owned();
         while ends_in_backslash(&line) {
             line.pop();
-            let Some(more) = lines.next() else { break };
+            let Some((more, _)) = lines.next() else { break };
             line.push_str(more);
         }
-        pairs.push(split(&line));
+        let (name, value) = split(&line);
+        pairs.push((number, name, value));
     }
     pairs
 }

@@ -112,7 +112,7 @@ impl Settings {
     }
 
     /// Changes a value and keeps its source.
-    pub(super) fn replace(&mut self, name: &str, value: &str) {
+    pub(crate) fn replace(&mut self, name: &str, value: &str) {
         if let (Some(definition), Some(entry)) = (definitions::find(name), self.values.get_mut(name)) {
             entry.0 = definition.normalize(value);
         }

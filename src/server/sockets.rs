@@ -115,6 +115,8 @@ async fn bind_http(config: &mut ServerConfig) -> Result<Option<TcpListener>, Sta
         if let Ok(listener) = listen((address.bind_address().0, port)).await {
             warn_if_moved("http.listener", address, port);
             address.port = port;
+            // The command line finds the admin API through DescribeConfigs.
+            config.settings.replace("http.listener", &address.to_string());
             return Ok(Some(listener));
         }
     }

@@ -41,6 +41,8 @@ mod bad_input;
 #[cfg(feature = "rocksdb")]
 mod bench;
 #[cfg(feature = "rocksdb")]
+mod bootstrap;
+#[cfg(feature = "rocksdb")]
 mod brokers;
 #[cfg(feature = "rocksdb")]
 mod client_text;
@@ -82,6 +84,8 @@ mod quorum_rebuild;
 mod reassign_checks;
 #[cfg(feature = "rocksdb")]
 mod reclaim;
+#[cfg(feature = "rocksdb")]
+mod record_commands;
 #[cfg(feature = "rocksdb")]
 mod refusals;
 #[cfg(feature = "rocksdb")]

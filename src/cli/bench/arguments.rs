@@ -1,6 +1,7 @@
 //! What can be asked for.
 
 use super::payload::{STAMP_BYTES, Shape};
+use crate::cli::client_properties::{acks, codec};
 use crate::cli::exit::WrongUsage;
 use crate::cli::output::Output;
 use anyhow::{Result, bail};
@@ -225,20 +226,6 @@ fn rate(text: &str) -> Result<f64, String> {
 fn part(text: &str) -> Result<f64, String> {
     let part: Option<f64> = text.parse().ok();
     part.filter(|part| (0.0..=1.0).contains(part)).ok_or_else(|| "expected a number from 0 to 1".to_owned())
-}
-
-fn codec(text: &str) -> Result<Compression, String> {
-    let found = Compression::ALL.into_iter().find(|codec| codec.name() == text);
-    found.ok_or_else(|| format!("expected one of {}", Compression::ALL.map(Compression::name).join(", ")))
-}
-
-fn acks(text: &str) -> Result<i16, String> {
-    match text {
-        "all" | "-1" => Ok(-1),
-        "1" => Ok(1),
-        "0" => Ok(0),
-        _ => Err("expected all, 1 or 0".to_owned()),
-    }
 }
 
 #[cfg(test)]

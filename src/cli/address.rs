@@ -1,0 +1,101 @@
+//! The flags that select a cluster: `--bootstrap` and `--command-config`.
+//!
+//! A flag takes precedence over the file, and the file over the environment.
+
+use super::client::KafkaClient;
+use super::client_properties::ClientProperties;
+use crate::client::Bootstrap;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
+use std::sync::Arc;
+
+/// Implements [`Args`] for a type that has `fn resolve(flags, &ArgMatches) -> Self`. A derived
+/// implementation cannot distinguish a flag from an environment variable.
+macro_rules! args_from_flags {
+    ($resolved:ty, $flags:ty) => {
+        impl clap::FromArgMatches for $resolved {
+            fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+                <$flags>::from_arg_matches(matches).map(|flags| Self::resolve(flags, matches))
+            }
+
+            fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+                Self::from_arg_matches(matches).map(|resolved| *self = resolved)
+            }
+        }
+
+        impl clap::Args for $resolved {
+            fn augment_args(command: clap::Command) -> clap::Command {
+                <$flags>::augment_args(command)
+            }
+
+            fn augment_args_for_update(command: clap::Command) -> clap::Command {
+                <$flags>::augment_args_for_update(command)
+            }
+        }
+    };
+}
+pub(super) use args_from_flags;
+
+/// Whether the argument `id` is on the command line.
+pub fn is_flag(matches: &ArgMatches, id: &str) -> bool {
+    matches.value_source(id) == Some(ValueSource::CommandLine)
+}
+
+#[derive(Args, Clone)]
+struct ConfigFlag {
+    /// Kafka client properties file; flags take precedence over it
+    #[arg(long, global = true, value_name = "FILE", value_parser = |path: &str| ClientProperties::read(path).map(Arc::new))]
+    command_config: Option<Arc<ClientProperties>>,
+}
+
+#[derive(Args)]
+struct ClusterFlags {
+    /// Kafka addresses of one or more brokers, comma-separated
+    #[arg(short, long, alias = "bootstrap-server", global = true, value_name = "HOST:PORT,...")]
+    #[arg(env = super::BOOTSTRAP_VARIABLE, default_value = "127.0.0.1:9092")]
+    bootstrap: Bootstrap,
+    #[command(flatten)]
+    config: ConfigFlag,
+}
+
+/// A cluster's Kafka addresses, and the client settings to use with it.
+#[derive(Clone, Debug)]
+pub struct ClusterAddress {
+    pub bootstrap: Bootstrap,
+    pub properties: Arc<ClientProperties>,
+}
+
+args_from_flags!(ClusterAddress, ClusterFlags);
+
+impl ClusterAddress {
+    fn resolve(flags: ClusterFlags, matches: &ArgMatches) -> Self {
+        let properties = flags.config.command_config.unwrap_or_default();
+        let from_file = properties.bootstrap.clone().filter(|_| !is_flag(matches, "bootstrap"));
+        Self { bootstrap: from_file.unwrap_or(flags.bootstrap), properties }
+    }
+
+    /// A client that connects on its first request.
+    pub fn client(self) -> KafkaClient {
+        KafkaClient::new(self.bootstrap, &self.properties)
+    }
+}
+
+// The same flags for commands that use the admin API. They do not read ROOKERY_BOOTSTRAP: a plain
+// `rookery health` in a restart script must check the local node.
+#[derive(Args, Clone)]
+pub struct DiscoveryFlags {
+    /// Kafka addresses of brokers; without --http, use the admin API of the first that responds
+    #[arg(short, long, alias = "bootstrap-server", global = true, value_name = "HOST:PORT,...")]
+    bootstrap: Option<Bootstrap>,
+    #[command(flatten)]
+    config: ConfigFlag,
+}
+
+impl DiscoveryFlags {
+    /// The cluster, if the flags or the file name one.
+    pub fn cluster(&self) -> Option<ClusterAddress> {
+        let properties = self.config.command_config.clone().unwrap_or_default();
+        let bootstrap = self.bootstrap.clone().or_else(|| properties.bootstrap.clone())?;
+        Some(ClusterAddress { bootstrap, properties })
+    }
+}

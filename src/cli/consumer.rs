@@ -1,0 +1,298 @@
+//! The fetch loop of `rookery consume`.
+//!
+//! Records pass three stages: fetched, written to standard output, committed. An offset enters a
+//! stage only when the previous one is complete, so a group never commits an unprinted record. A
+//! rebalance or a signal may cancel the loop anywhere; [`Consumer::settle`] then completes the
+//! stages. Another thread does the writing, so a slow reader delays neither heartbeats nor signals.
+
+use super::client::{KafkaClient, check};
+use super::consume::list_offset;
+use super::group_offsets::Place;
+use super::member::{Assignment, Member};
+use super::output::say;
+use super::record_output::Printer;
+use super::tries::Tries;
+use crate::client::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, unpack};
+use anyhow::{Context, Result, bail};
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::{FetchRequest, FetchResponse};
+use rookery_raft::ids::TopicPartition;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
+use std::time::Duration;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
+
+const RECORD_BYTES_MAX: usize = 256 << 20;
+/// How long a consumer that stops waits for a blocked write.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where to start in a partition without a committed offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    At(Place),
+    /// This number of offsets before the end.
+    Last(i64),
+    /// A committed offset is required (`auto.offset.reset=none`).
+    Committed,
+}
+
+/// The records to read.
+pub struct Selection {
+    pub topics: Vec<String>,
+    /// Empty for all partitions.
+    pub partitions: Vec<i32>,
+    pub start: Start,
+    /// Exclusive; `None` to wait for new records.
+    pub end: Option<Place>,
+    pub records_max: usize,
+}
+
+struct Cursor {
+    leader: i32,
+    /// The next offset to fetch.
+    offset: i64,
+    end: i64,
+    is_assigned: bool,
+}
+
+impl Cursor {
+    fn is_active(&self) -> bool {
+        self.is_assigned && self.offset < self.end
+    }
+}
+
+/// A write to standard output, and the offsets to commit once it succeeds.
+struct PendingWrite {
+    task: JoinHandle<io::Result<()>>,
+    offsets: BTreeMap<TopicPartition, i64>,
+}
+
+/// Prints the records of a [`Selection`].
+pub struct Consumer {
+    client: KafkaClient,
+    selection: Selection,
+    printer: Printer,
+    cursors: BTreeMap<TopicPartition, Cursor>,
+    records_left: usize,
+    writing: Option<PendingWrite>,
+    uncommitted: BTreeMap<TopicPartition, i64>,
+}
+
+impl Consumer {
+    /// Resolves the start and end offsets of every selected partition.
+    pub async fn start(mut client: KafkaClient, selection: Selection, printer: Printer) -> Result<Self> {
+        let cursors = client.patiently(async |client| cursors(client, &selection).await).await?;
+        let records_left = selection.records_max;
+        Ok(Self { client, selection, printer, cursors, records_left, writing: None, uncommitted: BTreeMap::new() })
+    }
+
+    /// Reads the partitions that the group assigns, across rebalances, until the selection ends.
+    pub async fn read_in_group(&mut self, member: &mut Member) -> Result<()> {
+        loop {
+            self.assign(member.join().await?).await?;
+            tokio::select! {
+                result = self.read(Some(member)) => result?,
+                result = member.heartbeats() => result?,
+            }
+            self.settle(Some(member)).await?;
+            if self.is_done() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Commits what was printed and leaves the group.
+    pub async fn leave(&mut self, member: &Member) -> Result<()> {
+        let written = timeout(LAST_WRITE_TIMEOUT, self.finish_write()).await.unwrap_or(Ok(()));
+        let committed = member.commit(&self.uncommitted).await;
+        written.and(committed).and(member.leave().await)
+    }
+
+    async fn assign(&mut self, assignment: Assignment) -> Result<()> {
+        self.cursors.values_mut().for_each(|cursor| cursor.is_assigned = false);
+        for (id, committed) in assignment {
+            if committed.is_none() && self.selection.start == Start::Committed {
+                bail!("{id} has no committed offset, and auto.offset.reset is none");
+            }
+            // All records of a partition that was added since the start are new.
+            let end = if self.selection.end.is_some() { 0 } else { i64::MAX };
+            let cursor = self.cursors.entry(id).or_insert(Cursor { leader: -1, offset: 0, end, is_assigned: true });
+            cursor.is_assigned = true;
+            cursor.offset = committed.unwrap_or(cursor.offset);
+        }
+        self.refresh_leaders().await;
+        Ok(())
+    }
+
+    fn is_done(&self) -> bool {
+        self.records_left == 0 || (self.selection.end.is_some() && !self.cursors.values().any(Cursor::is_active))
+    }
+
+    /// Reads until the selection ends or the group rejects a commit.
+    pub async fn read(&mut self, member: Option<&Member>) -> Result<()> {
+        let mut tries: Option<Tries> = None;
+        while !self.is_done() {
+            let leaders: BTreeSet<i32> = self.cursors.values().filter(|c| c.is_active()).map(|c| c.leader).collect();
+            if leaders.is_empty() {
+                // The group has more members than partitions.
+                return std::future::pending().await;
+            }
+            let mut failure = None;
+            for leader in leaders {
+                failure = self.poll(leader, member.is_some()).await.err().or(failure);
+                if !self.settle(member).await? || self.is_done() {
+                    return Ok(());
+                }
+            }
+            match failure {
+                None => tries = None,
+                Some(error) => {
+                    tries.get_or_insert_with(|| self.client.retries()).failed(error).await?;
+                    self.refresh_leaders().await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the pending write and commits. Returns false if the member must rejoin.
+    async fn settle(&mut self, member: Option<&Member>) -> Result<bool> {
+        self.finish_write().await?;
+        let Some(member) = member else { return Ok(true) };
+        let is_member = member.commit(&self.uncommitted).await?;
+        self.uncommitted.clear();
+        Ok(is_member)
+    }
+
+    async fn finish_write(&mut self) -> Result<()> {
+        let Some(writing) = &mut self.writing else { return Ok(()) };
+        let written = (&mut writing.task).await;
+        let offsets = std::mem::take(&mut writing.offsets);
+        self.writing = None;
+        match written? {
+            Ok(()) => self.uncommitted.extend(offsets),
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => self.records_left = 0,
+            Err(error) => return Err(error).context("cannot write to standard output"),
+        }
+        Ok(())
+    }
+
+    /// Fetches from one broker and starts the write, even if some partitions fail.
+    async fn poll(&mut self, leader: i32, in_group: bool) -> Result<()> {
+        let response = self.fetch(leader).await?;
+        let mut text = Vec::new();
+        let mut offsets = BTreeMap::new();
+        let mut out_of_range = Vec::new();
+        let mut result = Ok(());
+        for topic in response.responses {
+            for data in topic.partitions {
+                let id = TopicPartition { topic: topic.topic.as_str().into(), partition: data.partition_index };
+                let Some(cursor) = self.cursors.get_mut(&id) else { continue };
+                let resets = in_group && self.selection.start != Start::Committed;
+                if resets && data.error_code == ErrorCode::OffsetOutOfRange.code() {
+                    out_of_range.push((id, cursor.offset));
+                    continue;
+                }
+                let batches = data.records.unwrap_or_default().into_bytes();
+                let checked = check(data.error_code, None).map_err(anyhow::Error::from);
+                match checked.and_then(|()| Ok(unpack(batches, cursor.offset, usize::MAX, RECORD_BYTES_MAX)?)) {
+                    Ok(fetched) => {
+                        let count = fetched.records.partition_point(|r| r.offset < cursor.end).min(self.records_left);
+                        let records = &fetched.records[..count];
+                        records.iter().for_each(|record| self.printer.print(&mut text, &id, record));
+                        offsets.extend(records.last().map(|last| (id, last.offset + 1)));
+                        self.records_left -= count;
+                        cursor.offset = fetched.next_offset;
+                    }
+                    Err(error) => result = Err(error.context(format!("cannot fetch {id} at offset {}", cursor.offset))),
+                }
+            }
+        }
+        if !offsets.is_empty() {
+            // A descriptor of its own: a blocked write must not hold the lock on standard output.
+            let write = move || File::from(io::stdout().as_fd().try_clone_to_owned()?).write_all(&text);
+            self.writing = Some(PendingWrite { task: spawn_blocking(write), offsets });
+        }
+        for (id, old) in out_of_range {
+            let from_beginning = self.selection.start == Start::At(Place::Time(EARLIEST));
+            let place = if from_beginning { Place::Time(EARLIEST) } else { Place::Offset(old) };
+            let new = offset_at(&mut self.client, &id, leader, place).await?;
+            say(format_args!("warning: offset {old} of {id} is out of range; continuing at {new}"));
+            self.cursors.entry(id).and_modify(|cursor| cursor.offset = new);
+        }
+        result
+    }
+
+    async fn fetch(&self, leader: i32) -> Result<FetchResponse> {
+        let mut topics = BTreeMap::<&str, Vec<_>>::new();
+        for (id, cursor) in self.cursors.iter().filter(|(_, cursor)| cursor.leader == leader && cursor.is_active()) {
+            topics.entry(&id.topic).or_default().push(FetchPartition {
+                partition: id.partition,
+                fetch_offset: cursor.offset,
+                partition_max_bytes: 1 << 20,
+                ..Default::default()
+            });
+        }
+        let topic = |(name, partitions)| FetchTopic { topic: SmolStr::new(name), partitions, ..Default::default() };
+        let topics = topics.into_iter().map(topic).collect();
+        let request =
+            FetchRequest { max_wait_ms: 500, min_bytes: 1, max_bytes: 16 << 20, topics, ..Default::default() };
+        let response = self.client.cluster().ask_node(leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
+        check(response.error_code, None)?;
+        Ok(response)
+    }
+
+    async fn refresh_leaders(&mut self) {
+        for topic in &self.selection.topics {
+            for (partition, leader) in self.client.leaders(topic).await.unwrap_or_default() {
+                let id = TopicPartition { topic: topic.as_str().into(), partition };
+                self.cursors.entry(id).and_modify(|cursor| cursor.leader = leader);
+            }
+        }
+    }
+}
+
+async fn cursors(client: &mut KafkaClient, selection: &Selection) -> Result<BTreeMap<TopicPartition, Cursor>> {
+    let mut cursors = BTreeMap::new();
+    for topic in &selection.topics {
+        for partition in client.partitions_with_leaders(topic, &selection.partitions).await?.partitions {
+            let id = TopicPartition { topic: topic.as_str().into(), partition: partition.partition_index };
+            let leader = partition.leader_id;
+            let mut at = async |place| offset_at(client, &id, leader, place).await;
+            let offset = match selection.start {
+                Start::At(place) => at(place).await?,
+                Start::Last(count) => (at(Place::Time(LATEST)).await? - count).max(at(Place::Time(EARLIEST)).await?),
+                Start::Committed => 0,
+            };
+            if let Start::At(Place::Offset(wanted)) = selection.start
+                && wanted != offset
+            {
+                say(format_args!("warning: offset {wanted} of {id} is out of range; starting at {offset}"));
+            }
+            let end = match selection.end {
+                Some(place) => at(place).await?,
+                None => i64::MAX,
+            };
+            cursors.insert(id, Cursor { leader, offset, end, is_assigned: true });
+        }
+    }
+    Ok(cursors)
+}
+
+/// The offset of `place`, limited to the range of the log.
+async fn offset_at(client: &mut KafkaClient, id: &TopicPartition, leader: i32, place: Place) -> Result<i64> {
+    let mut at = async |time| list_offset(client, &id.topic, leader, id.partition, time).await;
+    match place {
+        Place::Offset(offset) => Ok(offset.max(at(EARLIEST).await?).min(at(LATEST).await?)),
+        Place::Time(time) => match at(time).await? {
+            // Every record is older.
+            -1 => at(LATEST).await,
+            offset => Ok(offset),
+        },
+    }
+}

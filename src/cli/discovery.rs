@@ -1,0 +1,66 @@
+//! Finds a broker's admin API through its Kafka port.
+//!
+//! DescribeConfigs reports `http.listener`. From this machine that address may lead to another
+//! node, above all if it is a loopback address, so the cluster id and node id there must match.
+
+use super::ClusterAddress;
+use super::http::HttpAddress;
+use crate::client::{ClientError, address, configs};
+use crate::config::listeners::HostPort;
+use anyhow::{Context, Result, anyhow, bail};
+use rookery_protocol::messages::{DescribeConfigsRequest, MetadataRequest};
+use rookery_raft::ids::NodeId;
+use rookery_raft::record::ConfigResource;
+use std::net::IpAddr;
+
+/// The admin API of the first bootstrap broker that has a reachable one.
+pub fn admin_api(cluster: &ClusterAddress) -> Result<HttpAddress> {
+    let search = async {
+        let mut failures = Vec::new();
+        for broker in cluster.bootstrap.addresses() {
+            match of_broker(cluster, broker).await {
+                Ok(http) => return Ok(http),
+                Err(error) => failures.push(ClientError::Unreachable(format!("{error:#}"))),
+            }
+        }
+        Err(ClientError::All(failures)).context("cannot find the admin API (--http sets its address)")
+    };
+    // The caller may be inside a runtime, which cannot run a second one on its thread.
+    let searched = std::thread::scope(|scope| scope.spawn(|| super::block_on(search)).join());
+    searched.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<HttpAddress> {
+    let client = cluster.clone().client();
+    let connections = client.cluster().connections();
+    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    let metadata = connections.ask(kafka_address, &request, i16::MAX).await?;
+    // Metadata does not say which broker responds, but a broker describes only itself.
+    let describe = |id| configs::describe(&ConfigResource::broker(NodeId(id)), Some("http.listener")).resources;
+    let resources = metadata.brokers.iter().flat_map(|broker| describe(broker.node_id)).collect();
+    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let results = connections.ask(kafka_address, &request, i16::MAX).await?.results;
+    let own =
+        metadata.brokers.iter().zip(&results).find_map(|(broker, result)| Some((broker, result.configs.first()?)));
+    let (broker, config) = own.with_context(|| format!("{kafka_address} is fenced or is not a Rookery broker"))?;
+    let id = broker.node_id;
+    let Some(listener) = config.value.as_deref().and_then(HostPort::parse) else {
+        bail!("broker {id} has its admin API disabled (http.listener is empty)");
+    };
+    let ip = listener.host.parse::<IpAddr>().ok();
+    let is_wildcard = listener.host.is_empty() || ip.is_some_and(|ip| ip.is_unspecified());
+    let host = if is_wildcard { broker.host.as_str() } else { &listener.host };
+    let http: HttpAddress = address(host, listener.port).parse().map_err(|why: String| anyhow!(why))?;
+    let problem = match http.get("/admin/v1/cluster") {
+        Ok(view) if view["node_id"] == id && view["cluster_id"].as_str() == metadata.cluster_id.as_deref() => {
+            return Ok(http);
+        }
+        Ok(_) => "a different node responds there".to_owned(),
+        Err(error) => error.root_cause().to_string(),
+    };
+    let hint = match listener.host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
+        true => "; run the command on the broker's host, or set its http.listener to an external address",
+        false => "",
+    };
+    bail!("cannot reach broker {id} at {http}: {problem}{hint}")
+}

@@ -1,0 +1,133 @@
+//! Turns the input lines of `rookery produce` into records.
+
+use super::exit::WrongUsage;
+use super::lines::Separator;
+use super::output::say;
+use super::producer::NewRecord;
+use super::record_encoding::{Encoding, Encodings};
+use super::record_json::{self, parse_timestamp};
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use memchr::memmem;
+use rookery_protocol::batch::RecordHeader;
+
+/// Further lines without a key separator are only counted.
+const WARNINGS_MAX: u64 = 5;
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Input {
+    Text,
+    Json,
+}
+
+#[derive(Args)]
+pub struct RecordFlags {
+    /// Format of a line; json reads what `consume --output json` prints
+    #[arg(long, default_value = "text", value_name = "FORMAT")]
+    input: Input,
+    /// Split each line into key and value at the first occurrence of TEXT
+    #[arg(short = 'K', long, value_name = "TEXT")]
+    pub key_separator: Option<Separator>,
+    /// Key for lines that have none
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Add a header to every record; NAME alone has a null value. Repeatable
+    #[arg(short = 'H', long, value_name = "NAME=VALUE")]
+    header: Vec<String>,
+    /// Record timestamp: milliseconds since 1970, or RFC 3339 [default: the current time]
+    #[arg(long, value_parser = parse_timestamp)]
+    timestamp: Option<i64>,
+    /// Write empty values as null (tombstones)
+    #[arg(short = 'Z', long)]
+    tombstone: bool,
+    /// Write all records to this partition
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// Ignore the partition field of JSON input
+    #[arg(long, conflicts_with = "partition")]
+    repartition: bool,
+    #[command(flatten)]
+    encodings: Encodings,
+}
+
+/// Parses lines as the flags describe them.
+pub struct RecordParser {
+    flags: RecordFlags,
+    /// The key, headers and timestamp that the flags give.
+    defaults: NewRecord,
+    lines_without_key: u64,
+}
+
+impl RecordParser {
+    /// Fails with [`WrongUsage`] on invalid or conflicting flags.
+    pub fn new(flags: RecordFlags) -> Result<Self> {
+        let has_text_flags = flags.key_separator.is_some() || flags.encodings != Encodings::default();
+        let conflict = "--input json takes no key separator or encoding; use fields such as key and value_hex";
+        ensure!(flags.input == Input::Text || !has_text_flags, WrongUsage(conflict.to_owned()));
+        let decode = |flag: &str, text: Option<&str>, encoding: Encoding| {
+            let decoded = text.map(|text| encoding.decode(text.to_owned().into())).transpose();
+            decoded.map_err(|why| WrongUsage(format!("invalid {flag}: {why}")))
+        };
+        let headers = flags.header.iter().map(|text| {
+            let (name, value) = text.split_once('=').map_or((text.as_str(), None), |(name, value)| (name, Some(value)));
+            // This is rpk's syntax, which would otherwise become a name with a null value.
+            ensure!(
+                value.is_some() || !name.contains(':'),
+                WrongUsage("invalid --header: expected NAME=VALUE".to_owned())
+            );
+            Ok(RecordHeader { key: name.into(), value: decode("--header", value, flags.encodings.header())? })
+        });
+        let defaults = NewRecord {
+            key: decode("--key", flags.key.as_deref(), flags.encodings.key())?,
+            headers: headers.collect::<Result<_>>()?,
+            timestamp: flags.timestamp,
+            ..NewRecord::default()
+        };
+        Ok(Self { flags, defaults, lines_without_key: 0 })
+    }
+
+    /// The value of `--partition`.
+    pub fn partition(&self) -> Option<i32> {
+        self.flags.partition
+    }
+
+    /// The record of a line; `None` for a blank line in JSON input.
+    pub fn parse(&mut self, number: u64, line: Bytes) -> Result<Option<NewRecord>> {
+        let mut record = match self.flags.input {
+            Input::Text => self.parse_text(number, line)?,
+            // Concatenated files keep their byte-order marks.
+            Input::Json => match line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii_end() {
+                [] => return Ok(None),
+                json => record_json::parse(json, self.defaults.clone())?,
+            },
+        };
+        record.partition = self.flags.partition.or(record.partition.filter(|_| !self.flags.repartition));
+        record.value.take_if(|value| self.flags.tombstone && value.is_empty());
+        Ok(Some(record))
+    }
+
+    fn parse_text(&mut self, number: u64, mut line: Bytes) -> Result<NewRecord> {
+        let mut record = self.defaults.clone();
+        if let Some(Separator(separator)) = &self.flags.key_separator {
+            if let Some(position) = memmem::find(&line, separator) {
+                record.key = Some(self.flags.encodings.key().decode(line.slice(..position)).context("invalid key")?);
+                line = line.slice(position + separator.len()..);
+            } else if record.key.is_none() {
+                self.lines_without_key += 1;
+                if self.lines_without_key <= WARNINGS_MAX {
+                    say(format_args!("warning: line {number} has no key separator; its record has a null key"));
+                }
+            }
+        }
+        record.value = Some(self.flags.encodings.value().decode(line).context("invalid value")?);
+        Ok(record)
+    }
+
+    /// Reports the total if some warnings were suppressed.
+    pub fn summarize_warnings(&self) {
+        if self.lines_without_key > WARNINGS_MAX {
+            say(format_args!("warning: {} lines in total have no key separator", self.lines_without_key));
+        }
+    }
+}

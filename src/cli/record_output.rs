@@ -1,0 +1,133 @@
+//! Formats the records that `rookery consume` prints.
+
+use super::lines::Separator;
+use super::record_encoding::{Encoding, Encodings};
+use super::record_json;
+use crate::text::{escape, escape_bytes};
+use bytes::Bytes;
+use rookery_protocol::batch::Record;
+use rookery_raft::ids::TopicPartition;
+use std::str::FromStr;
+
+/// A parsed `--format`. The placeholders are kcat's, plus rpk's `%v`, `%V` and `%d`.
+#[derive(Clone)]
+pub struct Template(Vec<Piece>);
+
+#[derive(Clone)]
+enum Piece {
+    Literal(Vec<u8>),
+    Topic,
+    Partition,
+    Offset,
+    Timestamp,
+    Key,
+    KeyLength,
+    Value,
+    ValueLength,
+    Headers,
+}
+
+impl FromStr for Template {
+    type Err = String;
+
+    fn from_str(mut text: &str) -> Result<Self, String> {
+        let literal = |text: &str| text.parse().map(|Separator(bytes)| Piece::Literal(bytes));
+        let mut pieces = Vec::new();
+        while let Some((before, after)) = text.split_once('%') {
+            let mut rest = after.chars();
+            let placeholder = match rest.next() {
+                Some('t') => Piece::Topic,
+                Some('p') => Piece::Partition,
+                Some('o') => Piece::Offset,
+                Some('T' | 'd') => Piece::Timestamp,
+                Some('k') => Piece::Key,
+                Some('K') => Piece::KeyLength,
+                Some('s' | 'v') => Piece::Value,
+                Some('S' | 'V') => Piece::ValueLength,
+                Some('h') => Piece::Headers,
+                Some('%') => literal("%")?,
+                _ => return Err("expected one of %t %p %o %T %k %K %v %V %h %%".to_owned()),
+            };
+            pieces.extend([literal(before)?, placeholder]);
+            text = rest.as_str();
+        }
+        pieces.push(literal(text)?);
+        Ok(Self(pieces))
+    }
+}
+
+/// What to print of each record.
+pub enum Layout {
+    Value,
+    Details,
+    Json,
+    Template(Template),
+}
+
+/// Turns records into output.
+pub struct Printer {
+    pub layout: Layout,
+    pub encodings: Encodings,
+    /// The text for a null field, if it is not the layout's own.
+    pub null: Option<String>,
+    /// Whether to escape control characters in the data.
+    pub is_terminal: bool,
+}
+
+impl Printer {
+    /// Appends one record to `out`.
+    pub fn print(&self, out: &mut Vec<u8>, id: &TopicPartition, record: &Record) {
+        match &self.layout {
+            Layout::Template(Template(pieces)) => return pieces.iter().for_each(|p| self.piece(out, p, id, record)),
+            Layout::Json => {
+                let object = record_json::object(&id.topic, id.partition, record, self.encodings);
+                out.extend(escape(&object.to_string()).as_bytes());
+            }
+            Layout::Details => {
+                out.extend(format!("{}\t{}\t{}\t", id.partition, record.offset, record.timestamp).as_bytes());
+                self.field(out, record.key.as_ref(), self.encodings.key(), "null");
+                out.push(b'\t');
+                self.piece(out, &Piece::Value, id, record);
+            }
+            Layout::Value => self.piece(out, &Piece::Value, id, record),
+        }
+        out.push(b'\n');
+    }
+
+    fn piece(&self, out: &mut Vec<u8>, piece: &Piece, id: &TopicPartition, record: &Record) {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or("-1".to_owned(), |bytes| bytes.len().to_string());
+        match piece {
+            Piece::Literal(bytes) => out.extend(bytes),
+            Piece::Topic => self.data(out, id.topic.as_bytes()),
+            Piece::Partition => out.extend(id.partition.to_string().as_bytes()),
+            Piece::Offset => out.extend(record.offset.to_string().as_bytes()),
+            Piece::Timestamp => out.extend(record.timestamp.to_string().as_bytes()),
+            Piece::Key => self.field(out, record.key.as_ref(), self.encodings.key(), ""),
+            Piece::KeyLength => out.extend(length(&record.key).as_bytes()),
+            Piece::Value => self.field(out, record.value.as_ref(), self.encodings.value(), ""),
+            Piece::ValueLength => out.extend(length(&record.value).as_bytes()),
+            Piece::Headers => {
+                for (index, header) in record.headers.iter().enumerate() {
+                    out.extend((index > 0).then_some(b','));
+                    self.data(out, header.key.as_bytes());
+                    out.push(b'=');
+                    self.field(out, header.value.as_ref(), self.encodings.header(), "");
+                }
+            }
+        }
+    }
+
+    fn field(&self, out: &mut Vec<u8>, bytes: Option<&Bytes>, encoding: Encoding, null: &str) {
+        match bytes {
+            Some(bytes) => self.data(out, &encoding.encode(bytes)),
+            None => out.extend(self.null.as_deref().unwrap_or(null).as_bytes()),
+        }
+    }
+
+    fn data(&self, out: &mut Vec<u8>, bytes: &[u8]) {
+        match self.is_terminal {
+            true => out.extend(escape_bytes(bytes).as_bytes()),
+            false => out.extend(bytes),
+        }
+    }
+}
