@@ -98,7 +98,7 @@ impl KafkaClient {
     pub async fn partitions_with_leaders(&mut self, name: &str, wanted: &[i32]) -> Result<MetadataResponseTopic> {
         let mut topic = self.topic(name).await?;
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-            let why = format!("there is no topic {name}: create it with `rookery topic create {name}`");
+            let why = format!("topic {name} does not exist: create it with `rookery topic create {name}`");
             return Err(NotThere(why).into());
         }
         check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
@@ -147,7 +147,7 @@ fn tell_for_whom_it_waits() -> Silence {
     Arc::new(move |address| {
         let mut told = told.lock();
         if told.as_deref() != Some(address) {
-            say(format_args!("waiting for an answer from {address}"));
+            say(format_args!("waiting for a response from {address}"));
             *told = Some(address.to_owned());
         }
     })

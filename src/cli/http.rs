@@ -111,7 +111,7 @@ impl HttpAddress {
         let answer = agent(ANSWER_MAX).get(format!("{self}/health/live")).call()?;
         let after = now_ms();
         let date = answer.headers().get("date").and_then(|date| http_date(date.to_str().ok()?));
-        Ok(ahead_ms(before, date.with_context(|| format!("{self} does not tell the time"))?, after))
+        Ok(ahead_ms(before, date.with_context(|| format!("{self} sent no valid Date header"))?, after))
     }
 
     /// `GET` of a path.
@@ -199,7 +199,7 @@ impl HttpAddress {
         self.discover()?;
         let mut answer = request(&agent(answer_max)).with_context(|| {
             format!(
-                "{self} (--http, {}) cannot be asked: is it the HTTP address of a node that runs?",
+                "cannot reach the admin API at {self} (select a node with --bootstrap, --http or {})",
                 super::HTTP_VARIABLE
             )
         })?;
@@ -208,7 +208,7 @@ impl HttpAddress {
             return Ok((status, Value::Null));
         }
         let body = answer.body_mut().read_json();
-        Ok((status, body.with_context(|| format!("{self} (--http) is not the admin API of a node"))?))
+        Ok((status, body.with_context(|| format!("{self} (--http) is not a Rookery admin API"))?))
     }
 }
 
@@ -262,7 +262,7 @@ fn base_url(text: &str) -> Result<String, String> {
     match text.split_once("://") {
         None => Ok(format!("http://{text}")),
         Some(("http", _)) => Ok(text.to_owned()),
-        Some((scheme, _)) => Err(format!("the admin API speaks http, not {scheme}")),
+        Some((scheme, _)) => Err(format!("the admin API supports http, not {scheme}")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `rookery produce`: each line of standard input becomes a record, written once even if it has to be sent twice.
+//! `rookery produce`: each line of standard input becomes a record.
 
 use super::client_properties::{acks, codec};
 use super::exit::WrongUsage;
@@ -15,15 +15,15 @@ use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
-/// Write records: one for each line of standard input
+/// Write one record for each line of standard input
 #[derive(Args)]
 #[command(after_help = "\
-It ends once every in-sync replica has all records. A failure names the line and the number of records written.
+The command exits once all records are acknowledged. A failure names the line and the number of records written.
 
 Lines may hold any bytes and end with LF, CRLF or CR. A UTF-8 byte-order mark is dropped. Separators take the escapes \
 \\t, \\n, \\r, \\0, \\\\, \\001, \\x1f and \\u001f.
 
-Records with a key go where Kafka's own producer puts them, the others to one partition after the other.
+Keys map to partitions as in Kafka's Java producer. Batches of records without a key rotate over the partitions.
 
   rookery produce orders < lines.txt
   echo 'customer-7=two apples' | rookery produce orders --key-separator =
@@ -31,7 +31,7 @@ Records with a key go where Kafka's own producer puts them, the others to one pa
   echo | rookery produce orders --key customer-7 --header reason=closed --tombstone
   rookery consume orders --from-beginning -e --output json | rookery produce copy --input json")]
 pub struct ProduceArguments {
-    /// The topic
+    /// Topic to write to
     topic: String,
     #[command(flatten)]
     records: RecordFlags,

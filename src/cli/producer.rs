@@ -88,7 +88,7 @@ pub async fn producer_id(client: &mut KafkaClient) -> Result<i64> {
     let request =
         InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
     let response = client.ask_any(&request).await?;
-    check(response.error_code, None).context("a producer id")?;
+    check(response.error_code, None).context("cannot get a producer id")?;
     Ok(response.producer_id)
 }
 

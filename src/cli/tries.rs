@@ -25,7 +25,7 @@ pub struct Hopeless(pub String);
 
 /// Stands before the last error of what was tried for so many seconds.
 #[derive(Debug, thiserror::Error)]
-#[error("gave up after {0} s")]
+#[error("timed out after {0} s")]
 pub struct GaveUp(u64);
 
 /// Whether another try does not change an error.
@@ -67,7 +67,7 @@ impl Tries {
         if self.told.as_ref().is_some_and(|(told, at)| *told == why || at.elapsed() < TELL_INTERVAL) {
             return;
         }
-        say(format_args!("{why}; trying again for {} s", left.as_secs().max(1)));
+        say(format_args!("{why}; retrying for {} s", left.as_secs().max(1)));
         self.told = Some((why, Instant::now()));
     }
 }

@@ -68,7 +68,7 @@ impl Cluster {
     /// Where a node was, when the metadata were asked for last.
     pub fn address_of(&self, node: i32) -> Result<&str, ClientError> {
         let known = self.brokers.get(&node).map(String::as_str);
-        known.ok_or_else(|| ClientError::Unreachable(format!("no address is known of node {node}")))
+        known.ok_or_else(|| ClientError::Unreachable(format!("the metadata has no address for broker {node}")))
     }
 
     /// Ask any node.

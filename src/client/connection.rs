@@ -26,7 +26,8 @@ impl Offered {
     /// The highest version of a request that both sides know, at most `version_max`.
     pub fn version<R: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
         let offered = self.0.get(&(R::KEY as i16));
-        let offered = offered.ok_or_else(|| ClientError::Unsayable(format!("the broker has no {}", R::KEY.name())))?;
+        let offered =
+            offered.ok_or_else(|| ClientError::Unsayable(format!("the broker does not support {}", R::KEY.name())))?;
         Ok((*offered).min(*R::VERSIONS.end()).min(version_max))
     }
 }
@@ -78,7 +79,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let answer = timeout(CONNECT_MAX, connection.exchange::<ApiVersionsRequest>(frame, HELLO_VERSION))
             .await
             .map_err(|_| ClientError::Unreachable(format!("{address}: {}", stream::timed_out())))?
-            .map_err(|why| ClientError::Unreachable(format!("{address} does not speak Kafka: {why}")))?;
+            .map_err(|why| ClientError::Unreachable(format!("the Kafka handshake with {address} failed: {why}")))?;
         connection.offered = Offered(answer.api_keys.iter().map(|row| (row.api_key, row.max_version)).collect());
         Ok(connection)
     }
@@ -88,7 +89,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let version = self.offered.version::<R>(version_max)?;
         let frame = self.frame(request, version)?;
         let answered = self.exchange::<R>(frame, version).await;
-        answered.map_err(|why| ClientError::Interrupted(format!("asked {}: {why}", self.address)))
+        answered.map_err(|why| ClientError::Interrupted(format!("the request to {} failed: {why}", self.address)))
     }
 
     /// Whether the broker has neither closed the connection nor sent unrequested bytes. After
@@ -120,11 +121,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.stream.flush().await?;
         let length = self.stream.read_i32().await.map_err(closed)?;
         let length = usize::try_from(length).ok().filter(|l| *l <= FRAME_BYTES_MAX);
-        let mut body = BytesMut::zeroed(length.ok_or_else(|| io::Error::other("that is no Kafka answer"))?);
+        let mut body = BytesMut::zeroed(length.ok_or_else(|| io::Error::other("the response is not a Kafka frame"))?);
         self.stream.read_exact(&mut body).await.map_err(closed)?;
         let (header, response) = read_response::<R>(body.freeze(), version).map_err(io::Error::other)?;
         if header.correlation_id != self.correlation_id {
-            return Err(io::Error::other("the broker answered another request"));
+            return Err(io::Error::other("the response has the wrong correlation id"));
         }
         Ok(response)
     }

@@ -79,8 +79,8 @@ impl Connections {
                 }
             },
         };
-        let waited = self.config.answer_max.as_secs();
-        answered.map_err(|_| ClientError::Interrupted(format!("{address} did not answer within {waited} s")))?
+        let waited = self.config.answer_max.as_secs_f64();
+        answered.map_err(|_| ClientError::Interrupted(format!("{address} did not respond within {waited} s")))?
     }
 
     /// Ask one broker after the other until one answers. What may have been changed already is not asked for again.
@@ -98,7 +98,7 @@ impl Connections {
             }
         }
         match failures.len() {
-            0 => Err(ClientError::Unreachable("no broker is known that could be asked".to_owned())),
+            0 => Err(ClientError::Unreachable("no broker is known".to_owned())),
             1 => Err(failures.remove(0)),
             _ => Err(ClientError::All(failures)),
         }

@@ -69,7 +69,7 @@ impl ClientError {
 
     /// An answer without what was asked for.
     pub fn nothing_said_of(what: impl std::fmt::Display) -> Self {
-        Self::Interrupted(format!("the broker said nothing of {what}"))
+        Self::Interrupted(format!("the broker's response omits {what}"))
     }
 }
 

@@ -39,13 +39,13 @@ pub(super) async fn socket(address: &str) -> Result<TcpStream, ClientError> {
 
 /// The reason to report when [`CONNECT_MAX`] has passed.
 pub(super) fn timed_out() -> String {
-    format!("no answer within {} s", CONNECT_MAX.as_secs())
+    format!("no response within {} s", CONNECT_MAX.as_secs())
 }
 
 async fn resolve(address: &str) -> Result<Vec<SocketAddr>, ClientError> {
     let found = timeout(RESOLVE_MAX, lookup_host(address)).await.map_err(|_| {
         let waited = RESOLVE_MAX.as_secs();
-        ClientError::Unreachable(format!("cannot resolve {address}: the name service did not answer within {waited} s"))
+        ClientError::Unreachable(format!("cannot resolve {address}: the DNS lookup timed out after {waited} s"))
     })?;
     let why = match found.map(Vec::from_iter) {
         Ok(found) if !found.is_empty() => return Ok(found),

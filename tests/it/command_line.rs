@@ -17,7 +17,7 @@ fn a_name_that_does_not_resolve_was_tried_for_half_a_minute_in_silence() {
     for command in commands {
         let output = rookery(&[command, &["--bootstrap", "no-such-host.invalid:9092"]].concat(), "");
         let said = String::from_utf8(output.stderr).unwrap();
-        let lines: Vec<&str> = said.lines().filter(|l| !l.contains("waiting for an answer")).collect();
+        let lines: Vec<&str> = said.lines().filter(|l| !l.contains("waiting for a response")).collect();
         assert_eq!(output.status.code(), Some(4), "{command:?}: {said}");
         assert!(
             lines.len() == 1 && lines[0].starts_with("rookery: cannot resolve no-such-host.invalid:9092: "),
@@ -43,7 +43,7 @@ fn whoever_waits_for_a_cluster_that_does_not_answer_was_not_told() {
         process.kill().unwrap();
         process.wait().unwrap();
         let why = format!("rookery: cannot connect to {address}: Connection refused");
-        assert!(said.starts_with(&why) && said.contains("; trying again for "), "{said}");
+        assert!(said.starts_with(&why) && said.contains("; retrying for "), "{said}");
     }
     // Nothing is in doubt for these: they end at once.
     for command in [&["topic", "list"] as &[&str], &["topic", "create", "t"], &["topic", "delete", "t"]] {

@@ -55,8 +55,8 @@ fn whoever_creates_a_topic_is_told_why_it_waits(cluster: &Cluster) {
         .spawn()
         .unwrap();
     let mut said = BufReader::new(waiting.stderr.take().unwrap()).lines().map(Result::unwrap);
-    let why = said.find(|line| !line.contains("waiting for an answer")).unwrap();
-    assert!(why.contains("without a majority of the voters") && why.contains("trying again"), "{why}");
+    let why = said.find(|line| !line.contains("waiting for a response")).unwrap();
+    assert!(why.contains("without a majority of the voters") && why.contains("retrying"), "{why}");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     waiting.kill().unwrap();
     waiting.wait().unwrap();
