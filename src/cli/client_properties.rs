@@ -71,7 +71,8 @@ impl ClientProperties {
                     "{place}: {PLAINTEXT_ONLY}; set security.protocol=PLAINTEXT to connect without them"
                 ));
             }
-            if !properties.set(name, value).map_err(|why| format!("line {line} ({name}): {why}"))? {
+            let hint = if value.starts_with(['"', '\'']) { "; remove the quotes" } else { "" };
+            if !properties.set(name, value).map_err(|why| format!("line {line} ({name}): {why}{hint}"))? {
                 ignored.push(place);
             }
         }

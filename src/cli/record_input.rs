@@ -14,6 +14,8 @@ use rookery_protocol::batch::RecordHeader;
 
 /// Further lines without a key separator are only counted.
 const WARNINGS_MAX: u64 = 5;
+/// As seconds these timestamps are the years 2001 to 2286; as milliseconds, early 1970.
+const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Input {
@@ -57,6 +59,7 @@ pub struct RecordParser {
     /// The key, headers and timestamp that the flags give.
     defaults: NewRecord,
     lines_without_key: u64,
+    warned_of_seconds: bool,
 }
 
 impl RecordParser {
@@ -84,7 +87,7 @@ impl RecordParser {
             timestamp: flags.timestamp,
             ..NewRecord::default()
         };
-        Ok(Self { flags, defaults, lines_without_key: 0 })
+        Ok(Self { flags, defaults, lines_without_key: 0, warned_of_seconds: false })
     }
 
     /// The value of `--partition`.
@@ -104,6 +107,13 @@ impl RecordParser {
         };
         record.partition = self.flags.partition.or(record.partition.filter(|_| !self.flags.repartition));
         record.value.take_if(|value| self.flags.tombstone && value.is_empty());
+        if !self.warned_of_seconds && record.timestamp.is_some_and(|time| LIKELY_SECONDS.contains(&time)) {
+            self.warned_of_seconds = true;
+            say(format_args!(
+                "warning: line {number}: timestamps are in milliseconds, so this one is in 1970 and retention may \
+                 delete the record"
+            ));
+        }
         Ok(Some(record))
     }
 

@@ -53,6 +53,7 @@ fn suffix(encoding: Encoding) -> &'static str {
 pub fn parse(line: &[u8], mut record: NewRecord) -> Result<NewRecord> {
     ensure!(!line.contains(&0), "the input contains zero bytes; if it is UTF-16, convert it to UTF-8");
     let text = std::str::from_utf8(line).context("JSON input must be UTF-8")?;
+    ensure!(!text.starts_with('['), "expected one JSON object per line; `jq -c '.[]'` converts an array");
     let mut seen = Vec::new();
     for (name, json) in fields(text).context("expected one JSON object per line")? {
         let (field, encoding) = split_suffix(&name);
@@ -67,7 +68,7 @@ pub fn parse(line: &[u8], mut record: NewRecord) -> Result<NewRecord> {
             "key" => bytes(json, encoding).map(|key| record.key = key),
             "value" => bytes(json, encoding).map(|value| record.value = value),
             "headers" => headers(json).map(|headers| record.headers.extend(headers)),
-            "partition" => typed(json, "a partition number").map(|partition| record.partition = partition),
+            "partition" => partition(json).map(|partition| record.partition = partition),
             "timestamp" => timestamp(json).map(|timestamp| record.timestamp = Some(timestamp)),
             "topic" | "offset" | "tstype" | "broker" => Ok(()),
             _ => bail!("unknown field `{name}`: expected key, value, headers, timestamp or partition"),
@@ -88,10 +89,20 @@ pub fn parse_timestamp(text: &str) -> Result<i64> {
 }
 
 fn timestamp(json: &RawValue) -> Result<i64> {
-    match json.get() {
+    match scalar(json) {
         "null" | "-1" => Ok(-1),
-        text => parse_timestamp(text.trim_matches('"')),
+        text => parse_timestamp(text),
     }
+}
+
+fn partition(json: &RawValue) -> Result<Option<i32>> {
+    serde_json::from_str(scalar(json)).ok().context("expected a partition number")
+}
+
+/// Exports often write the number 3 as `"3"` or `3.0`.
+fn scalar(json: &RawValue) -> &str {
+    let text = json.get().trim_matches('"');
+    text.strip_suffix(".0").unwrap_or(text)
 }
 
 fn split_suffix(name: &str) -> (&str, Encoding) {

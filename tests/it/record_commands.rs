@@ -55,7 +55,7 @@ fn flags_and_foreign_json_set_every_part_of_a_record() {
     let cluster = start();
     run(&cluster, "produce t -p 1 -k k -K : -H a=1=2 -H a --timestamp 5 -Z", "x:1\n\n");
     run(&cluster, "produce t -p 1 -K : --encoding hex --value-encoding base64 --timestamp 6", "4A 4b:aGk\n");
-    let input = r#"{"partition":9,"ts":7,"headers":["b",null],"payload":"kcat"}
+    let input = r#"{"partition":"9","ts":7.0,"headers":["b",null],"payload":"kcat"}
                    {"timestamp":"1970-01-01T00:00:01Z","headers":{"z":1,"a":"2"},"value":{"n": 1.10}}"#;
     run(&cluster, "produce t -p 1 --input json", input);
     assert_eq!(
@@ -63,6 +63,8 @@ fn flags_and_foreign_json_set_every_part_of_a_record() {
         "0|5|x|a=1=2,a=~|1|1\n1|5|k|a=1=2,a=~|-1|~\n2|6|JK||2|hi\n3|7|~|b=~|4|kcat\n4|1000|~|z=1,a=2|11|{\"n\": 1.10}\n"
     );
     assert_eq!(run(&cluster, "consume t -p 1 -o 2 -n 1 --details --key-encoding hex", ""), "1\t2\t6\t4a4b\thi\n");
+    let warnings = cluster.rookery(&["produce", "t", "--timestamp", "1772373600"], "a\nb").stderr;
+    assert_eq!(String::from_utf8(warnings).unwrap().matches("in milliseconds").count(), 1);
 }
 
 #[test]
