@@ -1,6 +1,6 @@
 # `make help` lists the targets. Their logic lives in scripts/.
 .DEFAULT_GOAL := help
-.PHONY: help root setup build cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
+.PHONY: help root setup build cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -26,6 +26,8 @@ test-long: setup ## Run 1,000 simulation seeds, Kafka's tools and clients, and a
 	@scripts/test-long
 sim: ## Run the simulations with many seeds in an optimized build (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim
+test-upgrade: setup ## Upgrade three nodes from the released commit, roll back, upgrade and finalize, under load (ROOKERY_OLD= ROOKERY=)
+	@scripts/test-upgrade
 test-clients: build ## Test a cluster with every supported Kafka client
 	@scripts/setup clients && tests/clients/run
 root:

@@ -24,6 +24,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// A cluster that is slower than this is broken, not slow.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
+/// The binary under test.
+pub const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
+
 /// What a node is (`process.roles`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
@@ -67,6 +70,8 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// So many are listed as voters, from the first on; those that are no controllers are left out.
     pub listed: usize,
+    /// The binary that subsequent launches and client commands run.
+    pub binary: PathBuf,
     /// After those who use it.
     dir: tempfile::TempDir,
 }
@@ -85,7 +90,8 @@ impl Cluster {
             let [kafka, peer, http] = free_ports();
             Node { role: *role, kafka, peer, http, process: None }
         };
-        Cluster { dir: tempfile::tempdir().unwrap(), nodes: roles.iter().map(node).collect(), listed: roles.len() }
+        let nodes = roles.iter().map(node).collect();
+        Cluster { dir: tempfile::tempdir().unwrap(), nodes, listed: roles.len(), binary: BINARY.into() }
     }
 
     /// Launches every node and waits until all are ready.
@@ -111,7 +117,7 @@ impl Cluster {
 
     /// Launches a node with more on its command line, and in its environment.
     pub fn launch_in(&mut self, i: usize, more: &[&str], environment: &[(&str, &str)]) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
+        let mut command = Command::new(&self.binary);
         command.envs(environment.iter().copied());
         self.launch_by(i, more, command);
     }
@@ -298,7 +304,7 @@ impl Cluster {
 
     /// Runs a client command.
     pub fn rookery_fallible(&self, args: &[&str], input: &str) -> Output {
-        rookery(&[args, &["--bootstrap", &self.bootstrap()]].concat(), input)
+        run(&self.binary, &[args, &["--bootstrap", &self.bootstrap()]].concat(), input)
     }
 
     /// `rookery quorum add` of a node, asked of another one.
@@ -309,7 +315,7 @@ impl Cluster {
     /// `rookery quorum …`, asked of a node.
     pub fn quorum(&self, args: &[&str], ask: usize) -> Output {
         let http = format!("http://127.0.0.1:{}", self.nodes[ask].http);
-        rookery(&[&["quorum"], args, &["--http", &http]].concat(), "")
+        run(&self.binary, &[&["quorum"], args, &["--http", &http]].concat(), "")
     }
 
     pub fn produce(&self, topic: &str, records: std::ops::Range<usize>) {
@@ -323,7 +329,7 @@ impl Cluster {
     /// Writes lines with the command-line producer; whether all were acknowledged.
     pub fn try_produce(&self, topic: &str, lines: &[String]) -> bool {
         let arguments = ["produce", topic, "--bootstrap", &self.bootstrap()];
-        rookery(&arguments, &(lines.join("\n") + "\n")).status.success()
+        run(&self.binary, &arguments, &(lines.join("\n") + "\n")).status.success()
     }
 
     /// One record to partition 0 of a topic, asked of one node and once: the name of the error.
@@ -377,7 +383,7 @@ impl Cluster {
 
     /// A producer that writes record after record until it is told to stop.
     pub fn stream(&self, topic: &str) -> Stream {
-        let process = Command::new(env!("CARGO_BIN_EXE_rookery"))
+        let process = Command::new(&self.binary)
             .args(["produce", topic, "--bootstrap", &self.bootstrap()])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -492,7 +498,12 @@ pub fn ask_on<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> 
 
 /// Runs a server that must end by itself, not in order, with one line for the operator: that line, and the exit code.
 pub fn refused(args: &[impl AsRef<str>]) -> (String, Option<i32>) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
+    refused_by(Path::new(BINARY), args)
+}
+
+/// Like [`refused`], with any build of the binary.
+pub fn refused_by(binary: &Path, args: &[impl AsRef<str>]) -> (String, Option<i32>) {
+    let mut command = Command::new(binary);
     command.args(args.iter().map(AsRef::as_ref)).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
     let (began, mut stderr) = (Instant::now(), process.stderr.take().unwrap());
@@ -515,14 +526,14 @@ pub fn refused(args: &[impl AsRef<str>]) -> (String, Option<i32>) {
 
 /// Runs a command to its end; exit code 124 if it finds none.
 pub fn rookery(args: &[&str], input: &str) -> Output {
+    run(Path::new(BINARY), args, input)
+}
+
+/// Like [`rookery`], with any build of the binary.
+pub fn run(binary: &Path, args: &[&str], input: &str) -> Output {
     let mut command = Command::new("timeout")
-        .args([
-            "--foreground",
-            "--verbose",
-            "--kill-after=5",
-            &(3 * PATIENCE.as_secs()).to_string(),
-            env!("CARGO_BIN_EXE_rookery"),
-        ])
+        .args(["--foreground", "--verbose", "--kill-after=5", &(3 * PATIENCE.as_secs()).to_string()])
+        .arg(binary)
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -1,0 +1,135 @@
+//! Makes the binary in `FIXTURE_BINARY` write a data fixture.
+
+use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
+use crate::harness::{Cluster, Role, ask, ask_on, run};
+use crate::released::{command, fixtures, path_from};
+use rookery_protocol::ErrorCode;
+use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use rookery_protocol::messages::{DeleteRecordsRequest, IncrementalAlterConfigsRequest};
+use serde_json::Value;
+use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+
+#[test]
+#[ignore = "writes a fixture"]
+fn generate() {
+    let mut cluster = form_cluster(&path_from("FIXTURE_BINARY"));
+    command(&cluster, &format!("topic create {TOPIC} --partitions 1 --config retention.ms=-1 --bootstrap"));
+    write_run(&cluster, 0);
+    move_log_start(&cluster);
+    force_metadata_snapshot(&cluster);
+    for run in 1..RUNS {
+        assert!(cluster.terminate(0).success());
+        launch(&mut cluster, 0);
+        cluster.wait_ready(0);
+        write_run(&cluster, run);
+    }
+    let fixture = contents::fixture_for(&cluster);
+    // The last run stays in the journal and in the metadata log's write-ahead log.
+    cluster.kill(0);
+    archive(&cluster.data_dir(0), &fixture);
+}
+
+/// Launches a node under a neutral host name, because RocksDB writes that name into its tables.
+/// Its clock is a century ahead, so that the stored producers and offsets never expire in a test.
+fn launch(cluster: &mut Cluster, i: usize) {
+    const CENTURY_NS: i64 = 100 * 365 * 86_400 * 1_000_000_000;
+    let [shim, offset] = ["so", "clock"].map(|extension| cluster.log(i).with_extension(extension));
+    let source = fixtures().join("../faults/clients/clock.c");
+    assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&shim, &source]).status().unwrap().success());
+    fs::write(&offset, [CENTURY_NS, 0].map(i64::to_ne_bytes).concat()).unwrap();
+    let mut command = Command::new("unshare");
+    command.env("LD_PRELOAD", shim).env("FAULTS_CLOCK", offset);
+    command.args(["--map-root-user", "--uts", "sh", "-c", r#"hostname fixture && exec "$0" "$@""#]);
+    command.arg(&cluster.binary);
+    cluster.launch_by(i, SETTINGS, command);
+}
+
+/// Forms a cluster of one node. If the binary can, it first rebuilds that node's metadata log from
+/// two temporary voters, which leaves a former id in `directory.json`.
+fn form_cluster(binary: &Path) -> Cluster {
+    let rebuilds = run(binary, &["quorum", "rebuild", "-h"], "").status.success();
+    let count = if rebuilds { 3 } else { 1 };
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Controller, Role::Controller][..count]);
+    cluster.binary = binary.into();
+    (0..count).for_each(|i| launch(&mut cluster, i));
+    (0..count).for_each(|i| cluster.wait_ready(i));
+    if rebuilds {
+        assert!(cluster.terminate(0).success());
+        let data = cluster.data_dir(0);
+        let rebuilt = command(&cluster, &format!("quorum rebuild --voter-ids 1,2,3 --data-dir {}", data.display()));
+        launch(&mut cluster, 0);
+        let voter = Value::from(format!("1@{}", rebuilt["directory_id"].as_str().unwrap()));
+        cluster.until("node 1 votes again", || {
+            cluster.view(0)?["quorum"]["voters"]
+                .as_array()
+                .filter(|all| all.len() == 3 && all.contains(&voter))
+                .map(drop)
+        });
+        for id in ["2", "3"] {
+            cluster.until("a voter is removed", || {
+                cluster.quorum(&["remove", id, "--yes"], 0).status.success().then_some(())
+            });
+        }
+        cluster.until("node 1 is the controller", || cluster.controller(0).filter(|i| *i == 0));
+        cluster.nodes.truncate(1);
+        cluster.wait_ready(0);
+    }
+    cluster
+}
+
+fn write_run(cluster: &Cluster, run: i64) {
+    command(cluster, &format!("topic create topic-{run} --partitions 2 --config retention.ms=-1 --bootstrap"));
+    for [resource, name, value] in CONFIGS[run as usize] {
+        command(cluster, &format!("config set {resource} {name}={value} --bootstrap"));
+    }
+    cluster.produce(&format!("topic-{run}"), 0..10);
+    let producer_id = contents::new_producer_id(cluster);
+    for number in run * BATCHES_PER_RUN..(run + 1) * BATCHES_PER_RUN {
+        contents::produce(cluster, number, producer_id);
+    }
+    command(cluster, &format!("group reset group-{run} {TOPIC} --to {} --bootstrap", contents::group_offset(run)));
+}
+
+fn move_log_start(cluster: &Cluster) {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: LOG_START }];
+    let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
+    let response = ask(cluster.nodes[0].kafka, 2, &DeleteRecordsRequest { topics, timeout_ms: 30_000 });
+    assert_eq!(response.topics[0].partitions[0].low_watermark, LOG_START);
+}
+
+/// Changes a config until the metadata log is long enough for a snapshot.
+fn force_metadata_snapshot(cluster: &Cluster) {
+    const TOPIC_RESOURCE: i8 = 2;
+    let mut connection = TcpStream::connect(("127.0.0.1", cluster.nodes[0].kafka)).unwrap();
+    let snapshots = cluster.data_dir(0).join("quorum/snapshots");
+    for value in ["1", "2"].into_iter().cycle().take(100_000) {
+        if fs::read_dir(&snapshots).unwrap().next().is_some() {
+            return;
+        }
+        let config =
+            AlterableConfig { name: "delete.retention.ms".into(), value: Some(value.into()), ..Default::default() };
+        let resource =
+            AlterConfigsResource { resource_type: TOPIC_RESOURCE, resource_name: TOPIC.into(), configs: vec![config] };
+        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+        assert_eq!(ask_on(&mut connection, 1, &request).responses[0].error_code, ErrorCode::None.code());
+    }
+    panic!("the node wrote no metadata snapshot");
+}
+
+/// Archives a data directory without the files that describe this machine.
+fn archive(data: &Path, fixture: &Path) {
+    let file = fs::File::create_new(fixture).expect("a fixture is never replaced");
+    // It holds the boot id. This is what a node writes on a system that reports none.
+    fs::write(data.join("log.open"), "unknown").unwrap();
+    let status = Command::new("tar")
+        .args(["--create", "--gzip", "--sort=name", "--mtime=2020-01-01", "--owner=0", "--group=0", "--numeric-owner"])
+        .args(["--exclude=LOG*", "--exclude=OPTIONS-*", "--exclude=quorum.old-*", "."])
+        .current_dir(data)
+        .stdout(file)
+        .status();
+    assert!(status.unwrap().success());
+}

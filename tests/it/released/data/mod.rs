@@ -1,0 +1,127 @@
+//! Opens each data directory in `tests/fixtures/data` and reads it through the Kafka protocol.
+//!
+//! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
+//! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
+//! `contents` defines that data, and `generator` writes it.
+
+mod contents;
+mod generator;
+
+use super::{command, committed_offset, fixtures};
+use crate::harness::{Cluster, Role, ask, expected};
+use contents::{BATCHES_PER_RUN, CONFIGS, LOG_START, RECORDS_PER_BATCH, RECORDS_PER_RUN, RUNS, SETTINGS, TOPIC};
+use rookery_protocol::ErrorCode;
+use rookery_protocol::batch::{RecordBatch, RecordBatches};
+use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use rookery_protocol::messages::offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use rookery_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+fn archives() -> Vec<PathBuf> {
+    fs::read_dir(fixtures().join("data")).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+#[test]
+fn every_format_has_a_fixture() {
+    let newest = contents::fixture_for(&Cluster::start(1));
+    assert!(newest.exists(), "{} is missing: see tests/fixtures/README.md", newest.display());
+    let levels = rookery_raft::image::supported_features()["metadata.version"];
+    for level in levels.min..=levels.max {
+        let suffix = format!("-metadata-{level}.tar.gz");
+        assert!(archives().iter().any(|path| path.to_str().unwrap().ends_with(&suffix)), "no fixture ends in {suffix}");
+    }
+}
+
+#[test]
+fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
+    for archive in archives() {
+        eprintln!("opening {}", archive.display());
+        let mut cluster = Cluster::planned(&[Role::Both]);
+        let data = cluster.data_dir(0);
+        fs::create_dir(&data).unwrap();
+        assert!(Command::new("tar").arg("-xzf").arg(&archive).current_dir(data).status().unwrap().success());
+
+        let stored = RUNS * BATCHES_PER_RUN;
+        let batches = start_and_check(&mut cluster, stored);
+        let producer_id = contents::new_producer_id(&cluster);
+        assert!(batches.iter().all(|batch| batch.header().producer_id != producer_id), "a producer id is reused");
+        contents::produce(&cluster, stored, producer_id);
+        command(&cluster, "topic create new --partitions 1 --bootstrap");
+        cluster.produce("new", 0..10);
+        command(&cluster, "group reset new new --to 5 --bootstrap");
+
+        cluster.kill(0);
+        start_and_check(&mut cluster, stored + 1);
+        assert_eq!(cluster.consume("new"), expected(10));
+        assert_eq!(committed_offset(&cluster, "new"), 5);
+    }
+}
+
+/// Starts the node and checks all contents, given that [`TOPIC`] has received `count` batches.
+fn start_and_check(cluster: &mut Cluster, count: i64) -> Vec<RecordBatch> {
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    let batches = check_batches(cluster, count);
+    for run in 0..RUNS {
+        let end = (run + 1) * RECORDS_PER_RUN;
+        let last = batches.iter().find(|batch| batch.next_offset() == end).unwrap().header();
+        assert_eq!(end_of_epoch(cluster, last.partition_leader_epoch), end);
+        assert_eq!(offset_at(cluster, contents::timestamp(end - 2)), end - 2);
+        // A retry gets its original offset only if the producer's state has survived.
+        contents::produce(cluster, end / RECORDS_PER_BATCH - 1, last.producer_id);
+        assert_eq!(cluster.consume(&format!("topic-{run}")), expected(10));
+        assert_eq!(committed_offset(cluster, &format!("group-{run}")), contents::group_offset(run));
+    }
+    for [resource, name, value] in CONFIGS.concat() {
+        let configs = command(cluster, &format!("config get {resource} --bootstrap"));
+        let is_set =
+            configs.as_array().unwrap().iter().any(|config| config["name"] == name && config["value"] == value);
+        assert!(is_set, "{resource} lacks {name}={value}: {configs}");
+    }
+    batches
+}
+
+/// Fetches [`TOPIC`] from its log start and compares every batch with what was produced.
+fn check_batches(cluster: &Cluster, count: i64) -> Vec<RecordBatch> {
+    const MAX_BYTES: usize = 1 << 20;
+    let records = |batch: &RecordBatch| batch.records(MAX_BYTES).unwrap().map(Result::unwrap).collect::<Vec<_>>();
+    let check = |number: i64| {
+        let offset = number * RECORDS_PER_BATCH;
+        let partition = FetchPartition {
+            fetch_offset: offset.max(LOG_START),
+            partition_max_bytes: MAX_BYTES as i32,
+            ..Default::default()
+        };
+        let topics = vec![FetchTopic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() }];
+        let request = FetchRequest { topics, ..Default::default() };
+        let fetched = cluster.until(&format!("offset {offset} can be fetched"), || {
+            let partition = ask(cluster.nodes[0].kafka, 12, &request).responses.pop()?.partitions.pop();
+            partition.filter(|partition| partition.error_code == ErrorCode::None.code())
+        });
+        assert_eq!((fetched.log_start_offset, fetched.high_watermark), (LOG_START, count * RECORDS_PER_BATCH));
+        let stored = RecordBatches::new(fetched.records.unwrap().into_bytes()).next().unwrap().unwrap();
+        let produced = contents::batch(number, stored.header().producer_id).assign_offsets(offset, 0);
+        stored.check().unwrap();
+        assert_eq!(stored.header().attributes, produced.header().attributes, "batch {number}");
+        assert_eq!(records(&stored), records(&produced));
+        stored
+    };
+    (LOG_START / RECORDS_PER_BATCH..count).map(check).collect()
+}
+
+fn end_of_epoch(cluster: &Cluster, leader_epoch: i32) -> i64 {
+    let partitions = vec![OffsetForLeaderPartition { leader_epoch, ..Default::default() }];
+    let topics = vec![OffsetForLeaderTopic { topic: TOPIC.into(), partitions }];
+    let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+    ask(cluster.nodes[0].kafka, 4, &request).topics[0].partitions[0].end_offset
+}
+
+fn offset_at(cluster: &Cluster, timestamp: i64) -> i64 {
+    let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions }];
+    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+    ask(cluster.nodes[0].kafka, 7, &request).topics[0].partitions[0].offset
+}

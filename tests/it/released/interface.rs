@@ -1,0 +1,236 @@
+//! Lists the names that scripts and clients depend on, and checks that no released one is gone.
+//!
+//! `tests/fixtures/interface.txt` is the same list, taken from the released binary. Each line is
+//! `subject: name name ...`. Additions pass, and help texts are free to change.
+
+use super::{api_versions, command, fixtures, path_from};
+use crate::harness::{BINARY, Cluster, Role, run};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+
+/// Commands whose JSON output is listed, run in this order on one node.
+const SCRIPT: &[&str] = &[
+    "topic create t --partitions 1 --bootstrap",
+    "produce t --bootstrap",
+    "consume t --from-beginning --exit-at-end --bootstrap",
+    "topic list --bootstrap",
+    "topic describe t --bootstrap",
+    "topic elect t --bootstrap",
+    "config set topic t retention.ms=-1 --bootstrap",
+    "config get topic t --bootstrap",
+    "config unset topic t retention.ms --bootstrap",
+    "group reset g t --to earliest --bootstrap",
+    "group describe g --http",
+    "group list --http",
+    "why group g --http",
+    "why partition t 0 --http",
+    "why broker 1 --http",
+    "cluster --http",
+    "health --http",
+    "events --http",
+    "quorum status --http",
+    "broker list --http",
+    "broker storage --http",
+    "broker restore 1 --http",
+    "reassign balance --dry-run --http",
+    "reassign move t:0 --to 1 --http",
+    "reassign status --http",
+    "reassign wait --http",
+    "reassign cancel --http",
+    "bench end-to-end --records 10 --partitions 1 --replication-factor 1 --bootstrap",
+    "group delete g --bootstrap",
+    "topic grow t --partitions 2 --bootstrap",
+    "topic delete t --bootstrap",
+];
+
+/// Released entries that this build lacks on purpose.
+const WITHDRAWN: &[&str] = &[
+    // Refused, so that a client with an unset plan does not rebalance the whole cluster.
+    "schema MovesToBegin: .partitions:null",
+    // The released schema allowed these, but no response contained them.
+    "schema ProduceResponse: .message:null",
+    "schema ProduceResponse: :null",
+];
+
+/// Names by subject.
+#[derive(Default)]
+struct Interface(BTreeMap<String, BTreeSet<String>>);
+
+impl Interface {
+    /// The interface of a binary that was built from the checkout `source`.
+    fn of(binary: &Path, source: &Path) -> Self {
+        let mut cluster = Cluster::planned(&[Role::Both]);
+        cluster.binary = binary.into();
+        cluster.launch_with(0, &["--set", "offsets.topic.num.partitions=1"]);
+        cluster.wait_ready(0);
+        let mut interface = Self::default();
+        interface.add_command(binary, &[]);
+        interface.add_settings(&cluster);
+        interface.add_routes(&cluster.get(0, "/openapi.json").unwrap());
+        interface.add_metrics(source);
+        for line in SCRIPT {
+            interface.add_fields(&format!("output of {line}"), "", &command(&cluster, line));
+        }
+        interface.add_fields("output of doctor", "", &doctor(&cluster));
+        // This route has no schema.
+        let scrub = cluster.until("the scrub status", || cluster.get(0, "/admin/v1/scrub"));
+        interface.add_fields("response of /admin/v1/scrub", "", &scrub);
+        for api in api_versions(&cluster, 0).api_keys {
+            interface.add(&format!("versions of Kafka API {:02}", api.api_key), api.min_version..=api.max_version);
+        }
+        interface
+    }
+
+    fn add(&mut self, subject: &str, names: impl IntoIterator<Item: ToString>) {
+        self.0.entry(subject.into()).or_default().extend(names.into_iter().map(|name| name.to_string()));
+    }
+
+    /// Adds flags, their values and environment variables, and subcommands, all from the help.
+    fn add_command(&mut self, binary: &Path, words: &[&str]) {
+        let help = String::from_utf8(run(binary, &[words, &["-h"]].concat(), "").stdout).unwrap();
+        let subject = [&["command rookery"], words].concat().join(" ");
+        for (heading, section) in help.split("\n\n").filter_map(|section| section.split_once(":\n")) {
+            // Continuation lines are indented further than any entry.
+            for (position, entry) in section.replace("\n       ", " ").lines().enumerate() {
+                let entry: Vec<&str> = entry.split_whitespace().map(|word| word.trim_end_matches(',')).collect();
+                if heading == "Commands" && entry[0] != "help" {
+                    self.add_command(binary, &[words, &entry[..1]].concat());
+                } else if heading == "Arguments" {
+                    self.add_argument(&subject, &format!("${}", position + 1), &entry.join(" "));
+                }
+                for flag in entry.iter().take_while(|word| word.starts_with('-')) {
+                    self.add_argument(&subject, flag.split('[').next().unwrap(), &entry.join(" "));
+                }
+            }
+        }
+    }
+
+    fn add_argument(&mut self, subject: &str, name: &str, help: &str) {
+        let between = |start, end| Some(help.split_once(start)?.1.split_once(end)?.0);
+        let values = between("[possible values: ", ']').unwrap_or_default().split_whitespace();
+        self.add(subject, [name]);
+        self.add(subject, values.map(|value| format!("{name}={value}")));
+        self.add(subject, between("[env: ", '='));
+    }
+
+    fn add_settings(&mut self, cluster: &Cluster) {
+        let help = String::from_utf8(run(&cluster.binary, &["server", "--help-settings"], "").stdout).unwrap();
+        self.add("settings", help.lines().filter(|line| !line.is_empty() && !line.contains(' ')));
+        command(cluster, "topic create configured --bootstrap");
+        for owner in ["topic configured", "broker 1", "group configured"] {
+            let configs = command(cluster, &format!("config get {owner} --all --bootstrap"));
+            let names = configs.as_array().unwrap().iter().map(|config| config["name"].as_str().unwrap());
+            self.add(&format!("configs of {owner}"), names);
+        }
+    }
+
+    fn add_routes(&mut self, openapi: &Value) {
+        for (path, methods) in members(&openapi["paths"]) {
+            for (method, operation) in members(methods).filter(|(key, _)| *key != "parameters") {
+                let subject = format!("route {path} {}", method.to_uppercase());
+                self.add(&subject, operation["operationId"].as_str());
+                for parameter in elements(&operation["parameters"]) {
+                    self.add_schema(openapi, &subject, parameter["name"].as_str().unwrap(), &parameter["schema"]);
+                }
+                for (name, body) in members(&operation["responses"]).chain([("request", &operation["requestBody"])]) {
+                    self.add(&subject, body.is_object().then_some(name));
+                    for (_, content) in members(&body["content"]) {
+                        self.add_schema(openapi, &subject, name, &content["schema"]);
+                    }
+                }
+            }
+        }
+        for (name, schema) in members(&openapi["components"]["schemas"]) {
+            self.add_schema(openapi, &format!("schema {name}"), "", schema);
+        }
+    }
+
+    /// Adds `path:type` for each field of a JSON schema, and `path=value` for enumerated values.
+    fn add_schema(&mut self, openapi: &Value, subject: &str, path: &str, schema: &Value) {
+        if let Some(reference) = schema["$ref"].as_str() {
+            let target = openapi.pointer(&reference[1..]).unwrap();
+            if path.is_empty() {
+                // A flattened schema: only its fields are visible.
+                return self.add_schema(openapi, subject, path, target);
+            }
+            // A schema also counts as each schema that it extends.
+            let bases = elements(&target["allOf"]).filter_map(|base| base["$ref"].as_str());
+            self.add(
+                subject,
+                bases.chain([reference]).map(|name| format!("{path}:{}", name.rsplit('/').next().unwrap())),
+            );
+        }
+        let types = elements(&schema["type"]).chain([&schema["type"]]).filter_map(Value::as_str);
+        self.add(subject, types.map(|name| format!("{path}:{name}")));
+        self.add(subject, elements(&schema["enum"]).map(|value| format!("{path}={value}").replace(' ', "%20")));
+        for (name, field) in members(&schema["properties"]) {
+            self.add(subject, field.get("type").is_none().then(|| format!("{path}.{name}")));
+            self.add_schema(openapi, subject, &format!("{path}.{name}"), field);
+        }
+        for part in ["allOf", "anyOf", "oneOf"].iter().flat_map(|key| elements(&schema[key])) {
+            self.add_schema(openapi, subject, path, part);
+        }
+        for item in ["items", "additionalProperties"].iter().filter_map(|key| schema.get(key)) {
+            self.add_schema(openapi, subject, &format!("{path}[]"), item);
+        }
+    }
+
+    /// Adds each metric's kind and labels. A node exports many only after some event, so they come
+    /// from the generated page, which the tests of `telemetry::catalogue` compare with the code.
+    fn add_metrics(&mut self, source: &Path) {
+        let page = fs::read_to_string(source.join("docs/metrics.md")).unwrap();
+        for row in page.lines().filter(|line| line.starts_with("| `rookery_")) {
+            let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+            self.add(&format!("metric {}", cells[1]), cells[3].split_terminator(", ").chain([cells[2]]));
+        }
+    }
+
+    /// Adds the path of each field of a JSON value.
+    fn add_fields(&mut self, subject: &str, path: &str, value: &Value) {
+        for (name, field) in members(value) {
+            self.add(subject, [format!("{path}.{name}")]);
+            self.add_fields(subject, &format!("{path}.{name}"), field);
+        }
+        elements(value).for_each(|element| self.add_fields(subject, &format!("{path}[]"), element));
+    }
+}
+
+/// The output of `rookery doctor`, whose exit code depends on the machine.
+fn doctor(cluster: &Cluster) -> Value {
+    let http = format!("--http=127.0.0.1:{}", cluster.nodes[0].http);
+    let data = format!("--data-dir={}", cluster.data_dir(0).display());
+    serde_json::from_slice(&run(&cluster.binary, &["doctor", &http, &data, "--output=json"], "").stdout).unwrap()
+}
+
+fn members(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    object.as_object().into_iter().flatten().map(|(name, value)| (name.as_str(), value))
+}
+
+fn elements(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+#[test]
+fn every_released_name_still_exists() {
+    let Interface(current) = Interface::of(Path::new(BINARY), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let mut missing = Vec::new();
+    for line in fs::read_to_string(fixtures().join("interface.txt")).unwrap().lines().skip(1) {
+        let (subject, names) = line.split_once(": ").unwrap();
+        let exists = |name: &str| current.get(subject).is_some_and(|names| names.contains(name));
+        missing.extend(names.split(' ').filter(|name| !exists(name)).map(|name| format!("{subject}: {name}")));
+    }
+    assert_eq!(missing, WITHDRAWN, "released, but missing from this build");
+}
+
+#[test]
+#[ignore = "writes a fixture"]
+fn generate() {
+    let mut text = "# @generated from a released commit. Do not edit: see README.md.\n".to_owned();
+    for (subject, names) in Interface::of(&path_from("FIXTURE_BINARY"), &path_from("FIXTURE_SOURCE")).0 {
+        writeln!(text, "{subject}: {}", Vec::from_iter(names).join(" ")).unwrap();
+    }
+    fs::write(fixtures().join("interface.txt"), text).unwrap();
+}

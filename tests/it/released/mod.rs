@@ -1,0 +1,71 @@
+//! Compatibility with the released commit, f83a2cd.
+//!
+//! | file | what it checks |
+//! |---|---|
+//! | `data` | a data directory of each format opens with all its contents and accepts writes |
+//! | `interface` | commands, flags, settings, routes, JSON fields, metrics and API versions exist |
+//! | `rolling` | a rolling upgrade and rollback lose nothing (only in `make test-upgrade`) |
+//! | `rust_api` | public Rust items keep their paths and signatures |
+//!
+//! The others read `tests/fixtures`, and need neither git history nor the released binary. The
+//! ignored tests named `generate` write the fixtures: see `tests/fixtures/README.md`.
+
+mod data;
+mod interface;
+mod rolling;
+mod rust_api;
+
+use crate::harness::{Cluster, ask, run};
+use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+
+fn fixtures() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures")
+}
+
+/// The path in a required environment variable.
+fn path_from(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_else(|| panic!("set {variable}: see tests/fixtures/README.md")).into()
+}
+
+/// Runs a command with `--output json` and returns its first value, or its error message.
+/// `--http` and `--bootstrap` get the cluster's addresses. Standard input is one record.
+fn try_command(cluster: &Cluster, line: &str) -> Result<Value, String> {
+    let line = line
+        .replace("--http", &format!("--http 127.0.0.1:{}", cluster.nodes[0].http))
+        .replace("--bootstrap", &format!("--bootstrap {}", cluster.bootstrap()));
+    let args: Vec<&str> = line.split(' ').chain(["--output", "json"]).collect();
+    let output = run(&cluster.binary, &args, "record\n");
+    match serde_json::Deserializer::from_slice(&output.stdout).into_iter().next() {
+        Some(Ok(value)) if output.status.success() => Ok(value),
+        _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    }
+}
+
+/// Like [`try_command`], for a command that must succeed.
+fn command(cluster: &Cluster, line: &str) -> Value {
+    try_command(cluster, line).unwrap_or_else(|error| panic!("rookery {line}: {error}\n{}", cluster.tails()))
+}
+
+/// A group's committed offset in the one partition that it has read.
+fn committed_offset(cluster: &Cluster, group: &str) -> i64 {
+    cluster.until(&format!("group {group} has a committed offset"), || {
+        try_command(cluster, &format!("group describe {group} --http")).ok()?["lags"][0]["current_offset"].as_i64()
+    })
+}
+
+fn api_versions(cluster: &Cluster, i: usize) -> ApiVersionsResponse {
+    let request = ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
+    ask(cluster.nodes[i].kafka, 3, &request)
+}
+
+/// The finalized `metadata.version` that a node reports.
+fn metadata_version(cluster: &Cluster, i: usize) -> i16 {
+    let features = api_versions(cluster, i).finalized_features;
+    features.iter().find(|feature| feature.name == "metadata.version").unwrap().max_version_level
+}
