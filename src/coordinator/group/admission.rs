@@ -10,7 +10,7 @@
 //! | OffsetCommit | a group | INVALID_COMMIT_OFFSET_SIZE |
 //! | OffsetCommit | an offset, or larger metadata | INVALID_COMMIT_OFFSET_SIZE, for that partition only |
 
-use super::classic_group::{ACTIVE_GROUP_BYTES, GroupState, Member};
+use super::classic::{ACTIVE_GROUP_BYTES, GroupState, Member};
 use super::group_table::GroupTable;
 use super::shard::GroupShard;
 use super::types::{CommittedPartition, GroupId, JoinGroupRequest, SyncGroupRequest};

@@ -8,7 +8,7 @@
 //! - A group is stored as idle exactly when [`ClassicGroup::to_idle`] accepts it.
 //! - `bytes` is the sum of [`Slot::memory_bytes`] over all groups.
 
-use super::classic_group::{ClassicGroup, IdleGroup};
+use super::classic::{ClassicGroup, IdleGroup};
 use super::records::group_key_bytes;
 use super::types::GroupId;
 use crate::coordinator::LiveKeys;

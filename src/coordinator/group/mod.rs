@@ -37,16 +37,16 @@
 //! - Deleting a topic spares offsets that were committed to its namesake made later.
 
 mod admission;
-mod classic_group;
+mod classic;
 mod config;
 mod group_coordinator;
 mod group_table;
 mod offset_store;
 mod offsets;
-mod rebalance;
 mod record_limit;
 mod records;
 mod shard;
+mod timer_key;
 mod types;
 
 #[cfg(test)]
@@ -58,7 +58,7 @@ mod simulation;
 #[cfg(test)]
 mod tests;
 
-pub use classic_group::GroupState;
+pub use classic::GroupState;
 pub use config::GroupConfig;
 pub use group_coordinator::{GroupCoordinator, partition_of};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};

@@ -1,6 +1,6 @@
 //! Offsets: OffsetCommit, OffsetFetch, OffsetDelete, expiry, and what becomes of them when a topic is deleted.
 
-use super::classic_group::{ClassicGroup, GroupState};
+use super::classic::{ClassicGroup, GroupState};
 use super::records::{GroupChange, OffsetAndMetadata};
 use super::shard::GroupShard;
 use super::types::{

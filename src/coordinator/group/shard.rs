@@ -1,15 +1,15 @@
 //! The shard of one partition of `__consumer_offsets`: its groups, its offsets, its timers.
 
-use super::classic_group::{ClassicGroup, GroupState};
+use super::classic::{ClassicGroup, Context, GroupState};
 use super::config::GroupConfig;
 use super::group_table::GroupTable;
 use super::offset_store::OffsetStore;
-use super::rebalance::Context;
 use super::record_limit::RecordLimit;
 use super::records::{self, GroupChange};
+use super::timer_key::TimerKey;
 use super::types::{
     CommittedTopic, DescribedGroup, DescribedMember, GroupId, GroupRequest, GroupResponse, JoinGroupRequest,
-    JoinGroupResponse, ListGroupsFilter, ListedGroup, MemberId,
+    JoinGroupResponse, ListGroupsFilter, ListedGroup,
 };
 use crate::coordinator::{
     CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, Timers,
@@ -21,21 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 type Out = Output<GroupChange, GroupResponse>;
-
-/// Whose deadline.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TimerKey {
-    /// The retention's next pass.
-    Retention,
-    /// A group's join phase.
-    Join(GroupId),
-    /// A group's sync phase.
-    Sync(GroupId),
-    /// A group's assignment, written and not committed.
-    Store(GroupId),
-    /// A member's session.
-    Session(GroupId, MemberId),
-}
 
 /// The groups whose ids hash to one partition.
 ///

@@ -1,7 +1,7 @@
 //! A classic group: its members and what can be asked of them. Who moves it from state to state is in `rebalance`.
 
-use super::records::{GroupMetadata, OffsetAndMetadata, StoredMember, subscribed_topics};
-use super::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
+use crate::coordinator::group::records::{GroupMetadata, OffsetAndMetadata, StoredMember, subscribed_topics};
+use crate::coordinator::group::types::{GroupId, JoinGroupRequest, JoinProtocol, JoinedMember, MemberId};
 use crate::coordinator::{CoordinatorError, RequestId};
 use crate::state_budget::{allocation_bytes, shared_text_bytes};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ const CONSUMER: &str = "consumer";
 static SHARED_CONSUMER: LazyLock<Arc<str>> = LazyLock::new(|| CONSUMER.into());
 
 /// Memory of a group that is not idle, without its members: the struct and one node of each map.
-pub(super) const ACTIVE_GROUP_BYTES: usize = 3584;
+pub const ACTIVE_GROUP_BYTES: usize = 3584;
 /// Memory of a member apart from its strings: its entries in the group's maps and in the timers.
 const MEMBER_BYTES: usize = 768;
 /// The same for a pending member.
@@ -60,7 +60,7 @@ impl fmt::Display for GroupState {
 
 /// One member.
 #[derive(Debug)]
-pub(super) struct Member {
+pub struct Member {
     pub member_id: MemberId,
     pub group_instance_id: Option<Arc<str>>,
     pub client_id: Arc<str>,
@@ -123,7 +123,7 @@ fn pending_member_bytes(id: &str) -> usize {
 
 /// All that is left of a group in state Empty that expects no member.
 #[derive(Debug)]
-pub(super) struct IdleGroup {
+pub struct IdleGroup {
     /// -1 if unknown, as in the group's record.
     state_unix_ms: i64,
     protocol_type: Option<Arc<str>>,
@@ -140,7 +140,7 @@ impl IdleGroup {
 
 /// A first rebalance that still waits for more members.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct InitialDelay {
+pub struct InitialDelay {
     pub delay: Duration,
     pub remaining: Duration,
     /// Someone joined since the last delay began.
@@ -154,7 +154,7 @@ pub(super) struct InitialDelay {
 /// while there are members, at least one protocol is offered by all; a leader is a member;
 /// `member_bytes` is the memory of all members, pending ones included.
 #[derive(Debug)]
-pub(super) struct ClassicGroup {
+pub struct ClassicGroup {
     pub group_id: GroupId,
     pub state: GroupState,
     /// When it came into its state, milliseconds since 1970; `None` when an old record does not say.
@@ -538,6 +538,6 @@ impl ClassicGroup {
 }
 
 /// Milliseconds of the wire; a negative one counts as none.
-pub(super) fn millis(ms: i32) -> Duration {
+pub fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

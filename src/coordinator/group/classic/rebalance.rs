@@ -1,12 +1,13 @@
 //! How members move a classic group: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and the time-outs between them.
 //!
-//! Facts follow Kafka's `GroupMetadataManager`; the table of transitions is in [the room's page](super).
+//! Facts follow Kafka's `GroupMetadataManager`; the table of transitions is in
+//! [`group`](crate::coordinator::group).
 
-use super::classic_group::{ClassicGroup, GroupState, InitialDelay, Member, millis};
-use super::config::GroupConfig;
-use super::records::{GroupChange, GroupMetadata, encoded_group_bytes};
-use super::shard::TimerKey;
-use super::types::{
+use super::group::{ClassicGroup, GroupState, InitialDelay, Member, millis};
+use crate::coordinator::group::config::GroupConfig;
+use crate::coordinator::group::records::{GroupChange, GroupMetadata, encoded_group_bytes};
+use crate::coordinator::group::timer_key::TimerKey;
+use crate::coordinator::group::types::{
     GroupResponse, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, JoinProtocol, LeftMember, MemberId,
     MemberIdentity, SyncGroupRequest, SyncGroupResponse,
 };
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// What a group needs from around it while one event is handled.
-pub(super) struct Context<'a> {
+pub struct Context<'a> {
     pub now: Now,
     pub config: &'a GroupConfig,
     /// The largest value that this group's record may have, in bytes.

@@ -1,0 +1,11 @@
+//! Groups of the classic protocol, in which the group's leader computes the assignment.
+//!
+//! `group` holds the state of one group and its members; `rebalance` holds the transitions. The
+//! [parent module](super) lists the states and invariants, and owns the offsets and the records.
+
+mod group;
+mod rebalance;
+
+pub use group::GroupState;
+pub(super) use group::{ACTIVE_GROUP_BYTES, ClassicGroup, IdleGroup, Member};
+pub(super) use rebalance::Context;
