@@ -16,10 +16,10 @@
 mod channel;
 mod departures;
 mod failure_watch;
+#[cfg(feature = "rocksdb")]
+mod internal_growth;
 mod lifecycle;
 mod metadata;
-#[cfg(feature = "rocksdb")]
-mod offsets_growth;
 mod producer_ids;
 mod quorum_admin;
 mod quorum_lane;

@@ -36,6 +36,8 @@
 //! Leadership of partitions is handed over ([`crate::broker::Lifecycle`]), then that of the quorum; then listeners, groups, replicas,
 //! store, gossip, metadata log, connections close, each after those that use it.
 
+#[cfg(feature = "rocksdb")]
+mod broker_role;
 mod clock;
 #[cfg(feature = "rocksdb")]
 mod connection_bounds;
@@ -44,10 +46,14 @@ mod controller_watch;
 #[cfg(feature = "rocksdb")]
 mod discovery;
 #[cfg(feature = "rocksdb")]
+mod disk;
+#[cfg(feature = "rocksdb")]
 mod error;
 mod hooks;
 #[cfg(feature = "rocksdb")]
 mod identity_check;
+#[cfg(feature = "rocksdb")]
+mod metadata_role;
 #[cfg(feature = "rocksdb")]
 mod node;
 #[cfg(feature = "rocksdb")]
@@ -61,6 +67,8 @@ mod quorum_keeper;
 #[cfg(feature = "rocksdb")]
 mod quorum_membership;
 mod room;
+#[cfg(feature = "rocksdb")]
+mod settings;
 #[cfg(feature = "rocksdb")]
 mod sockets;
 #[cfg(feature = "rocksdb")]
