@@ -1,8 +1,8 @@
-//! Requests more replicas for `__consumer_offsets` as brokers join. The controller decides; see
+//! Requests more replicas for an internal topic as brokers join. The controller decides; see
 //! [`rookery_raft::controller::internal_growth`].
 
 use super::Broker;
-use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use super::topics::InternalTopic;
 use rookery_raft::controller::internal_growth::Growth;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ const RETRY: Duration = Duration::from_secs(5);
 
 impl Broker {
     /// Runs for as long as the node receives metadata.
-    pub(crate) async fn grow_offsets_topic(self: Arc<Self>) {
+    pub(crate) async fn grow_internal_topic(self: Arc<Self>, topic: InternalTopic) {
         let mut images = self.metadata.images();
-        while images.wait_for(|image| self.leads_partition_to_grow(image)).await.is_ok() {
-            self.create_group_metadata_topic();
+        while images.wait_for(|image| self.leads_partition_to_grow(image, &topic)).await.is_ok() {
+            self.ensure_internal_topic(&topic);
             tokio::time::sleep(RETRY).await;
         }
     }
 
     /// Only leaders send the request, so that a broker that joins with the default setting does not
     /// override an explicit one.
-    fn leads_partition_to_grow(&self, image: &MetadataImage) -> bool {
-        let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) else { return false };
-        Growth::of(image, GROUP_METADATA_TOPIC, self.config.groups.offsets_replication_factor)
+    fn leads_partition_to_grow(&self, image: &MetadataImage, internal: &InternalTopic) -> bool {
+        let Some(topic) = image.topics.by_name(internal.name) else { return false };
+        Growth::of(image, internal.name, internal.replication_factor)
             .is_some_and(|growth| topic.iter().any(|(_, p)| p.leader == self.config.node_id && growth.applies_to(p)))
     }
 }

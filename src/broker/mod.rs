@@ -16,7 +16,7 @@
 mod channel;
 mod departures;
 mod failure_watch;
-#[cfg(feature = "rocksdb")]
+#[cfg(any(feature = "rocksdb", test))]
 mod internal_growth;
 mod lifecycle;
 mod metadata;
@@ -159,6 +159,11 @@ impl Broker {
 
     /// Begin to create `__consumer_offsets`, unless that is under way; the caller's client asks again.
     pub fn create_group_metadata_topic(&self) {
-        self.asked_topics.create_group_metadata_topic(&self.config.groups);
+        self.ensure_internal_topic(&topics::InternalTopic::group_metadata(&self.config.groups));
+    }
+
+    /// Begins to create an internal topic, or to add its missing replicas. Does not wait.
+    pub(crate) fn ensure_internal_topic(&self, topic: &topics::InternalTopic) {
+        self.asked_topics.ensure_internal(topic);
     }
 }

@@ -10,24 +10,45 @@ use rookery_raft::controller::{
     ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic,
 };
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A cluster that has too few brokers yet is not asked again for every client that waits.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
+/// A topic that holds a coordinator's state. A broker creates it when a client first needs it.
+pub(crate) struct InternalTopic {
+    pub name: &'static str,
+    pub partitions: i32,
+    /// The target. A smaller cluster starts with fewer replicas and adds them as brokers join.
+    pub replication_factor: i16,
+    pub configs: &'static [(&'static str, &'static str)],
+}
+
+impl InternalTopic {
+    /// `__consumer_offsets`.
+    pub fn group_metadata(groups: &GroupSettings) -> Self {
+        Self {
+            name: GROUP_METADATA_TOPIC,
+            partitions: groups.offsets_partitions,
+            replication_factor: groups.offsets_replication_factor,
+            configs: &[("cleanup.policy", "compact"), ("compression.type", "producer"), ("segment.bytes", "104857600")],
+        }
+    }
+}
+
 /// Creates what clients ask for.
 pub struct AskedTopics {
     channel: ControllerChannel,
-    // When `__consumer_offsets` was last asked for; held for a glance only.
-    group_topic_asked: Arc<Mutex<Option<Instant>>>,
+    /// When each internal topic was last requested from the controller.
+    last_requested: Mutex<BTreeMap<&'static str, Instant>>,
 }
 
 impl AskedTopics {
     /// Through this node's way to the controller.
     pub fn new(channel: ControllerChannel) -> Self {
-        Self { channel, group_topic_asked: Arc::default() }
+        Self { channel, last_requested: Mutex::default() }
     }
 
     /// Create topics with the defaults. A created one answers LEADER_NOT_AVAILABLE, as Kafka does: the client asks again.
@@ -61,28 +82,33 @@ impl AskedTopics {
 
     /// Begin to create `__consumer_offsets` in the background.
     pub fn create_group_metadata_topic(&self, groups: &GroupSettings) {
+        self.ensure_internal(&InternalTopic::group_metadata(groups));
+    }
+
+    /// Requests in the background that the controller create the topic or add its missing replicas.
+    pub(super) fn ensure_internal(&self, internal: &InternalTopic) {
+        let topic = internal.name;
         {
-            let mut asked = self.group_topic_asked.lock();
-            if asked.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+            let mut last_requested = self.last_requested.lock();
+            if last_requested.get(topic).is_some_and(|at| at.elapsed() < RETRY_AFTER) {
                 return;
             }
-            *asked = Some(Instant::now());
+            last_requested.insert(topic, Instant::now());
         }
-        let configs = [("cleanup.policy", "compact"), ("compression.type", "producer"), ("segment.bytes", "104857600")];
         let request = ControllerRequest::EnsureInternalTopic(EnsureInternalTopicRequest {
-            name: GROUP_METADATA_TOPIC.to_owned(),
-            partitions: groups.offsets_partitions,
-            replication_factor: groups.offsets_replication_factor,
-            configs: BTreeMap::from(configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned())))),
+            name: topic.to_owned(),
+            partitions: internal.partitions,
+            replication_factor: internal.replication_factor,
+            configs: internal.configs.iter().map(|&(name, value)| (name.to_owned(), Some(value.to_owned()))).collect(),
         });
         let channel = self.channel.clone();
         tokio::spawn(async move {
             match channel.ask(request, TIMEOUT).await {
-                Ok(_) => tracing::info!(topic = GROUP_METADATA_TOPIC, "internal topic is there"),
+                Ok(_) => tracing::info!(topic, "internal topic is there"),
                 Err(ChannelError::Refused(ControllerError::NotReady(why))) => {
-                    tracing::info!(topic = GROUP_METADATA_TOPIC, why, "internal topic has to wait");
+                    tracing::info!(topic, why, "internal topic has to wait");
                 }
-                Err(error) => tracing::warn!(topic = GROUP_METADATA_TOPIC, %error, "internal topic was not created"),
+                Err(error) => tracing::warn!(topic, %error, "internal topic was not created"),
             }
         });
     }

@@ -142,7 +142,8 @@ impl Node {
         let departures = self.departures.clone();
         let quorum = self.view.admin.clone();
         let shared = Broker::new(self.config.clone(), quorum, metadata, channel, producer_ids, departures);
-        tracker.spawn(stop.clone().run_until_cancelled_owned(shared.clone().grow_offsets_topic()));
+        let topic = crate::broker::topics::InternalTopic::group_metadata(&self.config.groups);
+        tracker.spawn(stop.clone().run_until_cancelled_owned(shared.clone().grow_internal_topic(topic)));
         let handlers =
             Arc::new(Handlers::new(shared, replicas.clone(), groups.clone()).with_producer_admission(producers));
         let limits = &self.config.limits;
