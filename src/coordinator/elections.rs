@@ -1,50 +1,73 @@
-//! From the replicas to the group coordinator: which partitions of `__consumer_offsets` this broker leads.
+//! Loads a coordinator's shards on the partitions of its topic that this broker leads.
 //!
-//! The coordinator follows **the replicas, not the metadata**. A replica can lead later than the metadata says so (its log
-//! could not be made yet, its store was being reopened, the broker's own registration was still on its way), and ends earlier
-//! (its store failed). So nothing is handed on event by event: whenever leadership may have changed anywhere, or the topic
-//! has, one task compares what is led with what is coordinated and closes the difference.
+//! A coordinator follows **the replicas, not the metadata**. A replica can become leader later than
+//! the metadata says (its log is not created yet, its store is reopening, or the broker is not
+//! registered yet) and can resign earlier (its store failed). So one task compares the led
+//! partitions with the loaded shards whenever leadership or the topic may have changed.
 //!
-//! # Why nothing is missed, in whatever order things come
+//! # Why no change is missed
 //!
-//! - [`ReplicaManager`] marks a change **after** the replicas show it, this room's publisher after the topic is stored, and
-//!   the task forgets the marks **before** it looks. So either a look sees a change, or its mark makes another look.
-//! - The task is one: looks do not overtake each other.
-//! - What a look says may be over when the coordinator acts on it. Each coordinator has the log of one topic id and one leader
-//!   epoch, and its log refuses when that is over; the mark of the change is set by then, so the next look tidies up.
-//! - A term that was resigned is never led again (architecture, invariant 5), so a coordinator that ended with its term needs
-//!   no other in the same one. A leader without confirmation ends no term: its log refuses appends for a time
-//!   ([`ReplicaLog`]).
+//! - [`ReplicaManager`] and the publisher signal a change **after** it is visible, and the task
+//!   clears the signals **before** it compares. A pass either sees a change or is followed by one
+//!   that does.
+//! - There is one task per coordinator, so passes never overlap.
+//! - A pass may act on stale state. Each shard's log is bound to one topic id and one leader epoch,
+//!   and refuses once either has ended. The signal is set by then, so the next pass unloads it.
+//! - A replica never leads again in an epoch that it resigned (architecture, invariant 5), so no
+//!   shard needs a second election in one epoch. An expired lease does not end the epoch: the log
+//!   refuses appends until it is renewed ([`ReplicaLog`]).
 
-use super::ReplicaLog;
-use super::group::GroupCoordinator;
+use super::{CoordinatorRuntime, CoordinatorShard, ReplicaLog};
 use crate::replica::ReplicaManager;
-use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::image::topic_configs::TopicConfigs;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// `__consumer_offsets`, as the metadata has it.
+/// A coordinator, as [`Elections`] drives it.
+pub trait Coordinator: Send + Sync + 'static {
+    /// The state machine of one partition.
+    type Shard: CoordinatorShard;
+
+    /// The name of its metadata publisher.
+    const NAME: &'static str;
+
+    /// The runtime of the shards. Its [`RuntimeConfig`](super::RuntimeConfig) names the topic.
+    fn runtime(&self) -> &CoordinatorRuntime<Self::Shard, ReplicaLog>;
+
+    /// Called for every metadata delta, in order. Must not block. `configs` resolves topic configs
+    /// with this broker's defaults.
+    fn on_metadata_update(
+        self: &Arc<Self>,
+        _delta: &MetadataDelta,
+        _image: &Arc<MetadataImage>,
+        _configs: &TopicConfigs,
+    ) {
+    }
+}
+
+/// The coordinator's topic in the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct OffsetsTopic {
+struct StateTopic {
     id: TopicId,
     partitions: i32,
 }
 
-/// Tells the group coordinator what it coordinates.
-pub struct GroupElections {
+/// Elects and resigns the shards of one coordinator. Register it as a [`MetadataPublisher`] and
+/// spawn [`run`](Self::run).
+pub struct Elections<C> {
     replicas: Arc<ReplicaManager>,
-    groups: Arc<GroupCoordinator<ReplicaLog>>,
-    topic: watch::Sender<Option<OffsetsTopic>>,
+    coordinator: Arc<C>,
+    topic: watch::Sender<Option<StateTopic>>,
 }
 
-impl GroupElections {
-    /// For the groups of this broker.
-    pub fn new(replicas: Arc<ReplicaManager>, groups: Arc<GroupCoordinator<ReplicaLog>>) -> Self {
-        Self { replicas, groups, topic: watch::Sender::new(None) }
+impl<C: Coordinator> Elections<C> {
+    /// Elects nothing until the topic appears in the metadata.
+    pub fn new(replicas: Arc<ReplicaManager>, coordinator: Arc<C>) -> Self {
+        Self { replicas, coordinator, topic: watch::Sender::new(None) }
     }
 
     /// Keeps the coordinator at what is led, until told to stop.
@@ -64,42 +87,37 @@ impl GroupElections {
         }
     }
 
-    fn coordinate(&self, topic: Option<OffsetsTopic>, current: &mut Option<(TopicId, Arc<ReplicaLog>)>) {
-        self.groups.set_partitions(topic.map(|topic| topic.partitions));
+    fn coordinate(&self, topic: Option<StateTopic>, current: &mut Option<(TopicId, Arc<ReplicaLog>)>) {
+        let runtime = self.coordinator.runtime();
+        runtime.set_partition_count(topic.map(|topic| topic.partitions));
         if topic.map(|topic| topic.id) != current.as_ref().map(|(id, _)| *id) {
             // Of a topic that was deleted and made anew nothing is left, also where the leader epochs are the same.
-            self.groups.coordinated().into_iter().for_each(|partition| self.groups.resigned(partition));
+            runtime.partitions().into_iter().for_each(|partition| runtime.resigned(partition));
             *current = topic.map(|topic| (topic.id, Arc::new(ReplicaLog::new(self.replicas.clone(), topic.id))));
         }
         let Some((id, log)) = current else { return };
         let led = self.replicas.led(*id);
-        for partition in self.groups.coordinated().into_iter().filter(|partition| !led.contains_key(partition)) {
-            self.groups.resigned(partition);
+        for partition in runtime.partitions().into_iter().filter(|partition| !led.contains_key(partition)) {
+            runtime.resigned(partition);
         }
         for (partition, epoch) in led {
-            self.groups.elected(log, partition, epoch);
+            runtime.elected(log, partition, epoch);
         }
     }
 }
 
-impl MetadataPublisher for GroupElections {
+impl<C: Coordinator> MetadataPublisher for Elections<C> {
     fn name(&self) -> &str {
-        "groups"
+        C::NAME
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
-        let max_message_bytes = self.replicas.topic_configs().number(image, GROUP_METADATA_TOPIC, "max.message.bytes");
-        self.groups.set_max_message_bytes(usize::try_from(max_message_bytes).unwrap_or(0));
-        let topic = image.topics.by_name(GROUP_METADATA_TOPIC).map(|topic| OffsetsTopic {
+        self.coordinator.on_metadata_update(delta, image, self.replicas.topic_configs());
+        let topic = image.topics.by_name(self.coordinator.runtime().topic()).map(|topic| StateTopic {
             id: topic.id,
             partitions: i32::try_from(topic.partitions.len()).expect("partition numbers are i32"),
         });
         self.topic.send_if_modified(|known| std::mem::replace(known, topic) != topic);
-        let deleted: Vec<_> = delta.topics.deleted().map(|t| (t.name.clone(), t.id)).collect();
-        if !deleted.is_empty() {
-            let groups = self.groups.clone();
-            tokio::spawn(async move { groups.topics_deleted(deleted).await });
-        }
     }
 }
 

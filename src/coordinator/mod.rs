@@ -1,44 +1,71 @@
-//! Coordinators: state machines that live on the partitions of an internal topic.
+//! Coordinators: state machines that are stored in the partitions of an internal topic.
 //!
-//! Whoever leads partition `p` of `__consumer_offsets` coordinates the groups that hash to `p`. The state of
-//! those groups is what replaying `p` gives, plus soft state (who waits for what, whose session ends when) that a
-//! fail-over may forget, because clients then join again.
+//! The leader of partition `p` of `__consumer_offsets` coordinates the groups that hash to `p`.
+//! Their state is the replay of `p`, plus soft state (waiting requests, session deadlines) that a
+//! failover may lose, because clients then rejoin. Only [`group`] is specific to groups.
 //!
-//! | part | what it is |
+//! | part | job |
 //! |---|---|
-//! | [`CoordinatorShard`] | the state machine of one partition: no clock, no threads, no I/O |
-//! | [`EventLoop`] | around one shard: emits record batches, holds answers until the high watermark has passed them; still no I/O |
-//! | [`CoordinatorRuntime`] | the tokio half: one task per led partition, which drives an [`EventLoop`] against a [`CoordinatorLog`] |
-//! | [`CoordinatorLog`] | what a coordinator needs of a partition's log; the server binds it to the replica room |
-//! | [`GroupElections`] | keeps what is coordinated at what is led |
-//! | [`MemoryLog`] | the same in memory, for tests |
-//! | [`LiveKeys`] | latest-key rewriting, in place of a log cleaner |
-//! | [`group`] | the classic group protocol: the first shard. Transactions and share groups will be others |
+//! | [`CoordinatorShard`] | the state machine of one partition: no clock, threads or I/O |
+//! | [`EventLoop`] | batches a shard's records and holds responses until they commit; no I/O |
+//! | [`CoordinatorRuntime`] | one task per led partition, which drives an [`EventLoop`] |
+//! | [`CoordinatorLog`] | the log under it: [`ReplicaLog`] in a broker, [`MemoryLog`] in tests |
+//! | [`Coordinator`] | owns a runtime; the type that the handlers call |
+//! | [`Elections`] | loads and unloads a coordinator's shards as partition leadership changes |
+//! | [`LiveKeys`] | rewrites the latest record of each key, in place of a log cleaner |
+//! | [`group`] | the group coordinator: classic groups and committed offsets |
 //!
-//! In: requests as plain structs of this room (the handlers convert), `elected` and `resigned` from the replicas
-//! ([`GroupElections`] says how none is missed), high watermarks from the log. Out: record batches and answers.
-//! Never: sockets, wire messages, other partitions' data, a decision who leads.
+//! In: requests as plain structs (the handlers convert them), leadership from the replicas, high
+//! watermarks from the log. Out: record batches and responses. A shard never sees sockets, wire
+//! messages or another partition's data, and never decides who leads.
 //!
-//! # What is applied when, and why this is safe
+//! # Add a coordinator
 //!
-//! A write event changes the shard's state **at once** and emits the records that say so; the answer waits until the
-//! high watermark has passed the last of them. Three cases:
+//! `elections/tests/second_coordinator.rs` is a small working example of steps 1 and 2.
 //!
-//! 1. *The records commit.* Every replica that may lead has them: any later coordinator replays to the same state, so
-//!    the answer is true for ever.
-//! 2. *The append fails with an unknown outcome, or leadership is lost.* The shard, being ahead of the log, is thrown
-//!    away whole, nobody is told "yes", everyone waiting is told to look for the coordinator; a leader
-//!    loads anew from its log. So no undo is needed: Kafka keeps snapshots (timeline structures) to revert to;
-//!    here the log itself is the snapshot. It is rare, and the log is kept short by rewriting.
-//! 3. *The log refuses for certain* (too few in-sync replicas): nothing was written, so the same batch is offered
-//!    again. State = log + batches not yet appended, in order, as before.
+//! 1. **Shard.** In a new folder beside `group/`, implement [`CoordinatorShard`]: the requests, the
+//!    records and their replay. Respond to a write with [`Output::answer_written`], and keep
+//!    deadlines in [`Timers`]. See `group/shard.rs`.
+//! 2. **Coordinator.** Write a type that owns a [`CoordinatorRuntime`], whose [`RuntimeConfig`]
+//!    names the topic, and implement [`Coordinator`] for it. Its methods hash a key over
+//!    [`CoordinatorRuntime::partition_count`] and call [`CoordinatorRuntime::request`]. See
+//!    `group/group_coordinator.rs`.
+//! 3. **Topic.** Add a constructor to `InternalTopic` in `broker/topics.rs`. The name must satisfy
+//!    [`rookery_protocol::topics::is_internal`].
+//! 4. **Wiring.** In `BrokerRole::start` (`server/broker_role.rs`), build the coordinator, pass it
+//!    to `start_coordinator`, and add the result to the publishers. This covers elections and
+//!    shutdown, in the server and in the cluster simulation. Spawn `grow_internal_topic` if the
+//!    topic should gain replicas as brokers join; then also extend
+//!    [`rookery_raft::controller::internal_growth`], where an operator's reassignment suspends
+//!    growth only for `__consumer_offsets`.
+//! 5. **Requests.** Give the coordinator to [`Handlers`](crate::handlers::Handlers) and add its
+//!    APIs. Add its key type to `handlers/find_coordinator.rs`, and create the topic there on first
+//!    use with `Broker::ensure_internal_topic`. If an older broker cannot read what it writes,
+//!    require a finalized feature level first.
+//! 6. **Tests.** Test the shard on a [`MemoryLog`], and failover in the cluster simulation. See
+//!    `simulation/cluster/offsets.rs`.
 //!
-//! Reads that promise committed data must not see the first half of case 2. The shard is therefore told twice of each
-//! change: when it is made, and when it is committed ([`CoordinatorShard::committed`]); an offset keeps both values,
-//! and OffsetFetch reads the second one. A read that must be stable reads the first and waits like a write.
+//! # When a write takes effect
 //!
-//! One task owns one shard; nothing else touches it. A leader epoch travels with every append, so that a leader that
-//! was replaced without knowing it can append nothing (its log refuses), and `resigned` of an old epoch ends nothing new.
+//! A write changes the shard's state **at once** and emits records. Its response waits until the
+//! high watermark has passed the last of them. There are three outcomes:
+//!
+//! 1. *The records commit.* Every replica that can become leader has them, so every later
+//!    coordinator replays to the same state.
+//! 2. *The append has an unknown outcome, or leadership is lost.* The shard is ahead of the log, so
+//!    the runtime discards it and fails all waiting requests with `NOT_COORDINATOR`. The leader
+//!    reloads from its log. Kafka reverts to in-memory snapshots instead; a reload needs no undo,
+//!    is rare, and reads a log that rewriting keeps short.
+//! 3. *The log definitely refuses* (too few in-sync replicas). The runtime retries the same batch.
+//!    The state is still the log plus the batches not yet appended, in order.
+//!
+//! A read of committed data must not see a write that may be discarded. So the shard sees each
+//! change twice: when it makes it, and in [`CoordinatorShard::committed`]. An offset keeps both
+//! values, and OffsetFetch reads the committed one. A stable read takes the latest value and waits
+//! like a write.
+//!
+//! One task owns each shard. Every append carries the leader epoch, so a deposed leader cannot
+//! append, and the end of an old epoch does not affect the shard of a newer one.
 
 mod batch;
 mod elections;
@@ -55,9 +82,10 @@ mod shard;
 mod timers;
 
 pub use batch::{DecodedBatch, decode_batches, encode_batch};
-pub use elections::GroupElections;
+pub use elections::{Coordinator, Elections};
 pub use error::CoordinatorError;
 pub use event_loop::{EventLoop, LoopLimits, Rewriting};
+pub use group::GroupElections;
 pub use live_keys::{LiveKeys, RewriteLimits};
 pub use log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
 pub use memory_log::MemoryLog;

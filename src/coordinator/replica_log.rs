@@ -5,12 +5,14 @@
 
 use super::log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
 use crate::replica::{AppendRequest, Partition, ReplicaError, ReplicaManager, RequiredAcks};
-use crate::storage::{AppendOrigin, ReadLimit, StorageError};
+use crate::storage::{self, AppendOrigin, ReadLimit, StorageError};
 use bytes::Bytes;
 use rookery_protocol::batch::TimestampType;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use std::sync::Arc;
 use tokio::sync::watch;
+
+const STOPPING: &str = "the node is shutting down";
 
 /// The partitions of one internal topic, as their leader has them.
 pub struct ReplicaLog {
@@ -79,11 +81,11 @@ impl CoordinatorLog for ReplicaLog {
         let partition = self.partition(partition).ok_or(ReadError::NotLeader)?;
         let log = partition.log_as_leader(leader_epoch).map_err(read_error)?;
         let limit = ReadLimit { max_bytes, at_least_one: true };
-        let read = tokio::task::spawn_blocking(move || log.read(from, log.offsets().log_end, limit)).await;
+        let read = storage::blocking(move || log.read(from, log.offsets().log_end, limit)).await;
         match read {
-            Ok(Ok(read)) => Ok(read.batches),
-            Ok(Err(error)) => Err(ReadError::Failed(error.to_string())),
-            Err(error) => Err(ReadError::Failed(error.to_string())),
+            Some(Ok(read)) => Ok(read.batches),
+            Some(Err(error)) => Err(ReadError::Failed(error.to_string())),
+            None => Err(ReadError::Failed(STOPPING.to_owned())),
         }
     }
 
@@ -101,10 +103,10 @@ impl CoordinatorLog for ReplicaLog {
     async fn advance_log_start(&self, partition: i32, leader_epoch: LeaderEpoch, to: i64) -> Result<(), AppendError> {
         let partition = self.partition(partition).ok_or(AppendError::NotLeader)?;
         partition.log_as_leader(leader_epoch).map_err(|_| AppendError::NotLeader)?;
-        match tokio::task::spawn_blocking(move || partition.delete_records(to)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(AppendError::Failed(error.to_string())),
-            Err(error) => Err(AppendError::Failed(error.to_string())),
+        match storage::blocking(move || partition.delete_records(to)).await {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(error)) => Err(AppendError::Failed(error.to_string())),
+            None => Err(AppendError::Failed(STOPPING.to_owned())),
         }
     }
 }

@@ -30,6 +30,7 @@ use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, SystemTime};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
@@ -102,6 +103,8 @@ pub struct CoordinatorRuntime<S: CoordinatorShard, L> {
     loads: Arc<Loads>,
     config: RuntimeConfig,
     partitions: Mutex<BTreeMap<i32, Led<S>>>,
+    /// How many partitions the topic has; 0 while it does not exist.
+    partition_count: AtomicI32,
     tasks: TaskTracker,
     stop: CancellationToken,
     started: Instant,
@@ -116,11 +119,25 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
             loads: Loads::new(config.topic),
             config,
             partitions: Mutex::default(),
+            partition_count: AtomicI32::new(0),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             started: Instant::now(),
             log: PhantomData,
         }
+    }
+
+    pub(super) fn topic(&self) -> &'static str {
+        self.config.topic
+    }
+
+    /// How many partitions the topic has in the metadata; `None` while it does not exist.
+    pub fn partition_count(&self) -> Option<i32> {
+        Some(self.partition_count.load(Ordering::Acquire)).filter(|count| *count != 0)
+    }
+
+    pub(super) fn set_partition_count(&self, count: Option<i32>) {
+        self.partition_count.store(count.unwrap_or(0), Ordering::Release);
     }
 
     /// This broker leads `partition` in `epoch`: loads it from `log`. An epoch not above the known one changes nothing.

@@ -1,7 +1,9 @@
+mod second_coordinator;
+
 use super::*;
 use crate::coordinator::CoordinatorError;
 use crate::coordinator::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest};
-use crate::coordinator::group::{FetchTopic, GroupConfig, OffsetFetchRequest};
+use crate::coordinator::group::{FetchTopic, GroupConfig, GroupCoordinator, GroupElections, OffsetFetchRequest};
 use crate::replica::testing::*;
 use crate::storage::memory_store::Fault;
 use crate::storage::{LogStore, MemoryStore};

@@ -4,16 +4,20 @@ use super::config::GroupConfig;
 use super::record_limit::RecordLimit;
 use super::shard::GroupShard;
 use super::types::*;
-use crate::coordinator::{CoordinatorError, CoordinatorLog, CoordinatorRuntime, RuntimeConfig};
+use crate::coordinator::{
+    Coordinator, CoordinatorError, CoordinatorLog, CoordinatorRuntime, Elections, ReplicaLog, RuntimeConfig,
+};
 use crate::state_budget::{StateBudget, StateKind};
 use futures_util::future::join_all;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicName};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::image::topic_configs::TopicConfigs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
 
 /// The partition of `__consumer_offsets` that holds `group_id`: the absolute value of Java's `String.hashCode` (over UTF-16),
 /// modulo the number of partitions. The one hash without an absolute value counts as 0 (Kafka's `Utils.abs`; its
@@ -26,8 +30,6 @@ pub fn partition_of(group_id: &str, partitions: i32) -> i32 {
 /// All classic groups this broker coordinates. Cheap to share behind an `Arc`.
 pub struct GroupCoordinator<L> {
     runtime: CoordinatorRuntime<GroupShard, L>,
-    /// Partitions that `__consumer_offsets` has; 0 while there is no such topic.
-    partitions: AtomicI32,
     record_limit: RecordLimit,
 }
 
@@ -62,7 +64,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
             GroupShard::with_budget(config.clone(), StdRng::seed_from_u64(random()), &budget)
                 .with_record_limit(shared.clone())
         };
-        Self { runtime: CoordinatorRuntime::new(factory, runtime), partitions: AtomicI32::new(0), record_limit }
+        Self { runtime: CoordinatorRuntime::new(factory, runtime), record_limit }
     }
 
     /// Applies `max.message.bytes` of `__consumer_offsets` to the records that groups write next.
@@ -72,15 +74,13 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
 
     /// How many partitions `__consumer_offsets` has, by the metadata; `None` while there is no such topic.
     pub fn set_partitions(&self, partitions: Option<i32>) {
-        self.partitions.store(partitions.unwrap_or(0), Ordering::Release);
+        self.runtime.set_partition_count(partitions);
     }
 
     /// The partition whose leader coordinates `group_id`.
     fn partition_for(&self, group_id: &str) -> Result<i32, CoordinatorError> {
-        match self.partitions.load(Ordering::Acquire) {
-            0 => Err(CoordinatorError::NotCoordinator),
-            partitions => Ok(partition_of(group_id, partitions)),
-        }
+        let partitions = self.runtime.partition_count().ok_or(CoordinatorError::NotCoordinator)?;
+        Ok(partition_of(group_id, partitions))
     }
 
     /// This broker leads a partition of `__consumer_offsets` in `epoch`: its log is there.
@@ -243,6 +243,28 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
             if let Err(error) = result {
                 tracing::debug!(%error, "offsets of deleted topics are left to their retention");
             }
+        }
+    }
+}
+
+/// The elections of the group coordinator.
+pub type GroupElections = Elections<GroupCoordinator<ReplicaLog>>;
+
+impl Coordinator for GroupCoordinator<ReplicaLog> {
+    type Shard = GroupShard;
+    const NAME: &'static str = "groups";
+
+    fn runtime(&self) -> &CoordinatorRuntime<GroupShard, ReplicaLog> {
+        &self.runtime
+    }
+
+    fn on_metadata_update(self: &Arc<Self>, delta: &MetadataDelta, image: &Arc<MetadataImage>, configs: &TopicConfigs) {
+        let max_message_bytes = configs.number(image, GROUP_METADATA_TOPIC, "max.message.bytes");
+        self.set_max_message_bytes(usize::try_from(max_message_bytes).unwrap_or(0));
+        let deleted: Vec<_> = delta.topics.deleted().map(|topic| (topic.name.clone(), topic.id)).collect();
+        if !deleted.is_empty() {
+            let groups = self.clone();
+            tokio::spawn(async move { groups.topics_deleted(deleted).await });
         }
     }
 }

@@ -1,40 +1,61 @@
-//! The group coordinator of Kafka's classic protocol (JoinGroup, SyncGroup, Heartbeat, LeaveGroup) and of offsets.
+//! The group coordinator: group membership and committed offsets.
 //!
-//! # States of a group, and every transition
+//! | file | job |
+//! |---|---|
+//! | `group_coordinator` | routes each request to the shard of its group |
+//! | `shard`, `group_table` | the groups of one partition |
+//! | `classic` | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
+//! | `offsets`, `offset_store` | offset commits, fetches and expiry |
+//! | `records` | the record formats of `__consumer_offsets` |
+//! | `admission`, `record_limit` | the limits on memory and record size |
+//!
+//! # States of a classic group
 //!
 //! | from | to | when |
 //! |---|---|---|
-//! | – | Empty | a first JoinGroup, or an offset committed without a generation; or its record was replayed, without members |
-//! | – | Stable | its record was replayed, with members: their sessions begin anew |
-//! | Empty | PreparingRebalance | a member joins; the group waits `group.initial.rebalance.delay.ms`, again for as long as more come, at most the rebalance time-out |
-//! | PreparingRebalance | CompletingRebalance | every member has joined again, or the rebalance time-out is over: dynamic members that did not come are removed, generation + 1, protocol and leader are chosen, JoinGroups are answered |
-//! | PreparingRebalance | Empty | the same, with nobody left: generation + 1, written |
-//! | PreparingRebalance | PreparingRebalance | the time-out is over and only static members are left, none of which came: wait for one, or for their sessions to end |
-//! | CompletingRebalance | Stable | the leader's assignment is **committed**: SyncGroups are answered |
-//! | CompletingRebalance | PreparingRebalance | a member joins, leaves, times out, changes its metadata or is replaced; someone did not sync in time; the assignment did not commit in time or does not fit: waiting SyncGroups are refused |
-//! | Stable | PreparingRebalance | a member joins, leaves, times out or changes its metadata; the leader joins again; someone did not sync in time; a static member came back with other protocols |
-//! | Stable | Stable | a static member came back with a new member id and the same choice of protocol: written |
-//! | Empty | Dead | deleted, or its last offset expired: a tombstone is written, the group is forgotten. A group that does not exist is described as `Dead` |
-//! | any | Dead | leadership lost: the whole shard is dropped, every waiting request gets NOT_COORDINATOR |
+//! | – | Empty | a first JoinGroup, a commit without a generation, or a replay without members |
+//! | – | Stable | a replay with members; their sessions restart |
+//! | Empty | PreparingRebalance | a member joins (1) |
+//! | PreparingRebalance | CompletingRebalance | all members rejoined, or the timeout passed (2) |
+//! | PreparingRebalance | Empty | the same, with no member left; the next generation is written |
+//! | PreparingRebalance | PreparingRebalance | at the timeout, only absent static members (3) |
+//! | CompletingRebalance | Stable | the leader's assignment is **committed**; SyncGroups complete |
+//! | CompletingRebalance | PreparingRebalance | a membership change (4), or (5); SyncGroups fail |
+//! | Stable | PreparingRebalance | a membership change (4), or (6) |
+//! | Stable | Stable | a static member returns with the same protocol; its new id is written |
+//! | Empty | Dead | the group is deleted, or its last offset expires; a tombstone is written |
+//! | any | Dead | leadership is lost; the shard is dropped, waiting requests get NOT_COORDINATOR |
+//!
+//! 1. The group waits `group.initial.rebalance.delay.ms`, and again while more members join, up to
+//!    the rebalance timeout.
+//! 2. The coordinator removes absent dynamic members, increments the generation, chooses the
+//!    protocol and the leader, and completes the JoinGroups.
+//! 3. The group waits until one of them rejoins or their sessions expire.
+//! 4. A member joins, leaves, times out, changes its metadata or does not sync in time.
+//! 5. A member is replaced, or the assignment is too large or does not commit in time.
+//! 6. The leader rejoins, or a static member returns with other protocols.
+//!
+//! A group that does not exist is described as `Dead`.
 //!
 //! # Invariants
-//! - A member gets the assignment of generation `g` only when the record with all assignments of `g` is committed; so
-//!   every later coordinator gives the same one, and there is one assignment per (group, generation) that anyone
-//!   ever got.
-//! - A generation is never lower than one with a committed assignment. (One that was only announced by a
-//!   JoinGroup answer and never synced may come again after a fail-over, as in Kafka: it gave nobody anything.)
-//! - An acknowledged offset commit is below the high watermark, hence replayed by every later coordinator.
-//! - Whoever waits has a deadline: a JoinGroup the join timer, a SyncGroup the sync or store timer, a write the
-//!   runtime's write time-out.
+//!
+//! - A member gets its assignment for a generation only after the record with all assignments of
+//!   that generation is committed. So every later coordinator returns the same one.
+//! - The generation never falls below one with a committed assignment. As in Kafka, a generation
+//!   that JoinGroup announced but that was never synced may be reused after a failover.
+//! - An acknowledged offset commit is below the high watermark, so every later coordinator has it.
+//! - Every waiting request has a deadline: the join timer for JoinGroup, the sync or store timer
+//!   for SyncGroup, and the runtime's write timeout for a write.
 //! - After every event the shard's memory is counted against `group.state.max.bytes`. The limit
 //!   refuses requests only: a log of any size loads.
 //!
-//! # Other than Kafka, on purpose
-//! - No record is written for a group that was just made and has no member: here nothing needs it, and a group
-//!   nobody ever was in is forgotten at once.
-//! - A JoinGroup or SyncGroup that the same member sends again answers the older one (REBALANCE_IN_PROGRESS); Kafka leaves it
-//!   without an answer. A leader that repeats its SyncGroup gets what it said first; Kafka writes both and tells one.
-//! - Deleting a topic spares offsets that were committed to its namesake made later.
+//! # Deliberate differences from Kafka
+//!
+//! - A new group without members gets no record, and a group that never had one is dropped at once.
+//! - When a member repeats a JoinGroup or SyncGroup, the older request gets REBALANCE_IN_PROGRESS;
+//!   Kafka never responds to it. A leader that repeats its SyncGroup gets its first assignment;
+//!   Kafka writes both and returns one.
+//! - Deleting a topic keeps the offsets of a later topic with the same name.
 
 mod admission;
 mod classic;
@@ -60,7 +81,7 @@ mod tests;
 
 pub use classic::GroupState;
 pub use config::GroupConfig;
-pub use group_coordinator::{GroupCoordinator, partition_of};
+pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
 pub use types::*;
