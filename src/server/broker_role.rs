@@ -1,205 +1,247 @@
-//! Starts the broker.
+//! The broker role: replicas, coordinators, request handlers, registration and heartbeats.
+//!
+//! The server and the cluster simulation both start a broker here. So this file opens no socket or
+//! file, and takes all its randomness from [`BrokerParts::rng`].
 
 use super::connection_bounds::FollowedBounds;
+use super::context::NodeContext;
 use super::error::StartError;
 use super::hooks::{DirectoryReports, Hooks};
-use super::node::Node;
 use super::pulse::while_it_beats;
 use super::room::Room;
-use super::sockets::Sockets;
+use super::settings;
 use super::store_keeper::StoreKeeper;
-use crate::broker::{Broker, ControllerChannel, Lifecycle, LifecycleConfig, Metadata, ProducerIds, Registration};
+use super::tasks::{CLOSE_MAX, TaskGroup};
+use crate::broker::topics::InternalTopic;
+use crate::broker::{Broker, BrokerState, ControllerChannel, Lifecycle, Metadata, ProducerIds, Registration};
 use crate::coordinator::group::GroupCoordinator;
-use crate::coordinator::{GroupElections, ReplicaLog};
-use crate::gossip::Gossip;
+use crate::coordinator::{Coordinator, Elections, ReplicaLog};
 use crate::handlers::Handlers;
-use crate::net::{Admission, Backlog, ConnectionBounds, NetConfig, RequestBudget};
-use crate::replica::{Clock, ProducerAdmission, ReplicaManager};
-use crate::state_budget::StateKind;
-use crate::storage::tail_cache::TailCache;
-use crate::storage::{DataDirectory, LogConfig, LogStore, RocksDbConfig, RocksDbStore};
-use rookery_raft::image::config_def;
-use rookery_raft::record::ConfigResourceType;
+use crate::net::{Admission, ConnectionBounds};
+use crate::replica::{ProducerAdmission, ReplicaManager};
+use crate::state_budget::{StateBudget, StateKind};
+use crate::storage::{LogConfig, LogDirectory, LogStore};
+use parking_lot::Mutex;
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rookery_raft::delta::MetadataPublisher;
+use rookery_raft::ids::ClusterId;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
-/// The broker's half of a node, from the moment the cluster is known.
-pub(super) struct BrokerHalf {
-    pub(super) store: Arc<RocksDbStore>,
-    pub(super) replicas: Arc<ReplicaManager>,
-    pub(super) groups: Arc<GroupCoordinator<ReplicaLog>>,
-    pub(super) leave: CancellationToken,
-    pub(super) life: JoinHandle<()>,
+/// The storage and randomness that a broker starts from.
+pub struct BrokerParts {
+    pub cluster_id: ClusterId,
+    /// The partition logs, on an open store.
+    pub logs: LogDirectory,
+    /// Used again when the store is reopened after a failure.
+    pub log_config: LogConfig,
+    pub space: Arc<dyn Room>,
+    /// The file in which the scrub records its progress.
+    pub scrub_progress: Option<PathBuf>,
+    pub rng: StdRng,
 }
 
-impl Node {
-    /// Wait for the cluster; then gossip and, on a broker, everything that serves clients.
-    pub(super) async fn start_broker(
-        &self,
-        mut directory: DataDirectory,
-        sockets: Sockets,
-        gossip: &mut Option<Gossip>,
-        broker: &mut Option<BrokerHalf>,
-    ) -> Result<(), StartError> {
-        let cluster_id = self.wait_for_cluster().await;
-        self.identity.set_cluster_id(cluster_id);
-        directory.bind_cluster(cluster_id).map_err(|e| StartError::Directory(e.to_string()))?;
-        if !self.config.is_broker {
-            self.held.get_or_init(|| directory);
-            *gossip = self.start_gossip(sockets.gossip, cluster_id).await?;
-            return Ok(());
-        }
-        let clock: Arc<dyn Clock> = Arc::new(self.clock);
-        let logs = LogConfig {
-            tail_cache: Arc::new(TailCache::new(self.config.limits.memory.log_cache)),
-            ..LogConfig::default()
-        };
-        let memory = self.config.limits.memory;
-        let rocksdb = RocksDbConfig {
-            queued_bytes_max: memory.commit_queue,
-            write_buffer_bytes: self.space.reserve().write_buffer_bytes(memory.write_buffers),
-            ..RocksDbConfig::default()
-        };
-        let store = RocksDbStore::closed(directory, rocksdb).map_err(|e| StartError::Directory(e.to_string()))?;
-        let log_directory = self.open_logs(&store, &logs, clock.wall_ms()).await?;
-        self.space.count(store.clone());
-        let in_doubt = log_directory.in_doubt().len();
-        if store.log_lost() {
-            tracing::error!("the data directory lost synced data: its replicas count only after they have caught up");
-        } else if in_doubt > 0 {
-            tracing::warn!(
-                replicas = in_doubt,
-                "the machine went down, and these replicas are of topics with durability=os: they count only after they have caught up"
-            );
-        }
+/// The running broker role.
+#[cfg_attr(not(feature = "rocksdb"), expect(dead_code, reason = "the simulation has no listeners or HTTP API"))]
+pub struct BrokerRole {
+    pub replicas: Arc<ReplicaManager>,
+    pub groups: Arc<GroupCoordinator<ReplicaLog>>,
+    /// To be served only after [`Self::wait_until_registered`].
+    pub handlers: Arc<Handlers>,
+    /// The connection limits, which follow the dynamic broker configs.
+    pub admission: Arc<Admission>,
+    pub state: watch::Receiver<BrokerState>,
+    /// The budgets of group state and of producer state.
+    pub state_budgets: [StateBudget; 2],
+    registration: watch::Receiver<Option<Registration>>,
+    lifecycle: TaskGroup,
+    coordinators: TaskGroup,
+}
 
-        let group_budget = self.state_budget(StateKind::Groups)?;
-        let producer_budget = self.state_budget(StateKind::Producers)?;
-        let producers = Arc::new(ProducerAdmission::new(&producer_budget, &log_directory));
-        self.view.state_budgets.get_or_init(|| [group_budget.clone(), producer_budget]);
-        let replicas =
-            ReplicaManager::new(self.replica_config(), log_directory, clock.clone(), self.pool.clone(), rand::random());
-        let groups = Arc::new(GroupCoordinator::with_budget(self.group_config(), rand::random::<u64>, group_budget));
-        let channel = ControllerChannel::new(self.config.node_id, Arc::new(self.metadata.clone()), self.pool.clone());
-        let registration = watch::Sender::new(None::<Registration>);
-        let reports = Arc::new(DirectoryReports::new(store.clone(), replicas.clone()));
-        let hooks = Arc::new(Hooks {
-            clock: self.clock,
-            store: store.clone(),
-            replicas: replicas.clone(),
-            reports: reports.clone(),
-            space: self.space.reading(),
-            metadata: self.metadata.clone(),
-            runtime: Handle::current(),
-        });
-        let life = Lifecycle::new(
-            LifecycleConfig {
-                heartbeat: self.config.timing.broker_heartbeat,
-                session: self.config.timing.broker_session,
-                leave_max: self.config.timing.controlled_shutdown,
-            },
-            Arc::new(self.metadata.clone()),
-            channel.clone(),
-            self.identity.clone(),
-            self.registration(cluster_id),
-            registration.clone(),
-            hooks,
-        );
-        self.view.broker.get_or_init(|| life.state());
-        self.view.replicas.get_or_init(|| replicas.clone());
-        self.view.groups.get_or_init(|| groups.clone());
-        self.replica_lane.open(replicas.clone());
-        let elections = Arc::new(GroupElections::new(replicas.clone(), groups.clone()));
+impl BrokerRole {
+    /// Starts the broker, which then registers with the controller in the background.
+    pub fn start(node: &NodeContext, parts: BrokerParts) -> Result<Self, StartError> {
+        let BrokerParts { cluster_id, logs, log_config, space, scrub_progress, mut rng } = parts;
+        let NodeContext { config, tasks, .. } = node;
+        let group_budget = settings::state_budget(config, StateKind::Groups)?;
+        let producer_budget = settings::state_budget(config, StateKind::Producers)?;
+        let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
+        let replica_config = settings::replicas(config, node.unpackers.clone(), scrub_progress);
+        let replicas = ReplicaManager::new(replica_config, logs, Arc::new(node.clock), node.pool.clone(), rng.random());
+        let wiring = Wiring::new(node, replicas.clone(), space);
+        let broker = wiring.start_broker();
+
+        let rng = Mutex::new(rng);
+        let random = move || rng.lock().random::<u64>();
+        let groups = Arc::new(GroupCoordinator::with_budget(settings::groups(config), random, group_budget.clone()));
+        let group_elections = wiring.start_coordinator("the group elections", groups.clone());
+        tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::group_metadata(&config.groups)));
+
         let admission = Admission::new(ConnectionBounds::default());
-        let bounds = FollowedBounds::new(self.config.broker_configs.clone(), admission.clone());
-        self.publishers.begin(vec![replicas.clone(), elections.clone(), Arc::new(bounds)]);
+        let bounds = Arc::new(FollowedBounds::new(config.broker_configs.clone(), admission.clone()));
+        node.replica_lane.open(replicas.clone());
+        node.publishers.begin(vec![replicas.clone(), group_elections, bounds]);
 
-        let (stop, tracker, vital) = (&self.stop, &self.tracker, &self.vital);
-        tokio::spawn(vital.task("the commit thread", store.broken().cancelled_owned()));
-        tracker.spawn(vital.task("the group elections", elections.run(stop.clone())));
-        tracker.spawn(vital.task("the replicas", replicas.clone().run(Arc::new(channel.clone()), stop.clone())));
-        tracker.spawn(vital.task("the producer count", producers.clone().run(replicas.clone(), stop.clone())));
-        let keeper = StoreKeeper {
-            store: store.clone(),
-            logs,
-            clock,
-            replicas: replicas.clone(),
-            reports,
-            channel: channel.clone(),
-            registration: registration.subscribe(),
-            images: self.metadata.images(),
-            space: self.space.clone(),
-        };
-        tracker.spawn(vital.task("the store keeper", keeper.run(stop.clone())));
-        let producer_ids = ProducerIds::new(channel.clone(), registration.subscribe());
-        tracker.spawn(producer_ids.clone().keep_reserve(stop.clone()));
-        let metadata = Arc::new(self.metadata.clone());
-        let departures = self.departures.clone();
-        let quorum = self.view.admin.clone();
-        let shared = Broker::new(self.config.clone(), quorum, metadata, channel, producer_ids, departures);
-        let topic = crate::broker::topics::InternalTopic::group_metadata(&self.config.groups);
-        tracker.spawn(stop.clone().run_until_cancelled_owned(shared.clone().grow_internal_topic(topic)));
-        let handlers =
-            Arc::new(Handlers::new(shared, replicas.clone(), groups.clone()).with_producer_admission(producers));
-        let limits = &self.config.limits;
-        let net = NetConfig {
+        tasks.spawn_vital("the replicas", replicas.clone().run(Arc::new(wiring.channel.clone()), tasks.stop_token()));
+        tasks.spawn_vital("the producer count", producers.clone().run(replicas.clone(), tasks.stop_token()));
+        wiring.start_store_keeper(log_config);
+        let state = wiring.start_lifecycle(cluster_id);
+        let handlers = Handlers::new(broker, replicas.clone(), groups.clone()).with_producer_admission(producers);
+        Ok(Self {
+            replicas,
+            groups,
+            handlers: Arc::new(handlers),
             admission,
-            budget: RequestBudget::new(limits.memory.requests),
-            backlog: Backlog::new(limits.memory.backlog()),
-            frame_bytes_max: limits.request_bytes,
-            idle_max: limits.connection_idle,
-        };
-        let leave = CancellationToken::new();
-        let (life, refusing) = (while_it_beats(Handle::current(), life.run(leave.clone())), vital.clone());
-        let life = self.control.spawn(vital.task("the broker's lifecycle", async move {
-            if let Err(error) = life.await {
-                refusing.end(StartError::Refused(error.to_string()));
-            }
-        }));
-        *broker = Some(BrokerHalf { store, replicas, groups, leave, life });
-        self.wait_until_registered(registration.subscribe()).await;
-        self.warn_of_settings_that_the_cluster_decides();
-        // Not before: what clients are told is at least as new as this registration.
-        for listener in sockets.listeners {
-            tracing::info!(address = %listener.address(), "Kafka listener");
-            let serving = listener.serve(net.clone(), handlers.clone(), tracker.clone(), stop.clone())?;
-            tracker.spawn(vital.task("a Kafka listener", serving));
-        }
-        self.view.is_listening.store(true, Ordering::Release);
-        // Not before the registration either: a second process with this node id must not be heard of by anybody.
-        *gossip = self.start_gossip(sockets.gossip, cluster_id).await?;
-        Ok(())
+            state,
+            state_budgets: [group_budget, producer_budget],
+            registration: wiring.registration.subscribe(),
+            lifecycle: wiring.lifecycle,
+            coordinators: wiring.coordinators,
+        })
     }
 
-    /// Until the metadata here includes this broker's registration.
-    pub(super) async fn wait_until_registered(&self, mut registration: watch::Receiver<Option<Registration>>) {
+    /// Waits until the local metadata includes this broker's registration. From then on, clients
+    /// get no metadata that is older than this start.
+    pub async fn wait_until_registered(&self, node: &NodeContext) {
         loop {
-            let epoch = registration.borrow_and_update().map(|r| r.epoch);
-            let applied = self.metadata.image().cluster.broker(self.config.node_id).map(|b| b.epoch());
+            let epoch = self.registration.borrow().map(|registration| registration.epoch);
+            let image = node.metadata.image();
+            let applied = image.cluster.broker(node.config.node_id).map(|broker| broker.epoch());
             if epoch.is_some() && applied >= epoch {
+                settings::warn_of_overridden(&node.config, &image);
                 return;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    pub(super) fn warn_of_settings_that_the_cluster_decides(&self) {
-        let image = self.metadata.image();
-        for (name, setting) in &self.config.first_cluster_configs {
-            let default = config_def::definition(ConfigResourceType::Broker, name).map(|config| config.default);
-            if image.configs.cluster(name).or(default) != Some(setting) {
-                tracing::warn!(
-                    "{name} = {setting} in the settings of node {} has no effect: the cluster was formed with another \
-                     value, or it was changed since. Change it for all nodes: kafka-configs --bootstrap-server … \
-                     --entity-type brokers --entity-default --alter --add-config {name}={setting}",
-                    self.config.node_id
-                );
-            }
+    /// Has the controller move this broker's leaderships away, then ends the heartbeats.
+    pub async fn controlled_shutdown(&self, node: &NodeContext) {
+        self.lifecycle.shut_down(node.config.timing.controlled_shutdown + CLOSE_MAX).await;
+    }
+
+    /// Unloads every coordinator. Waiting requests get `NOT_COORDINATOR`.
+    pub async fn stop_coordinators(&self) {
+        self.coordinators.shut_down(CLOSE_MAX).await;
+    }
+
+    /// Stops replication and writes the checkpoints. Returns the store, for the caller to close.
+    pub fn stop_replicas(&self) -> Arc<dyn LogStore> {
+        self.replicas.stop_fetching();
+        self.replicas.checkpoint();
+        self.replicas.directory().store().clone()
+    }
+}
+
+/// The handles that the broker's components share while they are started.
+struct Wiring<'a> {
+    node: &'a NodeContext,
+    replicas: Arc<ReplicaManager>,
+    store: Arc<dyn LogStore>,
+    space: Arc<dyn Room>,
+    reports: Arc<DirectoryReports>,
+    channel: ControllerChannel,
+    registration: watch::Sender<Option<Registration>>,
+    lifecycle: TaskGroup,
+    coordinators: TaskGroup,
+}
+
+impl<'a> Wiring<'a> {
+    fn new(node: &'a NodeContext, replicas: Arc<ReplicaManager>, space: Arc<dyn Room>) -> Self {
+        let store = replicas.directory().store().clone();
+        Self {
+            reports: Arc::new(DirectoryReports::new(store.clone(), replicas.clone())),
+            channel: node.controller_channel(),
+            registration: watch::Sender::new(None),
+            lifecycle: TaskGroup::default(),
+            coordinators: TaskGroup::default(),
+            node,
+            replicas,
+            store,
+            space,
         }
+    }
+
+    /// Starts the supply of producer ids, and returns the handlers' access to the cluster.
+    fn start_broker(&self) -> Arc<Broker> {
+        let node = self.node;
+        let producer_ids = ProducerIds::new(self.channel.clone(), self.registration.subscribe());
+        node.tasks.spawn(producer_ids.clone().keep_reserve(node.tasks.stop_token()));
+        Broker::new(
+            node.config.clone(),
+            node.quorum_admin.clone(),
+            Arc::new(node.metadata.clone()),
+            self.channel.clone(),
+            producer_ids,
+            node.departures.clone(),
+        )
+    }
+
+    /// Runs a coordinator until [`BrokerRole::stop_coordinators`]. The caller must register the
+    /// returned publisher.
+    #[must_use]
+    fn start_coordinator(&self, name: &'static str, coordinator: Arc<impl Coordinator>) -> Arc<dyn MetadataPublisher> {
+        let elections = Arc::new(Elections::new(self.replicas.clone(), coordinator.clone()));
+        let electing = elections.clone().run(self.coordinators.stop.clone());
+        self.coordinators.tracker.spawn(self.node.tasks.vital.task(name, electing));
+        // A separate task, so that the shards are also unloaded after a panic in the elections.
+        let stop = self.coordinators.stop.clone();
+        self.coordinators.tracker.spawn(async move {
+            stop.cancelled().await;
+            coordinator.runtime().shutdown().await;
+        });
+        elections
+    }
+
+    fn start_store_keeper(&self, logs: LogConfig) {
+        let keeper = StoreKeeper {
+            store: self.store.clone(),
+            logs,
+            clock: Arc::new(self.node.clock),
+            replicas: self.replicas.clone(),
+            reports: self.reports.clone(),
+            channel: self.channel.clone(),
+            registration: self.registration.subscribe(),
+            images: self.node.metadata.images(),
+            space: self.space.clone(),
+        };
+        self.node.tasks.spawn_vital("the store keeper", keeper.run(self.node.tasks.stop_token()));
+    }
+
+    /// Starts registration and heartbeats on the control runtime.
+    fn start_lifecycle(&self, cluster_id: ClusterId) -> watch::Receiver<BrokerState> {
+        let node = self.node;
+        let hooks = Hooks {
+            clock: node.clock,
+            store: self.store.clone(),
+            replicas: self.replicas.clone(),
+            reports: self.reports.clone(),
+            space: self.space.reading(),
+            metadata: node.metadata.clone(),
+            runtime: Handle::current(),
+        };
+        let lifecycle = Lifecycle::new(
+            settings::lifecycle(&node.config),
+            Arc::new(node.metadata.clone()),
+            self.channel.clone(),
+            node.identity.clone(),
+            settings::registration(&node.config, cluster_id, node.identity.current().incarnation),
+            self.registration.clone(),
+            Arc::new(hooks),
+        );
+        let state = lifecycle.state();
+        let running = while_it_beats(Handle::current(), lifecycle.run(self.lifecycle.stop.clone()));
+        let vital = node.tasks.vital.clone();
+        let task = node.tasks.vital.task("the broker's lifecycle", async move {
+            if let Err(error) = running.await {
+                vital.end(StartError::Refused(error.to_string()));
+            }
+        });
+        self.lifecycle.tracker.spawn_on(task, &node.tasks.control);
+        state
     }
 }

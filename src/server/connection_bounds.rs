@@ -1,8 +1,7 @@
 //! Holds the listeners to what the configs say about connections, whenever they change.
-//! The limit on open files caps those settings, and the connections of the peer listener.
+//! The limit on open files caps those settings.
 
 use crate::net::{Admission, ConnectionBounds};
-use crate::peer::PeerConfig;
 use crate::storage::open_files::ListenerShares;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
@@ -10,17 +9,6 @@ use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::address_counts;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// The default peer settings, within the peer listener's share of file descriptors.
-pub fn peer_defaults() -> PeerConfig {
-    let shares = ListenerShares::current();
-    let defaults = PeerConfig::default();
-    PeerConfig {
-        connections_max: defaults.connections_max.min(shares.peers),
-        handshakes_max: defaults.handshakes_max.min(shares.peer_handshakes),
-        ..defaults
-    }
-}
 
 /// From the metadata log to the listeners.
 pub struct FollowedBounds {

@@ -1,74 +1,173 @@
-//! Opens the stores of the data directory.
+//! Opens the data directory and its two stores, the metadata log and the partition logs.
+//!
+//! If the disk is full, the node waits for free space, live but not ready, instead of exiting and
+//! being restarted in a loop. Any other error ends the start with advice for the operator.
 
+use super::broker_role::BrokerParts;
+use super::context::NodeContext;
 use super::error::StartError;
-use super::node::Node;
 use super::quorum_membership::rebuild_advice;
 use super::room::{Room, Steps, until_there_is_room};
+use super::settings;
 use super::space_watch::SpaceWatch;
-use crate::storage::{DataDirectory, LogConfig, LogDirectory, LogStore, QuorumLog, RocksDbStore, StorageError};
+use super::tasks::CLOSE_MAX;
+use crate::config::ServerConfig;
+use crate::replica::Clock;
+use crate::storage::disk_space::Watermarks;
+use crate::storage::{
+    DataDirectory, LogConfig, LogDirectory, LogStore, QuorumLog, RocksDbConfig, RocksDbStore, StorageError,
+};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rookery_raft::ids::ClusterId;
 use rookery_raft::quorum::{QuorumError, QuorumStorageError};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// How often the mark of the metadata log follows its commits.
-pub(super) const MARK_INTERVAL: Duration = Duration::from_secs(1);
+pub const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Node {
-    /// Opens the partition logs, when there is room for it.
-    pub(super) async fn open_logs(
-        &self,
-        store: &Arc<RocksDbStore>,
-        logs: &LogConfig,
-        now: i64,
-    ) -> Result<LogDirectory, StartError> {
+/// Locks and identifies the data directory.
+pub async fn open_directory(config: &ServerConfig) -> Result<DataDirectory, StartError> {
+    let path = config.data_dir.clone();
+    let node_id = config.node_id;
+    let directory = blocking(move || DataDirectory::open(&path, node_id)).await?;
+    let directory = directory.map_err(|e| unusable_directory(&config.data_dir, &e))?;
+    if config.is_broker { blocking(move || with_complete_logs(directory)).await? } else { Ok(directory) }
+}
+
+/// The disk that holds the data directory.
+pub struct Disk {
+    pub space: Arc<SpaceWatch>,
+    /// What the start is waiting for, as the HTTP API reports it.
+    pub obstacle: watch::Sender<Option<String>>,
+}
+
+impl Disk {
+    /// Starts to monitor the free space.
+    pub async fn monitor(node: &NodeContext) -> Result<Self, StartError> {
+        let NodeContext { config, tasks, .. } = node;
+        let limits = &config.limits;
+        let watermarks = Watermarks { soft: limits.free_bytes_soft, hard: limits.free_bytes_hard };
+        let path = config.data_dir.clone();
+        let reserve_bytes = limits.reserve_bytes;
+        let space = blocking(move || SpaceWatch::open(path, watermarks, reserve_bytes)).await?;
+        let space = space.map_err(|e| StartError::Directory(format!("{}: {e}", config.data_dir.display())))?;
+        tasks.spawn_vital("the watch over the disk's space", space.clone().run(tasks.stop_token()));
+        Ok(Self { space, obstacle: watch::Sender::new(None) })
+    }
+
+    /// Opens the metadata log. Fails if the log lost synced data, because such a voter must not
+    /// vote again under the same directory id.
+    pub async fn open_quorum_log(&self, directory: &mut DataDirectory) -> Result<QuorumLog, StartError> {
         let mut steps = Steps::default();
         loop {
-            let (store, logs) = (store.clone(), logs.clone());
+            let opened = tokio::task::block_in_place(|| QuorumLog::open(directory, MARK_INTERVAL));
+            match opened {
+                Ok(log) => {
+                    self.obstacle.send_replace(None);
+                    return Ok(log);
+                }
+                Err(QuorumStorageError::DiskFull(why)) => {
+                    self.wait_for_space(&directory.path().join("quorum"), &why, &mut steps).await;
+                }
+                Err(error) => return Err(cannot_open(directory, &error.into())),
+            }
+        }
+    }
+
+    /// Opens the partition logs. Their store takes over the directory and its lock.
+    pub async fn open_broker(
+        &self,
+        node: &NodeContext,
+        directory: DataDirectory,
+        cluster_id: ClusterId,
+    ) -> Result<BrokerParts, StartError> {
+        let memory = node.config.limits.memory;
+        let rocksdb = RocksDbConfig {
+            queued_bytes_max: memory.commit_queue,
+            write_buffer_bytes: self.space.reserve().write_buffer_bytes(memory.write_buffers),
+            ..RocksDbConfig::default()
+        };
+        let store = RocksDbStore::closed(directory, rocksdb).map_err(|e| StartError::Directory(e.to_string()))?;
+        let log_config = settings::logs(&node.config);
+        let logs = self.open_logs(node, &store, &log_config).await?;
+        self.space.count(store.clone());
+        let in_doubt = logs.in_doubt().len();
+        if store.log_lost() {
+            tracing::error!("the data directory lost synced data: its replicas count only after they have caught up");
+        } else if in_doubt > 0 {
+            tracing::warn!(
+                replicas = in_doubt,
+                "the machine went down, and these replicas are of topics with durability=os: they count only \
+                 after they have caught up"
+            );
+        }
+        tokio::spawn(node.tasks.vital.task("the commit thread", store.broken().cancelled_owned()));
+        Ok(BrokerParts {
+            cluster_id,
+            logs,
+            log_config,
+            space: self.space.clone(),
+            scrub_progress: Some(node.config.data_dir.join("scrub.json")),
+            rng: StdRng::from_seed(rand::random()),
+        })
+    }
+
+    async fn open_logs(
+        &self,
+        node: &NodeContext,
+        store: &Arc<RocksDbStore>,
+        logs: &LogConfig,
+    ) -> Result<LogDirectory, StartError> {
+        let now = node.clock.wall_ms();
+        let mut steps = Steps::default();
+        loop {
+            let store = store.clone();
+            let logs = logs.clone();
             let opened = blocking(move || {
                 store.reopen()?;
                 LogDirectory::open(store, logs, now)
             });
-            let path = self.config.data_dir.join("log");
+            let path = node.config.data_dir.join("log");
             match opened.await? {
                 Ok(opened) => {
                     self.obstacle.send_replace(None);
                     return Ok(opened);
                 }
                 Err(StorageError::DiskFull(why)) => {
-                    wait_for_room(&path, &why, &self.space, &self.obstacle, &mut steps).await;
+                    self.wait_for_space(&path, &why, &mut steps).await;
                 }
                 Err(error @ StorageError::Corrupt(_)) => return Err(damaged_logs(&path, &error)),
                 Err(error) => return Err(StartError::Directory(format!("{}: {error}", path.display()))),
             }
         }
     }
-}
 
-/// Opens the metadata log, when there is room for it. A log that lost what it held must not vote again under this directory's id.
-pub(super) async fn open_quorum_log(
-    directory: &mut DataDirectory,
-    space: &Arc<SpaceWatch>,
-    obstacle: &watch::Sender<Option<String>>,
-) -> Result<QuorumLog, StartError> {
-    let mut steps = Steps::default();
-    loop {
-        let opened = tokio::task::block_in_place(|| QuorumLog::open(directory, MARK_INTERVAL));
-        match opened {
-            Ok(log) => {
-                obstacle.send_replace(None);
-                return Ok(log);
-            }
-            Err(QuorumStorageError::DiskFull(why)) => {
-                wait_for_room(&directory.path().join("quorum"), &why, space, obstacle, &mut steps).await;
-            }
-            Err(error) => return Err(cannot_open(directory, &error.into())),
-        }
+    /// Releases the disk reserve and waits until there is enough space to open `store`.
+    async fn wait_for_space(&self, store: &Path, why: &str, steps: &mut Steps) {
+        let waits = format!("{} cannot be opened before there is space on its disk: {why}", store.display());
+        tracing::error!("{waits}");
+        self.obstacle.send_replace(Some(waits));
+        self.space.clone().met_the_end().await;
+        until_there_is_room(&*self.space, steps).await;
     }
 }
 
-pub(super) fn cannot_open(directory: &DataDirectory, error: &QuorumError) -> StartError {
+/// Closes the store of the partition logs, or gives up after a timeout.
+pub async fn close_store(store: Arc<dyn LogStore>) {
+    match timeout(CLOSE_MAX, blocking(move || store.close())).await {
+        Ok(Ok(Ok(()))) => {}
+        // A disk that hangs must not hold the process.
+        outcome => tracing::warn!(?outcome, "the store was not closed in order; nothing acknowledged is lost"),
+    }
+}
+
+/// The error for a metadata log that does not open.
+pub fn cannot_open(directory: &DataDirectory, error: &QuorumError) -> StartError {
     let path = directory.path();
     StartError::Metadata(match error {
         QuorumError::Config(_) => error.to_string(),
@@ -82,14 +181,14 @@ pub(super) fn cannot_open(directory: &DataDirectory, error: &QuorumError) -> Sta
 
 /// Refuses partition logs that lack a file before the metadata log opens, so that a refused start
 /// changes nothing on disk. Other errors are left to the open. Blocks.
-pub(super) fn with_complete_logs(directory: DataDirectory) -> Result<DataDirectory, StartError> {
+fn with_complete_logs(directory: DataDirectory) -> Result<DataDirectory, StartError> {
     match RocksDbStore::check_complete(&directory) {
         Err(error @ StorageError::Corrupt(_)) => Err(damaged_logs(&directory.path().join("log"), &error)),
         _ => Ok(directory),
     }
 }
 
-pub(super) fn unusable_directory(path: &Path, error: &dyn std::error::Error) -> StartError {
+fn unusable_directory(path: &Path, error: &dyn std::error::Error) -> StartError {
     let hint = match path.join("meta.properties").exists() {
         true => {
             ". It holds Kafka's meta.properties: Rookery does not read Kafka's files and needs no format step, \
@@ -100,29 +199,14 @@ pub(super) fn unusable_directory(path: &Path, error: &dyn std::error::Error) -> 
     StartError::Directory(format!("{error}{hint}"))
 }
 
-pub(super) fn damaged_logs(path: &Path, error: &StorageError) -> StartError {
+fn damaged_logs(path: &Path, error: &StorageError) -> StartError {
     StartError::Directory(format!(
-        "{path}: {error}; restore the disk, or, where other replicas have everything, move {path} away: all is copied again",
+        "{path}: {error}; restore the disk, or, where other replicas have everything, move {path} away: \
+         all is copied again",
         path = path.display()
     ))
 }
 
-/// A store did not open because its disk is full, even with the space of the reserve: somebody has to make room. The process waits for
-/// that, live and not ready, instead of ending and being started over and over.
-pub(super) async fn wait_for_room(
-    store: &Path,
-    why: &str,
-    space: &Arc<SpaceWatch>,
-    obstacle: &watch::Sender<Option<String>>,
-    steps: &mut Steps,
-) {
-    let waits = format!("{} cannot be opened before there is space on its disk: {why}", store.display());
-    tracing::error!("{waits}");
-    obstacle.send_replace(Some(waits));
-    space.clone().met_the_end().await;
-    until_there_is_room(&**space, steps).await;
-}
-
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {
     tokio::task::spawn_blocking(work).await.map_err(|e| StartError::Directory(e.to_string()))
 }

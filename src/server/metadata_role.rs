@@ -1,109 +1,141 @@
-//! Opens the metadata log.
+//! The metadata role: every node follows the metadata log, as a voter or as an observer.
+//!
+//! A voter also runs the controller and the failure watch. This file is shared with the cluster
+//! simulation; `startup` opens the role from a data directory.
 
-use super::LatePublishers;
-use super::disk::cannot_open;
-use super::error::StartError;
-use super::node::{CLOSE_MAX, Node};
-use super::settings::listed_voters;
-use crate::broker::{LocalMetadata, Metadata, MetadataObserver, MetadataQuorum, QuorumLane};
+#[cfg(feature = "rocksdb")]
+mod startup;
+
+use super::context::NodeContext;
+use super::publishers::Addresses;
+use super::settings;
+use super::tasks::CLOSE_MAX;
+use crate::broker::{
+    ControllerCandidates, FailureWatch, LocalMetadata, Metadata, MetadataCell, MetadataQuorum, QuorumLane,
+};
 use crate::config::ServerConfig;
-use crate::peer::PeerPool;
-use crate::storage::{DataDirectory, QuorumLog};
-use rookery_raft::controller::{Controller, ControllerConfig};
+use crate::gossip::GossipEvent;
+use crate::peer::PeerEvent;
+use rookery_raft::controller::Controller;
 use rookery_raft::delta::MetadataPublisher;
-use rookery_raft::ids::{ClusterId, QuorumNodeId};
-use rookery_raft::image::MetadataImage;
-use rookery_raft::quorum::{ObserverConfig, QuorumConfig, QuorumParts, SnapshotFiles};
+use rookery_raft::ids::{ClusterId, NodeId};
+use rookery_raft::quorum::{QuorumConfig, QuorumError, QuorumParts, QuorumStorage, SnapshotStore};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
+use tokio::sync::{broadcast, mpsc, watch};
+use tokio::time::timeout;
+use tokio_util::context::TokioContext;
 
-impl Node {
-    pub(super) async fn wait_for_cluster(&self) -> ClusterId {
-        let mut told = String::new();
+/// Capacity of the queue from gossip to the failure watch. Further events are dropped; the
+/// membership view stays correct.
+const GOSSIP_EVENTS: usize = 1024;
+
+/// The storage and randomness that a voter starts from.
+pub struct VoterParts {
+    pub config: QuorumConfig,
+    pub storage: Box<dyn QuorumStorage>,
+    pub snapshots: Arc<dyn SnapshotStore>,
+    pub controller_seed: [u8; 32],
+    /// Subscribed before the first peer connection, so that the failure watch misses none.
+    pub connections: broadcast::Receiver<PeerEvent>,
+}
+
+/// The running metadata role.
+pub struct MetadataRole {
+    metadata: MetadataCell,
+    /// The gossip addresses of the other nodes.
+    pub gossip_seeds: watch::Receiver<BTreeMap<NodeId, String>>,
+    /// Carries gossip events to the failure watch. Closed on an observer.
+    pub gossip_events: mpsc::Sender<GossipEvent>,
+}
+
+impl MetadataRole {
+    /// Starts Raft, the controller and the failure watch, on the control runtime.
+    pub async fn start_voter(node: &NodeContext, parts: VoterParts) -> Result<Self, QuorumError> {
+        let NodeContext { config, tasks, pool, .. } = node;
+        let addresses = addresses(node);
+        let gossip_seeds = addresses.seeds();
+        let starting = MetadataQuorum::start(QuorumParts {
+            config: parts.config,
+            storage: parts.storage,
+            snapshots: parts.snapshots,
+            transport: Arc::new(QuorumLane::new(pool.clone())),
+            publishers: publishers(node, addresses),
+            controller: Controller::new(settings::controller(config), parts.controller_seed),
+        });
+        let quorum = TokioContext::new(starting, tasks.control.clone()).await?;
+        let (gossip_events, gossip_receiver) = mpsc::channel(GOSSIP_EVENTS);
+        let watch =
+            FailureWatch::new(config.node_id, config.timing.broker_heartbeat, pool.clone(), node.departures.clone());
+        let watching = watch.clone().run(quorum.clone(), parts.connections, gossip_receiver, tasks.stop_token());
+        tasks.spawn_vital_on_control("the failure watch", watching);
+        node.metadata.open(LocalMetadata::Voter { quorum, watch, candidates: candidates(config) });
+        Ok(Self { metadata: node.metadata.clone(), gossip_seeds, gossip_events })
+    }
+
+    /// `None` on an observer.
+    pub fn quorum(&self) -> Option<&MetadataQuorum> {
+        match self.metadata.get()? {
+            LocalMetadata::Voter { quorum, .. } => Some(quorum),
+            LocalMetadata::Observer { .. } => None,
+        }
+    }
+
+    /// Waits until the node has formed or joined a cluster, and adds its id to the peer identity.
+    pub async fn wait_for_cluster(&self, node: &NodeContext) -> ClusterId {
+        let mut logged = String::new();
         loop {
             if let Some(id) = self.metadata.cluster_id() {
-                tracing::info!(cluster = %id, node = self.config.node_id.0, "member of the cluster");
+                tracing::info!(cluster = %id, node = node.config.node_id.0, "member of the cluster");
+                node.identity.set_cluster_id(id);
                 return id;
             }
-            if let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() {
+            if let Some(quorum) = self.quorum() {
                 let why = quorum.formation().borrow().why.clone();
-                if why != told {
+                if why != logged {
                     tracing::info!("{why}");
-                    told = why;
+                    logged = why;
                 }
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Let another voter lead the metadata quorum, if this one does.
-    pub(super) async fn hand_over(&self) {
-        if let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() {
-            let _ = tokio::time::timeout(CLOSE_MAX, quorum.transfer_leadership()).await;
+    /// Transfers the leadership of the quorum to another voter, if this node has it.
+    pub async fn transfer_leadership(&self) {
+        if let Some(quorum) = self.quorum() {
+            let _ = timeout(CLOSE_MAX, quorum.transfer_leadership()).await;
+        }
+    }
+
+    /// Closes the metadata log.
+    #[cfg(feature = "rocksdb")]
+    pub async fn stop(&self) {
+        match self.metadata.get() {
+            Some(LocalMetadata::Voter { quorum, .. }) => {
+                let _ = timeout(CLOSE_MAX, quorum.stop()).await;
+            }
+            Some(LocalMetadata::Observer { observer, .. }) => {
+                let _ = timeout(CLOSE_MAX, observer.stop()).await;
+            }
+            None => {}
         }
     }
 }
 
-/// What the metadata log is opened with.
-pub(super) struct OpenMetadata<'a> {
-    pub(super) config: &'a ServerConfig,
-    pub(super) me: QuorumNodeId,
-    pub(super) directory: &'a DataDirectory,
-    pub(super) pool: &'a PeerPool,
-    /// They act before those that come later.
-    pub(super) early: Vec<Arc<dyn MetadataPublisher>>,
-    pub(super) publishers: &'a Arc<LatePublishers>,
+fn addresses(node: &NodeContext) -> Addresses {
+    let me = node.config.node_id;
+    let others = node.config.voters.iter().filter(|voter| voter.node_id != me);
+    let others = others.map(|voter| (voter.node_id, voter.address.to_string())).collect();
+    Addresses::new(me, others, node.addresses.clone())
 }
 
-impl OpenMetadata<'_> {
-    pub(super) fn all_publishers(&self) -> Vec<Arc<dyn MetadataPublisher>> {
-        self.early.iter().cloned().chain([self.publishers.clone() as Arc<dyn MetadataPublisher>]).collect()
-    }
+/// In the order in which they see each delta: the broker's come last.
+fn publishers(node: &NodeContext, addresses: Addresses) -> Vec<Arc<dyn MetadataPublisher>> {
+    vec![Arc::new(addresses), node.departures.clone(), node.publishers.clone()]
+}
 
-    pub(super) fn snapshots(&self) -> Result<Arc<SnapshotFiles>, StartError> {
-        let path = self.directory.path().join("quorum").join("snapshots");
-        SnapshotFiles::open(&path).map(Arc::new).map_err(|e| StartError::Directory(format!("{}: {e}", path.display())))
-    }
-
-    pub(super) fn controller(&self) -> ControllerConfig {
-        let (topics, timing) = (&self.config.topics, &self.config.timing);
-        ControllerConfig {
-            default_partitions: topics.num_partitions,
-            default_replication_factor: topics.replication_factor,
-            session_timeout: timing.broker_session,
-            leader_rebalance: timing.leader_rebalance,
-            leader_rebalance_interval: timing.leader_rebalance_interval,
-            leader_imbalance_percent: timing.leader_imbalance_percent,
-            first_configs: self.config.first_cluster_configs.clone(),
-            ..ControllerConfig::default()
-        }
-    }
-
-    pub(super) async fn voter(&self, log: QuorumLog) -> Result<MetadataQuorum, StartError> {
-        let timing = &self.config.timing;
-        let config = QuorumConfig {
-            heartbeat: timing.quorum_heartbeat,
-            election_min: timing.quorum_election_min,
-            election_max: timing.quorum_election_max,
-            ..QuorumConfig::new(self.me, listed_voters(self.config), ClusterId::random())
-        };
-        let parts = QuorumParts {
-            config,
-            storage: Box::new(log),
-            snapshots: self.snapshots()?,
-            transport: Arc::new(QuorumLane::new(self.pool.clone())),
-            publishers: self.all_publishers(),
-            controller: Controller::new(self.controller(), rand::random()),
-        };
-        MetadataQuorum::start(parts).await.map_err(|error| cannot_open(self.directory, &error))
-    }
-
-    pub(super) fn observer(&self, runtime: &Handle) -> Result<MetadataObserver, StartError> {
-        let _there = runtime.enter();
-        let config = ObserverConfig::new(self.me, listed_voters(self.config), self.directory.cluster_id());
-        let transport = Arc::new(QuorumLane::new(self.pool.clone()));
-        let (snapshots, publishers) = (self.snapshots()?, self.all_publishers());
-        Ok(MetadataObserver::start(config, transport, snapshots, MetadataImage::empty(), publishers))
-    }
+fn candidates(config: &ServerConfig) -> ControllerCandidates {
+    ControllerCandidates::new(config.node_id, config.voters.iter().map(|voter| voter.node_id).collect())
 }

@@ -1,46 +1,79 @@
-//! A node: its rooms wired together, started in order, stopped in order.
+//! Wires the other modules into a node, and starts and stops them in order.
+//!
+//! In: a [`ServerConfig`](crate::config::ServerConfig) and a stop signal. Out: a running node, or a
+//! [`StartError`]. This module handles no request itself.
+//!
+//! | file | job | also run by the cluster simulation |
+//! |---|---|---|
+//! | `node` | the order of start and shutdown | no |
+//! | `context`, `tasks` | the handles that the roles share; spawning | yes |
+//! | `settings` | translates the settings for each component | yes |
+//! | `metadata_role` | Raft, controller and failure watch, or an observer | except `startup` |
+//! | `broker_role` | replicas, coordinators, handlers, registration | yes |
+//! | `peer_services` | routes the requests of other nodes | yes |
+//! | `drain` | hands leaderships over before a shutdown | yes |
+//! | `disk` | opens the data directory and its stores | no |
+//! | `sockets`, `endpoints` | binds the ports; serves them | no |
+//! | `view` | the node's state for the HTTP API | no |
+//!
+//! Start a new broker component in `broker_role`, so that the simulation runs it too.
 //!
 //! # Start
 //!
-//! 1. The node's own names are resolved and its ports bound (`sockets`); the data directory is
-//!    locked and identified. An error here ends the process with one line.
-//! 2. The HTTP API answers (`live`, not `ready`, and why). The peer listener answers other nodes.
-//!    If the settings name bootstrap servers, the node finds the voters there (`discovery`).
-//! 3. The metadata log opens: as a voter, which forms the cluster with the others if none is formed, or as an observer. The listed
-//!    voters are asked whether this node can be who it says (`identity_check`).
-//! 4. The cluster is known: the directory is bound to it and the store opens. Replicas and groups begin to follow the
-//!    metadata ([`LatePublishers`]).
-//! 5. The broker registers. When the metadata here includes that, gossip begins and Kafka's listeners are served: a client that is
-//!    early is refused and goes elsewhere, and none is told of a cluster older than this start.
-//! 6. The broker has caught up and is unfenced.
+//! 1. The node resolves its own names, binds its ports, and locks and identifies the data
+//!    directory. An error here ends the process with one line.
+//! 2. The peer listener and the HTTP API serve; the node is live but not ready, and reports why. If
+//!    the settings name bootstrap servers, the node finds the voters there (`discovery`).
+//! 3. The metadata role starts. Voters form the cluster if there is none. The node checks its
+//!    identity with the listed voters (`identity_check`).
+//! 4. Once the cluster id is known, the node binds the directory to it and opens the partition
+//!    logs. Replicas and coordinators begin to follow the metadata ([`LatePublishers`]).
+//! 5. The broker registers. When the local metadata includes the registration, the Kafka listeners
+//!    and gossip start. An earlier client is refused and tries another broker, so no client gets
+//!    metadata that is older than this start.
+//! 6. The broker catches up, and the controller unfences it.
 //!
 //! # Two runtimes
 //!
-//! A thousand busy connections make a task wait for its turn longer than gossip waits for an answer. So whatever says who is there has threads of its own.
+//! With a thousand busy connections, a task can wait longer to be scheduled than gossip waits for a
+//! response. Failure detection therefore has its own threads.
 //!
 //! | runtime | tasks |
 //! |---|---|
-//! | control | gossip, the metadata log with its controller, the failure watch, the broker's heartbeats, connections between nodes but those of replication |
-//! | data | clients, HTTP, replicas and their connections, groups |
+//! | control | gossip, metadata log, controller, failure watch, heartbeats, their connections |
+//! | data | clients, HTTP, replicas and their connections, coordinators |
 //!
-//! No record passes from one to the other. A broker whose data runtime stands still answers gossip and probes all the same; so it holds its heartbeats
-//! back (`pulse`), and is fenced when its session is over.
+//! No record passes between the two. A broker whose data runtime is stalled still responds to
+//! gossip and probes, so it withholds its heartbeats (`pulse`) and is fenced when its session ends.
 //!
-//! # What must not end
+//! # Vital tasks
 //!
-//! The tasks without which a node would be half alive are watched (`vital`): one that ends before the node stops ends the
-//! node, with one line and a non-zero exit code.
+//! If a task that the node cannot work without ends or panics (`vital`), the node shuts down with
+//! one line and a non-zero exit code.
 //!
-//! # Stop
+//! # Shutdown
 //!
-//! Leadership of partitions is handed over ([`crate::broker::Lifecycle`]), then that of the quorum; then listeners, groups, replicas,
-//! store, gossip, metadata log, connections close, each after those that use it.
+//! The node hands over its partition leaderships ([`crate::broker::Lifecycle`]), then the quorum's.
+//! It then stops coordinators, listeners, replicas, the store, gossip, the metadata log, peer
+//! connections and the HTTP API, in that order.
 
-#[cfg(feature = "rocksdb")]
 mod broker_role;
 mod clock;
-#[cfg(feature = "rocksdb")]
 mod connection_bounds;
+mod context;
+mod drain;
+mod error;
+mod hooks;
+mod metadata_role;
+mod peer_services;
+mod publishers;
+mod pulse;
+mod room;
+pub(crate) mod settings;
+mod store_keeper;
+mod tasks;
+mod vital;
+
 #[cfg(feature = "rocksdb")]
 mod controller_watch;
 #[cfg(feature = "rocksdb")]
@@ -48,50 +81,37 @@ mod discovery;
 #[cfg(feature = "rocksdb")]
 mod disk;
 #[cfg(feature = "rocksdb")]
-mod error;
-mod hooks;
+mod endpoints;
 #[cfg(feature = "rocksdb")]
 mod identity_check;
-#[cfg(feature = "rocksdb")]
-mod metadata_role;
 #[cfg(feature = "rocksdb")]
 mod node;
 #[cfg(feature = "rocksdb")]
 mod node_metrics;
-mod peer_services;
-mod publishers;
-#[cfg(feature = "rocksdb")]
-mod pulse;
 #[cfg(feature = "rocksdb")]
 mod quorum_keeper;
 #[cfg(feature = "rocksdb")]
 mod quorum_membership;
-mod room;
-#[cfg(feature = "rocksdb")]
-mod settings;
 #[cfg(feature = "rocksdb")]
 mod sockets;
 #[cfg(feature = "rocksdb")]
 mod space_watch;
-mod store_keeper;
 #[cfg(feature = "rocksdb")]
 mod view;
-#[cfg(feature = "rocksdb")]
-mod vital;
 
 pub use clock::NodeClock;
-#[cfg(feature = "rocksdb")]
 pub use error::StartError;
 #[cfg(feature = "rocksdb")]
 pub use node::Node;
 pub use publishers::LatePublishers;
 
-/// What a simulated node is wired from.
+/// The wiring that the cluster simulation starts.
 #[cfg(test)]
 pub(crate) mod simulated {
-    pub(crate) use super::hooks::{DirectoryReports, Hooks};
+    pub(crate) use super::broker_role::{BrokerParts, BrokerRole};
+    pub(crate) use super::context::NodeContext;
+    pub(crate) use super::drain::drain;
+    pub(crate) use super::metadata_role::{MetadataRole, VoterParts};
     pub(crate) use super::peer_services::peer_services;
-    pub(crate) use super::publishers::Addresses;
     pub(crate) use super::room::Room;
-    pub(crate) use super::store_keeper::StoreKeeper;
 }

@@ -1,105 +1,154 @@
-//! Translates the settings for each component.
+//! Translates a [`ServerConfig`] into the configuration of each component that a role starts.
 
 use super::error::StartError;
-use super::node::Node;
-use crate::admin::HostNames;
+use crate::broker::LifecycleConfig;
 use crate::config::ServerConfig;
 use crate::config::listeners::HostPort;
 use crate::coordinator::group::GroupConfig;
 use crate::replica::fetcher::FetcherConfig;
-use crate::replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig};
+use crate::replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
 use crate::state_budget::{StateBudget, StateKind};
-use rookery_raft::controller::RegisterBrokerRequest;
-use rookery_raft::ids::{BrokerEpoch, ClusterId, NodeId};
-use rookery_raft::image::supported_features;
-use rookery_raft::quorum::QuorumNode;
-use rookery_raft::record::{Address, Listener, SecurityProtocol};
+use crate::storage::LogConfig;
+use crate::storage::tail_cache::TailCache;
+use rookery_raft::controller::{ControllerConfig, RegisterBrokerRequest};
+use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNodeId};
+use rookery_raft::image::{MetadataImage, config_def, supported_features};
+use rookery_raft::quorum::{QuorumConfig, QuorumNode};
+use rookery_raft::record::{Address, ConfigResourceType, Listener, SecurityProtocol};
 use std::collections::BTreeMap;
-
-impl Node {
-    pub(super) fn replica_config(&self) -> ReplicaManagerConfig {
-        let (timing, limits) = (&self.config.timing, &self.config.limits);
-        let bytes = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-        let mut replica = ReplicaConfig::default();
-        (replica.lag_max, replica.lease) = (timing.replica_lag_max, timing.broker_session);
-        replica.answer_budget = AnswerBudget::new(limits.memory.answers);
-        replica.unpackers = self.unpackers.clone();
-        ReplicaManagerConfig {
-            node: self.config.node_id,
-            replica,
-            fetcher: FetcherConfig {
-                max_wait: timing.replica_fetch_wait,
-                max_bytes: bytes(limits.replica_fetch_bytes),
-                memory_bytes: limits.memory.replication,
-                partition_max_bytes: bytes(limits.replica_fetch_partition_bytes),
-                ..FetcherConfig::default()
-            },
-            topic_configs: self.config.topic_configs.clone(),
-            retention_interval: timing.retention_check,
-            broker_configs: self.config.broker_configs.clone(),
-            scrub: ScrubConfig {
-                bytes_per_second: limits.scrub_bytes_per_second,
-                interval: timing.scrub_interval,
-                progress: Some(self.config.data_dir.join("scrub.json")),
-            },
-        }
-    }
-
-    pub(super) fn state_budget(&self, kind: StateKind) -> Result<StateBudget, StartError> {
-        let limit = self.config.limits.memory.state_limit(&self.config.settings, kind);
-        Ok(StateBudget::new(kind, limit.map_err(|error| StartError::Refused(error.to_string()))?))
-    }
-
-    pub(super) fn group_config(&self) -> GroupConfig {
-        let groups = &self.config.groups;
-        GroupConfig {
-            session_timeout_min: groups.session_timeout_min,
-            session_timeout_max: groups.session_timeout_max,
-            initial_rebalance_delay: groups.initial_rebalance_delay,
-            size_max: groups.size_max,
-            offset_metadata_bytes_max: groups.metadata_bytes_max,
-            offsets_retention: groups.offsets_retention,
-            offsets_retention_check_interval: groups.offsets_retention_check,
-            offset_commit_timeout: groups.commit_timeout,
-            memory_bytes: self.config.limits.memory.coordinators,
-            ..GroupConfig::default()
-        }
-    }
-
-    pub(super) fn registration(&self, cluster_id: ClusterId) -> RegisterBrokerRequest {
-        let address = |a: &HostPort| Address { host: a.host.clone(), port: a.port };
-        let listener = |l: &crate::config::Listener| Listener {
-            name: l.name.clone(),
-            host: l.advertised.host.clone(),
-            port: l.advertised.port,
-            security_protocol: SecurityProtocol::Plaintext,
-        };
-        let peer_address = address(&self.config.peer_advertised);
-        RegisterBrokerRequest {
-            cluster_id,
-            id: self.config.node_id,
-            incarnation: self.incarnation,
-            previous_epoch: BrokerEpoch::UNKNOWN,
-            listeners: self.config.listeners.iter().map(listener).collect(),
-            gossip_address: self.config.timing.gossip.then(|| peer_address.clone()),
-            peer_address,
-            rack: self.config.rack.clone(),
-            features: supported_features(),
-            directories: Vec::new(),
-            in_doubt: Vec::new(),
-            is_controller: self.config.is_controller,
-        }
-    }
-}
-
-/// By which names web clients may call this node: those of all its listeners, and what is allowed beside them.
-pub(super) fn names(config: &ServerConfig) -> HostNames {
-    let listeners = config.listeners.iter().flat_map(|l| [&l.bind, &l.advertised]);
-    let places = listeners.chain([&config.peer_bind, &config.peer_advertised]).chain(&config.http);
-    places.map(|place| &place.host).chain(&config.http_names).collect()
-}
+use std::path::PathBuf;
+use std::sync::Arc;
 
 /// `controller.quorum.voters`.
-pub(super) fn listed_voters(config: &ServerConfig) -> BTreeMap<NodeId, QuorumNode> {
+pub fn listed_voters(config: &ServerConfig) -> BTreeMap<NodeId, QuorumNode> {
     config.voters.iter().map(|v| (v.node_id, QuorumNode { address: v.address.to_string() })).collect()
+}
+
+/// `new_cluster_id` is used only if this node forms the cluster.
+pub fn quorum(config: &ServerConfig, me: QuorumNodeId, new_cluster_id: ClusterId) -> QuorumConfig {
+    let timing = &config.timing;
+    QuorumConfig {
+        heartbeat: timing.quorum_heartbeat,
+        election_min: timing.quorum_election_min,
+        election_max: timing.quorum_election_max,
+        ..QuorumConfig::new(me, listed_voters(config), new_cluster_id)
+    }
+}
+
+pub fn controller(config: &ServerConfig) -> ControllerConfig {
+    let ServerConfig { topics, timing, .. } = config;
+    ControllerConfig {
+        default_partitions: topics.num_partitions,
+        default_replication_factor: topics.replication_factor,
+        session_timeout: timing.broker_session,
+        leader_rebalance: timing.leader_rebalance,
+        leader_rebalance_interval: timing.leader_rebalance_interval,
+        leader_imbalance_percent: timing.leader_imbalance_percent,
+        first_configs: config.first_cluster_configs.clone(),
+        ..ControllerConfig::default()
+    }
+}
+
+pub fn lifecycle(config: &ServerConfig) -> LifecycleConfig {
+    LifecycleConfig {
+        heartbeat: config.timing.broker_heartbeat,
+        session: config.timing.broker_session,
+        leave_max: config.timing.controlled_shutdown,
+    }
+}
+
+pub fn logs(config: &ServerConfig) -> LogConfig {
+    LogConfig { tail_cache: Arc::new(TailCache::new(config.limits.memory.log_cache)), ..LogConfig::default() }
+}
+
+pub fn replicas(config: &ServerConfig, unpackers: Unpackers, scrub_progress: Option<PathBuf>) -> ReplicaManagerConfig {
+    let ServerConfig { timing, limits, .. } = config;
+    let bytes = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+    let replica = ReplicaConfig {
+        lag_max: timing.replica_lag_max,
+        lease: timing.broker_session,
+        answer_budget: AnswerBudget::new(limits.memory.answers),
+        unpackers,
+        ..ReplicaConfig::default()
+    };
+    ReplicaManagerConfig {
+        node: config.node_id,
+        replica,
+        fetcher: FetcherConfig {
+            max_wait: timing.replica_fetch_wait,
+            max_bytes: bytes(limits.replica_fetch_bytes),
+            memory_bytes: limits.memory.replication,
+            partition_max_bytes: bytes(limits.replica_fetch_partition_bytes),
+            ..FetcherConfig::default()
+        },
+        topic_configs: config.topic_configs.clone(),
+        retention_interval: timing.retention_check,
+        broker_configs: config.broker_configs.clone(),
+        scrub: ScrubConfig {
+            bytes_per_second: limits.scrub_bytes_per_second,
+            interval: timing.scrub_interval,
+            progress: scrub_progress,
+        },
+    }
+}
+
+pub fn state_budget(config: &ServerConfig, kind: StateKind) -> Result<StateBudget, StartError> {
+    let limit = config.limits.memory.state_limit(&config.settings, kind);
+    Ok(StateBudget::new(kind, limit.map_err(|error| StartError::Refused(error.to_string()))?))
+}
+
+pub fn groups(config: &ServerConfig) -> GroupConfig {
+    let groups = &config.groups;
+    GroupConfig {
+        session_timeout_min: groups.session_timeout_min,
+        session_timeout_max: groups.session_timeout_max,
+        initial_rebalance_delay: groups.initial_rebalance_delay,
+        size_max: groups.size_max,
+        offset_metadata_bytes_max: groups.metadata_bytes_max,
+        offsets_retention: groups.offsets_retention,
+        offsets_retention_check_interval: groups.offsets_retention_check,
+        offset_commit_timeout: groups.commit_timeout,
+        memory_bytes: config.limits.memory.coordinators,
+        ..GroupConfig::default()
+    }
+}
+
+pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: IncarnationId) -> RegisterBrokerRequest {
+    let address = |a: &HostPort| Address { host: a.host.clone(), port: a.port };
+    let listener = |l: &crate::config::Listener| Listener {
+        name: l.name.clone(),
+        host: l.advertised.host.clone(),
+        port: l.advertised.port,
+        security_protocol: SecurityProtocol::Plaintext,
+    };
+    let peer_address = address(&config.peer_advertised);
+    RegisterBrokerRequest {
+        cluster_id,
+        id: config.node_id,
+        incarnation,
+        previous_epoch: BrokerEpoch::UNKNOWN,
+        listeners: config.listeners.iter().map(listener).collect(),
+        gossip_address: config.timing.gossip.then(|| peer_address.clone()),
+        peer_address,
+        rack: config.rack.clone(),
+        features: supported_features(),
+        directories: Vec::new(),
+        in_doubt: Vec::new(),
+        is_controller: config.is_controller,
+    }
+}
+
+/// Logs each cluster-wide setting of this node that differs from the value in the metadata log.
+pub fn warn_of_overridden(config: &ServerConfig, image: &MetadataImage) {
+    for (name, setting) in &config.first_cluster_configs {
+        let default = config_def::definition(ConfigResourceType::Broker, name).map(|config| config.default);
+        if image.configs.cluster(name).or(default) != Some(setting) {
+            tracing::warn!(
+                "{name} = {setting} in the settings of node {} has no effect: the cluster was formed with another \
+                 value, or it was changed since. Change it for all nodes: kafka-configs --bootstrap-server … \
+                 --entity-type brokers --entity-default --alter --add-config {name}={setting}",
+                config.node_id
+            );
+        }
+    }
 }

@@ -1,8 +1,12 @@
 //! What the admin API shows of a node, at every stage of its start.
 
+use super::broker_role::BrokerRole;
+use super::context::NodeContext;
 use super::controller_watch::ControllerWatch;
+use super::disk::Disk;
 use super::node_metrics;
 use super::quorum_membership::waiting_to_rejoin;
+use super::room::Room;
 use crate::admin::why::Scene;
 use crate::admin::{
     BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView,
@@ -17,6 +21,7 @@ use crate::coordinator::group::GroupCoordinator;
 use crate::gossip::{Liveness, MembershipView};
 use crate::replica::ReplicaManager;
 use crate::state_budget::StateBudget;
+use crate::storage::DataDirectory;
 use crate::storage::disk_space::SpaceReading;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -59,6 +64,35 @@ pub struct View {
 }
 
 impl View {
+    /// The view of a node whose roles have not started.
+    pub fn new(node: &NodeContext, disk: &Disk, directory: &DataDirectory, prometheus: PrometheusHandle) -> Self {
+        Self {
+            node: node.config.node_id,
+            is_broker: node.config.is_broker,
+            was_rebuilt: !directory.former_ids().is_empty(),
+            metadata: node.metadata.clone(),
+            admin: node.quorum_admin.clone(),
+            controller_watch: Default::default(),
+            broker: OnceLock::new(),
+            is_listening: AtomicBool::new(false),
+            replicas: OnceLock::new(),
+            groups: OnceLock::new(),
+            state_budgets: OnceLock::new(),
+            gossip: OnceLock::new(),
+            space: disk.space.reading(),
+            obstacle: disk.obstacle.subscribe(),
+            prometheus,
+        }
+    }
+
+    /// Adds the broker role, once it has started.
+    pub fn show_broker(&self, broker: &BrokerRole) {
+        self.state_budgets.get_or_init(|| broker.state_budgets.clone());
+        self.broker.get_or_init(|| broker.state.clone());
+        self.replicas.get_or_init(|| broker.replicas.clone());
+        self.groups.get_or_init(|| broker.groups.clone());
+    }
+
     /// Where the node is in its life, in words.
     fn state(&self) -> String {
         let broker = self.broker.get().map(|state| *state.borrow());

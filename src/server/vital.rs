@@ -56,6 +56,12 @@ impl Vital {
         ended.ok().and_then(|end| end.clone()).expect("the sender is held by `self`")
     }
 
+    /// What [`Self::ended`] resolves to, if it is known yet.
+    #[cfg(test)]
+    pub fn first_end(&self) -> Option<StartError> {
+        self.first_end.borrow().clone()
+    }
+
     /// Ends the node for this reason, unless it stops already or another came first.
     pub fn end(&self, reason: StartError) {
         if self.stopping.is_cancelled() {

@@ -6,13 +6,17 @@
 //! | `faults` | what befalls them, chosen by the seed |
 //! | `operator` | the topic and its configs, elections that are asked for, voters that have lost their vote |
 //! | `clients` | producers |
+//! | `kafka` | sends Kafka requests to the handlers of a node |
+//! | `offsets` | a run in which a group member commits offsets while its coordinator fails |
 //! | `schedules` | runs in which a certain thing happens |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
 
 mod clients;
 mod faults;
+mod kafka;
 mod machine;
+mod offsets;
 mod operator;
 pub(super) mod schedules;
 #[cfg(test)]
@@ -22,7 +26,6 @@ mod watch;
 use super::invariants::{FencedLeader, OneCluster, OneHistory, PartitionInvariants, Violation, stuck};
 use super::network::{End, Network};
 use super::process::{Process, Start};
-use crate::broker::Metadata;
 use crate::replica::purgatory::DelayedProduce;
 use crate::storage::{LogStore, Loss, MemoryStore, inline};
 use faults::Fault;
@@ -108,11 +111,12 @@ struct World {
     checked: (i64, usize),
 }
 
-/// One run. `trace` asks for a line of everything that travelled.
-pub(super) fn run(seed: u64, trace: bool) -> (Result<Seen, Violation>, Vec<String>) {
-    run_world(seed, trace, World::run)
+/// One run with random faults.
+pub(super) fn run(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run).0
 }
 
+/// Runs a schedule. With `trace`, also returns a line for each message and event.
 fn run_world(
     seed: u64,
     trace: bool,
@@ -237,7 +241,7 @@ impl World {
                 let s = q.status();
                 (s.leadership.term, s.leadership.leader.map(|l| l.id.node_id), s.applied, s.formation.why)
             });
-            let image = process.metadata.image();
+            let image = process.image();
             let brokers: Vec<_> = image.cluster.brokers().map(|b| (b.id().0, b.epoch().0, b.fenced)).collect();
             let roles: Vec<_> =
                 self.replicas_of(machine).map(|p| (p.role(), p.log().offsets(), p.high_watermark())).collect();
@@ -286,14 +290,17 @@ impl World {
         let ends = self.machines.iter().filter_map(|m| Some((m.id, m.process.as_ref()?, m.stopped.is_some())));
         let ends: BTreeMap<NodeId, End<'_>> = ends
             .map(|(id, process, paused)| {
-                let identity = *process.identity.current();
-                (id, End { identity, events: &process.events, arrived: &process.arrived, paused })
+                let identity = process.identity();
+                (
+                    id,
+                    End { identity, events: &process.node.context.peer_events, arrived: &process.node.arrived, paused },
+                )
             })
             .collect();
         let arrivals = self.network.tick(self.now, &ends);
         for machine in &self.machines {
             let Some(process) = &machine.process else { continue };
-            let sent = std::mem::take(&mut *process.outbox.lock());
+            let sent = std::mem::take(&mut *process.node.outbox.lock());
             for sent in sent {
                 self.network.send(machine.id, sent, &ends);
             }
@@ -379,7 +386,7 @@ impl World {
             let store = &machine.store;
             process.within(|| store.commit());
             if fails && store.loss() != Loss::Nothing {
-                (machine.lost, machine.lost_under) = (true, Some(process.identity.current().broker_epoch));
+                (machine.lost, machine.lost_under) = (true, Some(process.identity().broker_epoch));
             }
         }
         process.tick(self.now);
@@ -395,5 +402,5 @@ impl World {
 }
 
 fn life_of(process: &Process) -> u64 {
-    process.identity.current().incarnation.0.as_u64_pair().1
+    process.identity().incarnation.0.as_u64_pair().1
 }

@@ -6,8 +6,8 @@
 //! enabled together. A seed of `-` means that no simulation catches the mutation.
 //!
 //! A code change may reorder the events of a seed. If the recorded seed misses, the test searches
-//! the first [`TRIES`] seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds that
-//! it found. `ROOKERY_SIM_SEARCH=n` searches `n` seeds, also for rows without a seed.
+//! the first [`TRIES`] seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds
+//! that it found. `ROOKERY_SIM_SEARCH=n` searches `n` seeds, also for rows without a seed.
 
 use super::invariants::Violation;
 use super::{cluster, every_seed, number};
@@ -92,7 +92,7 @@ impl Row {
             "replicas" => crate::replica::simulate(seed),
             "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
             "lives" => crate::replica::simulate_lives(seed),
-            "cluster" => cluster::run(seed, false).0.map(drop),
+            "cluster" => cluster::run(seed).map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),
             "deposed" => cluster::schedules::deposed(seed).map(drop),
             "moves" => cluster::schedules::moving(seed).map(drop),

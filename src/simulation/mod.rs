@@ -2,14 +2,18 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `process` | a node's rooms as the server room wires them: quorum, controller, failure watch, gossip, lifecycle, replicas, store keeper |
-//! | `network` | in the place of sockets: order, delay, loss, partitions, broken connections |
-//! | `cluster` | three machines with disks, the faults, the clients, and who looks on |
-//! | `invariants` | what must never happen, one file each; the replica room's simulation is held to the same |
-//! | `mistakes` | each planted mistake is noticed by some invariant |
+//! | `process` | one node: the server's metadata and broker roles, with handlers and coordinators |
+//! | `network` | replaces the peer sockets: order, delay, loss, partitions, broken connections |
+//! | `cluster` | three machines with disks, the faults, the clients and the checks |
+//! | `invariants` | what must never happen, one file each; shared with the replica simulation |
+//! | `mistakes` | checks that each mutation in `mistakes.tsv` breaks an invariant |
 //!
-//! Shipped types run; replaced are the clock (a paused runtime for each process, which the simulation moves on by the millisecond),
-//! the network, the disks (the storage rooms' memory twins) and the randomness. The same seed gives the same run.
+//! Production code runs. The simulation replaces the monotonic clock (a paused runtime per process,
+//! advanced by the millisecond), the network, the disks and the randomness. Record timestamps come
+//! from the real wall clock.
+//!
+//! The same seed gives the same run. To keep it so, broker code measures time with
+//! `tokio::time::Instant` and does disk work through `storage::blocking`, which runs inline here.
 
 pub(crate) mod batches;
 mod cluster;

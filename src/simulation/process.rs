@@ -1,48 +1,41 @@
-//! One simulated process: the node's rooms as the server room wires them, on a runtime of its own whose clock the simulation moves.
+//! One simulated process: the server's metadata and broker roles, on a paused runtime whose clock
+//! the simulation advances.
 //!
-//! Dropping it is the end of the process: no task of it runs on. What outlives it is on the disks.
+//! Dropping the process ends all its tasks. Only the disks outlive it.
 
 use super::network::{Arrived, Outbox, Sent, SimulatedCarrier, SimulatedSocket, address};
-use crate::broker::{
-    ControllerCandidates, ControllerChannel, Departures, FailureWatch, Lifecycle, LifecycleConfig, LocalMetadata,
-    Metadata, MetadataCell, MetadataQuorum, QuorumAdmin, QuorumLane, Registration, VoterChange,
+use crate::broker::{Metadata, MetadataQuorum, VoterChange};
+use crate::config::{ServerConfig, Settings, Source};
+use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile};
+use crate::handlers::Handlers;
+use crate::peer::{PeerIdentity, PeerPool, PeerServices};
+use crate::replica::ReplicaManager;
+use crate::server::settings;
+use crate::server::simulated::{
+    BrokerParts, BrokerRole, MetadataRole, NodeContext, Room, VoterParts, drain, peer_services,
 };
-use crate::gossip::{Gossip, GossipConfig, GossipEvent, GossipIdentity, GossipProfile};
-use crate::peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool, PeerServices};
-use crate::replica::fetcher::FetcherConfig;
-use crate::replica::{Clock, ReplicaConfig, ReplicaLane, ReplicaManager, ReplicaManagerConfig, ScrubConfig};
-use crate::server::simulated::{Addresses, DirectoryReports, Hooks, Room, StoreKeeper, peer_services};
-use crate::server::{LatePublishers, NodeClock};
 use crate::storage::disk_space::SpaceReading;
-use crate::storage::tail_cache::TailCache;
-use crate::storage::{LogConfig, LogDirectory, MemoryStore};
+use crate::storage::{LogDirectory, MemoryStore};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_raft::controller::{Controller, ControllerConfig, DiskSpace, RegisterBrokerRequest};
-use rookery_raft::delta::MetadataPublisher;
-use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, QuorumNodeId};
-use rookery_raft::image::broker_configs::BrokerConfigs;
-use rookery_raft::image::supported_features;
-use rookery_raft::image::topic_configs::TopicConfigs;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rookery_raft::controller::DiskSpace;
+use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
+use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::seeded_runtime::paused_runtime;
-use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, QuorumConfig, QuorumNode, QuorumParts, StorageExecution};
-use rookery_raft::record::{Address, Listener, SecurityProtocol};
-use std::collections::BTreeMap;
+use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, QuorumConfig, StorageExecution};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(super) const SESSION: Duration = Duration::from_secs(2);
-const LAG_MAX: Duration = Duration::from_millis(1500);
-const REBALANCE: Duration = Duration::from_secs(1);
-const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 /// Of records in memory, beside those that are not synced.
 const CACHED_BYTES: usize = 1000;
 /// So many milliseconds a process that nothing reaches may be behind the world: then its timers ring that much later, as on a busy machine.
@@ -79,82 +72,38 @@ pub(super) struct Process {
     lived: u64,
     /// ... and up to when it is awake for what has reached it.
     awake: u64,
-    pub identity: LocalIdentity,
-    pub events: PeerEvents,
-    pub outbox: Outbox,
-    pub arrived: Arc<Arrived>,
+    pub node: Arc<SimulatedNode>,
     services: PeerServices,
-    pub metadata: MetadataCell,
-    admin: QuorumAdmin,
-    pub replicas: Arc<OnceLock<Arc<ReplicaManager>>>,
-    leaving: Leaving,
     main: JoinHandle<()>,
-}
-
-/// The way out in order.
-#[derive(Clone, Default)]
-struct Leaving {
-    asked: CancellationToken,
-    done: CancellationToken,
 }
 
 impl Process {
     pub fn start(start: Start) -> Self {
         let runtime = paused_runtime();
-        let entered = runtime.enter();
-        let (began, started) = (Instant::now(), start.now);
-        let me = QuorumNodeId { node_id: start.id, directory_id: start.directory };
-        let identity = LocalIdentity::new(PeerIdentity {
-            cluster_id: start.cluster.get().copied(),
-            node_id: me.node_id,
-            directory_id: me.directory_id,
-            incarnation: IncarnationId(Uuid::from_u128(u128::from(start.life))),
-            broker_epoch: BrokerEpoch::UNKNOWN,
-        });
-        let (outbox, arrived, book, events) =
-            (Outbox::default(), Arc::new(Arrived::default()), AddressBook::new(), PeerEvents::new());
-        let carrier = Arc::new(SimulatedCarrier(outbox.clone()));
-        let pool = PeerPool::carried_by(identity.clone(), book.clone(), events.clone(), carrier);
-        let metadata = MetadataCell::default();
-        let admin = QuorumAdmin::new(me.node_id, BTreeMap::new(), metadata.clone(), pool.clone());
-        let lane = ReplicaLane::default();
-        let services = peer_services(&metadata, &admin, &lane);
-        let (replicas, leaving) = (Arc::new(OnceLock::new()), Leaving::default());
-        let live = Life {
-            start,
-            me,
-            identity: identity.clone(),
-            pool,
-            book,
-            events: events.clone(),
-            metadata: metadata.clone(),
-            lane,
-            replicas: replicas.clone(),
-            outbox: outbox.clone(),
-            arrived: arrived.clone(),
-            leaving: leaving.clone(),
-        };
-        drop(entered);
-        let begun = runtime.block_on(live.begin());
-        let main = runtime.spawn(live.run(begun));
-        let (lived, awake) = (started, started + AWAKE);
-        Self {
-            runtime,
-            began,
-            started,
-            lived,
-            awake,
-            identity,
-            events,
-            outbox,
-            arrived,
-            services,
-            metadata,
-            admin,
-            replicas,
-            leaving,
-            main,
-        }
+        let began = runtime.block_on(async { Instant::now() });
+        let started = start.now;
+        let node = Arc::new(runtime.block_on(SimulatedNode::start(&start)));
+        let services = peer_services(&node.context);
+        let main = runtime.spawn(node.clone().run(start));
+        Self { runtime, began, started, lived: started, awake: started + AWAKE, node, services, main }
+    }
+
+    pub fn identity(&self) -> PeerIdentity {
+        *self.node.context.identity.current()
+    }
+
+    /// The metadata that the node has applied.
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.node.context.metadata.image()
+    }
+
+    pub fn replicas(&self) -> Option<&Arc<ReplicaManager>> {
+        self.node.broker.get().map(|broker| &broker.replicas)
+    }
+
+    /// The request handlers, while a server would accept client connections.
+    pub fn handlers(&self) -> Option<Arc<Handlers>> {
+        self.node.listening.get().filter(|_| !self.has_left()).cloned()
     }
 
     /// Lives on, if there is a reason to.
@@ -199,7 +148,7 @@ impl Process {
     }
 
     fn logs_as_itself(&self) -> tracing::span::EnteredSpan {
-        tracing::info_span!("node", id = self.identity.current().node_id.0, now = self.lived).entered()
+        tracing::info_span!("node", id = self.identity().node_id.0, now = self.lived).entered()
     }
 
     pub fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
@@ -208,14 +157,14 @@ impl Process {
 
     /// Its operator asks it for other voters; of whatever outcome.
     pub fn change_voters(&self, change: VoterChange) -> JoinHandle<()> {
-        let admin = self.admin.clone();
+        let admin = self.node.context.quorum_admin.clone();
         self.spawn(async move { drop(admin.change_voters(change).await) })
     }
 
     /// A request has arrived.
     pub fn serve(&self, arrival: super::network::Arrival) {
         let super::network::Arrival { from, connection, call, lane, kind, body, .. } = arrival;
-        let outbox = self.outbox.clone();
+        let outbox = self.node.outbox.clone();
         let service = self.services.find(lane, kind).cloned();
         self.runtime.spawn(async move {
             let result = match service {
@@ -227,44 +176,40 @@ impl Process {
     }
 
     pub fn quorum(&self) -> Option<&MetadataQuorum> {
-        match self.metadata.get()? {
-            LocalMetadata::Voter { quorum, .. } => Some(quorum),
-            LocalMetadata::Observer { .. } => None,
-        }
+        self.node.metadata.quorum()
     }
 
-    /// Why it would end by itself.
+    /// Why the process would exit by itself.
     pub fn failure(&self) -> Option<String> {
-        let ended = self.main.is_finished().then(|| "a task that must not end has ended".to_owned());
+        if self.main.is_finished() && !self.has_left() {
+            return Some("the main task panicked".to_owned());
+        }
+        let ended = self.node.context.tasks.vital.first_end().map(|error| error.to_string());
         ended.or_else(|| self.quorum().and_then(MetadataQuorum::failure))
     }
 
-    /// Asks it to leave in order.
+    /// Begins a controlled shutdown.
     pub fn leave(&self) {
-        self.leaving.asked.cancel();
+        self.node.stop.cancel();
     }
 
-    /// Whether it may end.
+    /// Whether the node has drained, so that the process may be closed.
     pub fn has_left(&self) -> bool {
-        self.leaving.done.is_cancelled()
+        self.node.drained.is_cancelled()
     }
 
-    /// Ends one that has left, as the server room does: fetching, checkpoints, the store.
+    /// Closes the store of a drained node and ends the process.
     pub fn close(self) {
-        if let Some(replicas) = self.replicas.get() {
-            self.within(|| {
-                replicas.stop_fetching();
-                replicas.checkpoint();
-                // A store that has failed has nothing to close.
-                drop(replicas.directory().store().close());
-            });
+        if let Some(broker) = self.node.broker.get() {
+            // A store that has failed has nothing to close.
+            self.within(|| drop(broker.stop_replicas().close()));
         }
         self.end();
     }
 
     /// Looks for damage in everything that is stored.
     pub fn scrub(&self) {
-        if let Some(replicas) = self.replicas.get() {
+        if let Some(replicas) = self.replicas() {
             self.within(|| replicas.scrub_now());
         }
     }
@@ -274,227 +219,127 @@ impl Process {
     }
 }
 
-/// What runs before the cluster is known.
-struct Begun {
-    clock: NodeClock,
+/// The server's roles on simulated disks and sockets.
+pub(super) struct SimulatedNode {
+    pub context: NodeContext,
+    pub outbox: Outbox,
+    pub arrived: Arc<Arrived>,
+    metadata: MetadataRole,
+    broker: OnceLock<BrokerRole>,
+    listening: OnceLock<Arc<Handlers>>,
     stop: CancellationToken,
-    publishers: Arc<LatePublishers>,
-    seeds: watch::Receiver<BTreeMap<NodeId, String>>,
-    gossip_events: mpsc::Sender<GossipEvent>,
-    vital: Vec<JoinHandle<()>>,
+    drained: CancellationToken,
 }
 
-impl Leaving {
-    /// Leads the life; in the order of the server room, the quorum's leadership is handed over once that of the partitions is.
-    async fn follow(self, life: Lifecycle, metadata: MetadataCell) {
-        let ended = life.run(self.asked.clone()).await;
-        if ended.is_ok() && self.asked.is_cancelled() {
-            if let Some(LocalMetadata::Voter { quorum, .. }) = metadata.get() {
-                let _ = tokio::time::timeout(HAND_OVER_MAX, quorum.transfer_leadership()).await;
-            }
-            self.done.cancel();
-            std::future::pending::<()>().await;
-        }
-    }
-}
-
-struct Life {
-    start: Start,
-    me: QuorumNodeId,
-    identity: LocalIdentity,
-    pool: PeerPool,
-    book: AddressBook,
-    events: PeerEvents,
-    metadata: MetadataCell,
-    lane: ReplicaLane,
-    replicas: Arc<OnceLock<Arc<ReplicaManager>>>,
-    outbox: Outbox,
-    arrived: Arc<Arrived>,
-    leaving: Leaving,
-}
-
-impl Life {
-    /// Everything that is there before the cluster is known.
-    async fn begin(&self) -> Begun {
-        let (clock, stop) = (NodeClock::start(), CancellationToken::new());
-        let departures = Departures::new();
-        let (connections, followed) = (self.events.subscribe(), self.events.subscribe());
-        let departing = tokio::spawn(departures.clone().follow(followed, stop.clone()));
-        let publishers = Arc::new(LatePublishers::default());
-        let others: Vec<NodeId> = self.start.nodes.iter().copied().filter(|id| *id != self.me.node_id).collect();
-        let voters = others.iter().map(|id| (*id, address(*id).to_string())).collect();
-        let addresses = Arc::new(Addresses::new(self.me.node_id, voters, self.book.clone()));
-        let seeds = addresses.seeds();
-        let (gossip_events, gossip_receiver) = mpsc::channel(1024);
-        let early: Vec<Arc<dyn MetadataPublisher>> = vec![addresses, departures.clone(), publishers.clone()];
-        let quorum = MetadataQuorum::start(self.quorum_parts(early)).await.expect("the metadata log opens");
-        let watch = FailureWatch::new(self.me.node_id, HEARTBEAT, self.pool.clone(), departures);
-        let watching = tokio::spawn(watch.clone().run(quorum.clone(), connections, gossip_receiver, stop.clone()));
-        let candidates = ControllerCandidates::new(self.me.node_id, others.into_iter().collect());
-        self.metadata.open(LocalMetadata::Voter { quorum, watch, candidates });
-        Begun { clock, stop, publishers, seeds, gossip_events, vital: vec![departing, watching] }
-    }
-
-    /// In the order of the server room: the cluster, the store, the registration, gossip. Ends only if something has failed.
-    async fn run(self, begun: Begun) {
-        let Begun { clock, stop, publishers, seeds, gossip_events, mut vital } = begun;
-        let cluster = loop {
-            if let Some(id) = self.metadata.cluster_id() {
-                break id;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+impl SimulatedNode {
+    /// Starts the metadata role.
+    async fn start(start: &Start) -> Self {
+        let unique = Uuid::from_u128(u128::from(start.life));
+        let identity = PeerIdentity {
+            cluster_id: start.cluster.get().copied(),
+            node_id: start.id,
+            directory_id: start.directory,
+            incarnation: IncarnationId(unique),
+            broker_epoch: BrokerEpoch::UNKNOWN,
         };
-        self.identity.set_cluster_id(cluster);
-        assert_eq!(*self.start.cluster.get_or_init(|| cluster), cluster, "a directory belongs to one cluster");
-
-        let store = self.start.store.clone();
-        // Most reads are to come from the disk.
-        let log_config = LogConfig { tail_cache: Arc::new(TailCache::new(CACHED_BYTES)), ..LogConfig::default() };
-        let logs = LogDirectory::open(store.clone(), log_config.clone(), 0).expect("the store opens");
-        let shared: Arc<dyn Clock> = Arc::new(clock);
-        let seed = self.start.seed;
-        let replicas = ReplicaManager::new(self.replica_config(), logs, shared.clone(), self.pool.clone(), seed);
-        let channel = ControllerChannel::new(self.me.node_id, Arc::new(self.metadata.clone()), self.pool.clone());
-        let registration = watch::Sender::new(None::<Registration>);
-        let reports = Arc::new(DirectoryReports::new(store.clone(), replicas.clone()));
-        let space = self.start.room.clone();
-        let hooks = Arc::new(Hooks {
-            clock,
-            store: store.clone(),
-            replicas: replicas.clone(),
-            reports: reports.clone(),
-            space: space.reading(),
-            metadata: self.metadata.clone(),
-            runtime: Handle::current(),
+        let outbox = Outbox::default();
+        let context = NodeContext::new(config(start), identity, Handle::current(), |identity, addresses, events| {
+            PeerPool::carried_by(identity, addresses, events, Arc::new(SimulatedCarrier(outbox.clone())))
         });
-        let life = Lifecycle::new(
-            LifecycleConfig { heartbeat: HEARTBEAT, session: SESSION, leave_max: Duration::from_secs(5) },
-            Arc::new(self.metadata.clone()),
-            channel.clone(),
-            self.identity.clone(),
-            self.registration(cluster),
-            registration.clone(),
-            hooks,
-        );
-        self.lane.open(replicas.clone());
-        publishers.begin(vec![replicas.clone()]);
-        let keeper = StoreKeeper {
-            store,
-            logs: log_config,
-            clock: shared,
-            replicas: replicas.clone(),
-            reports,
-            channel: channel.clone(),
-            registration: registration.subscribe(),
-            images: self.metadata.images(),
-            space,
+        let parts = VoterParts {
+            config: QuorumConfig {
+                execution: StorageExecution::Inline,
+                wall_clock: || 0,
+                snapshot_after: 200,
+                keep_entries: 50,
+                ..settings::quorum(&context.config, context.quorum_id(), ClusterId(unique))
+            },
+            storage: Box::new(start.quorum_disk.open()),
+            snapshots: Arc::new(start.snapshots.clone()),
+            controller_seed: StdRng::seed_from_u64(start.seed).random(),
+            connections: context.peer_events.subscribe(),
         };
-        vital.extend([
-            tokio::spawn(replicas.clone().run(Arc::new(channel), stop.clone())),
-            tokio::spawn(keeper.run(stop.clone())),
-            tokio::spawn(self.leaving.clone().follow(life, self.metadata.clone())),
-        ]);
-        assert!(self.replicas.set(replicas).is_ok(), "once");
-        loop {
-            let epoch = registration.borrow().map(|r| r.epoch);
-            let applied = self.metadata.image().cluster.broker(self.me.node_id).map(|b| b.epoch());
-            if epoch.is_some() && applied >= epoch {
-                break;
-            }
-            if vital.iter().any(JoinHandle::is_finished) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        let gossip = self.start.gossip.then(|| {
-            let identity = GossipIdentity {
-                node_id: self.me.node_id,
-                generation: self.start.life,
-                incarnation: self.identity.current().incarnation,
-                address: address(self.me.node_id),
-            };
-            let socket = SimulatedSocket {
-                address: identity.address,
-                outbox: self.outbox.clone(),
-                arrived: self.arrived.clone(),
-            };
-            let profile = GossipProfile::LAN;
-            let config = GossipConfig { socket, identity, cluster_id: cluster, profile, seed: self.start.seed };
-            Gossip::start_on(config, seeds, gossip_events).expect("it has an address")
-        });
-        let announcing = async {
-            self.leaving.asked.cancelled().await;
-            gossip.iter().for_each(Gossip::announce_leaving);
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            biased;
-            _ended = futures_util::future::select_all(&mut vital) => {}
-            () = announcing => {}
+        let metadata = MetadataRole::start_voter(&context, parts).await.expect("the metadata log opens");
+        Self {
+            context,
+            outbox,
+            arrived: Arc::default(),
+            metadata,
+            broker: OnceLock::new(),
+            listening: OnceLock::new(),
+            stop: CancellationToken::new(),
+            drained: CancellationToken::new(),
         }
     }
 
-    fn quorum_parts(&self, publishers: Vec<Arc<dyn MetadataPublisher>>) -> QuorumParts {
-        let node = |id: &NodeId| (*id, QuorumNode { address: address(*id).to_string() });
-        let voters: BTreeMap<NodeId, QuorumNode> = self.start.nodes.iter().map(node).collect();
-        let mut config = QuorumConfig::new(self.me, voters, ClusterId(Uuid::from_u128(u128::from(self.start.life))));
-        config.execution = StorageExecution::Inline;
-        config.wall_clock = || 0;
-        config.snapshot_after = 200;
-        config.keep_entries = 50;
-        let mut seed = [0; 32];
-        seed[..8].copy_from_slice(&self.start.seed.to_be_bytes());
-        let controller = ControllerConfig {
-            session_timeout: SESSION,
-            leader_rebalance_interval: REBALANCE,
-            ..ControllerConfig::default()
-        };
-        QuorumParts {
-            config,
-            storage: Box::new(self.start.quorum_disk.open()),
-            snapshots: Arc::new(self.start.snapshots.clone()),
-            transport: Arc::new(QuorumLane::new(self.pool.clone())),
-            publishers,
-            controller: Controller::new(controller, seed),
-        }
-    }
-
-    fn replica_config(&self) -> ReplicaManagerConfig {
-        let replica = ReplicaConfig { lag_max: LAG_MAX, lease: SESSION, ..ReplicaConfig::default() };
-        ReplicaManagerConfig {
-            node: self.me.node_id,
-            replica,
-            fetcher: FetcherConfig::default(),
-            topic_configs: Arc::new(TopicConfigs::new(self.me.node_id, [])),
-            retention_interval: Duration::from_secs(300),
-            broker_configs: Arc::new(BrokerConfigs::new(self.me.node_id, [])),
-            scrub: ScrubConfig::default(),
-        }
-    }
-
-    fn registration(&self, cluster_id: ClusterId) -> RegisterBrokerRequest {
-        let place = address(self.me.node_id);
-        let peer_address = Address { host: place.ip().to_string(), port: place.port() };
-        RegisterBrokerRequest {
+    /// Joins the cluster, runs the broker role until `stop`, and drains.
+    async fn run(self: Arc<Self>, start: Start) {
+        let context = &self.context;
+        let cluster_id = self.metadata.wait_for_cluster(context).await;
+        assert_eq!(*start.cluster.get_or_init(|| cluster_id), cluster_id, "a directory belongs to one cluster");
+        let log_config = settings::logs(&context.config);
+        let parts = BrokerParts {
             cluster_id,
-            id: self.me.node_id,
-            incarnation: self.identity.current().incarnation,
-            previous_epoch: BrokerEpoch::UNKNOWN,
-            listeners: vec![Listener {
-                name: "PLAINTEXT".into(),
-                host: "h".into(),
-                port: 9092,
-                security_protocol: SecurityProtocol::Plaintext,
-            }],
-            gossip_address: Some(peer_address.clone()),
-            peer_address,
-            rack: None,
-            features: supported_features(),
-            directories: Vec::new(),
-            in_doubt: Vec::new(),
-            is_controller: true,
+            logs: LogDirectory::open(start.store.clone(), log_config.clone(), 0).expect("the store opens"),
+            log_config,
+            space: start.room.clone(),
+            scrub_progress: None,
+            rng: StdRng::seed_from_u64(start.seed),
+        };
+        let broker = self.broker.get_or_init(|| BrokerRole::start(context, parts).expect("the settings are valid"));
+        let mut gossip = None;
+        if self.stop.run_until_cancelled(broker.wait_until_registered(context)).await.is_some() {
+            self.listening.get_or_init(|| broker.handlers.clone());
+            gossip = start.gossip.then(|| self.start_gossip(&start, cluster_id));
+            self.stop.cancelled().await;
         }
+        drain(context, &self.metadata, Some(broker), gossip.as_ref()).await;
+        self.drained.cancel();
     }
+
+    fn start_gossip(&self, start: &Start, cluster_id: ClusterId) -> Gossip {
+        let address = address(start.id);
+        let incarnation = self.context.identity.current().incarnation;
+        let config = GossipConfig {
+            socket: SimulatedSocket { address, outbox: self.outbox.clone(), arrived: self.arrived.clone() },
+            identity: GossipIdentity { node_id: start.id, generation: start.life, incarnation, address },
+            cluster_id,
+            profile: GossipProfile::LAN,
+            seed: start.seed,
+        };
+        Gossip::start_on(config, self.metadata.gossip_seeds.clone(), self.metadata.gossip_events.clone())
+            .expect("the socket has an address")
+    }
+}
+
+/// The default settings, with short timeouts and nothing that depends on the host.
+fn config(start: &Start) -> ServerConfig {
+    let voters: Vec<String> = start.nodes.iter().map(|id| format!("{}@{}", id.0, address(*id))).collect();
+    let mut settings = Settings::default();
+    let mut set = |name: &str, value: &str| {
+        settings.set(name, value, Source::Flag("--set".to_owned())).expect("the setting exists");
+    };
+    set("node.id", &start.id.0.to_string());
+    set("controller.quorum.voters", &voters.join(","));
+    set("peer.listener", &address(start.id).to_string());
+    set("listeners", &format!("PLAINTEXT://{}:9092", address(start.id).ip()));
+    set("gossip.enable", &start.gossip.to_string());
+    set("memory.budget", "1280MiB");
+    set("broker.heartbeat.interval.ms", "100");
+    set("broker.session.timeout.ms", &SESSION.as_millis().to_string());
+    set("replica.lag.time.max.ms", "1500");
+    set("leader.imbalance.check.interval.seconds", "1");
+    set("controlled.shutdown.timeout.ms", "5000");
+    // Longer than a run: retention would compare the records with the real wall clock.
+    set("log.retention.check.interval.ms", "300000");
+    set("log.scrub.interval.ms", "0");
+    set("log.scrub.io.max.bytes.per.second", "0");
+    set("offsets.topic.num.partitions", "3");
+    set("group.initial.rebalance.delay.ms", "0");
+    let mut config = ServerConfig::new(settings).expect("the settings are valid");
+    // Most reads must come from the disk.
+    config.limits.memory.log_cache = CACHED_BYTES;
+    config
 }
 
 /// The room on a disk; it outlives processes.

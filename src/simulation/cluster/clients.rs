@@ -55,7 +55,7 @@ impl World {
         let running = machine.running_since;
         let Some(process) = machine.running() else { return Ok(()) };
         process.reach(self.now);
-        let Some(partition) = process.replicas.get().and_then(|replicas| replicas.partition(id)) else { return Ok(()) };
+        let Some(partition) = process.replicas().and_then(|replicas| replicas.partition(id)) else { return Ok(()) };
         let records = batch(producer.id, producer.sequence, producer.value);
         let how = AppendRequest {
             acks: RequiredAcks::All,
@@ -88,7 +88,7 @@ impl World {
         if partition.with_leader(|term| term.follower_ids().next().is_none()) == Some(true) {
             return Ok(());
         }
-        let epoch = process.identity.current().broker_epoch;
+        let epoch = process.identity().broker_epoch;
         // A fence, the lease, and a second for an election of the controller.
         let lease = SESSION + Duration::from_secs(1);
         let times = (Duration::from_millis(running), Duration::from_millis(self.now));

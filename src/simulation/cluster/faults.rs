@@ -391,7 +391,7 @@ impl World {
         let machine = &mut self.machines[at];
         let (store, on_disk) = (machine.store.clone(), durable(&machine.store));
         let Some(process) = machine.running() else { return false };
-        let epoch = process.identity.current().broker_epoch;
+        let epoch = process.identity().broker_epoch;
         process.reach(self.now - 1);
         process.within(|| store.fail_and_forget());
         machine.lose(on_disk);

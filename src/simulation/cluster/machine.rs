@@ -119,7 +119,7 @@ impl Machine {
 
     /// The replica of a partition.
     pub fn replica(&self, id: TopicIdPartition) -> Option<Arc<Partition>> {
-        self.process.as_ref()?.replicas.get()?.partition(id)
+        self.process.as_ref()?.replicas()?.partition(id)
     }
 
     /// The replica of a partition, if its log belongs to the present open of the store.

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-const TOPIC: &str = "topic";
+pub(super) const TOPIC: &str = "topic";
 /// After the healing, who is without leader for so long is asked about.
 const LEADERLESS_MAX: u64 = 5_000;
 

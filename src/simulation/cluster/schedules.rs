@@ -104,7 +104,7 @@ impl World {
         self.end_whole()
     }
 
-    fn end_whole(&mut self) -> Result<Seen, Violation> {
+    pub(super) fn end_whole(&mut self) -> Result<Seen, Violation> {
         self.heal();
         self.until(HEALED_WITHIN, "everything whole again", World::is_whole)?;
         self.final_checks()?;

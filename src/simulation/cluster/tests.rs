@@ -1,7 +1,9 @@
 use super::machine::Machine;
 use super::*;
+use crate::broker::topics::InternalTopic;
 use crate::replica::partition::Role;
 use crate::simulation::{every_seed, number, seeds};
+use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 
 /// So many seeds see everything that there is to see.
 const MANY: u64 = 100;
@@ -39,7 +41,7 @@ fn a_cluster_keeps_every_promise_under_faults() {
     let mut total = Seen::default();
     let seeds = seeds(8, 1);
     let are_many = seeds.end - seeds.start >= MANY;
-    for seen in every_seed(seeds, |seed| run(seed, false).0) {
+    for seen in every_seed(seeds, |seed| run(seed)) {
         seen.0.into_iter().for_each(|(what, count)| total.add_some(what, count));
     }
     println!("{total:?}");
@@ -157,12 +159,54 @@ fn records_count_before_they_are_synced_and_only_a_loss_of_all_power_takes_some(
 }
 
 #[test]
+fn committed_offsets_and_membership_survive_the_failure_of_the_coordinator() {
+    every_seed(seeds(4, 10), |seed| run_world(seed, false, World::run_offsets).0);
+}
+
+#[test]
+fn two_internal_topics_requested_at_once_are_both_created() {
+    const SECOND: InternalTopic = InternalTopic {
+        name: "__transaction_state",
+        partitions: 5,
+        replication_factor: 2,
+        configs: &[("cleanup.policy", "compact")],
+    };
+    let (result, _) = run_world(0, false, |world| {
+        world.until_whole()?;
+        let process = world.machines[0].running().expect("no faults");
+        let broker = process.handlers().expect("the broker is registered").broker.clone();
+        process.within(|| {
+            broker.create_group_metadata_topic();
+            broker.ensure_internal_topic(&SECOND);
+        });
+        let exists = |name| broker.image().topics.by_name(name).is_some();
+        world.until(5_000, "both topics", |_| exists(GROUP_METADATA_TOPIC) && exists(SECOND.name))?;
+        let image = broker.image();
+        let topic = image.topics.by_name(SECOND.name).expect("it exists");
+        assert_eq!(topic.iter().map(|(_, partition)| partition.replicas.len()).collect::<Vec<_>>(), [2; 5]);
+        assert_eq!(image.topic_config(SECOND.name, "cleanup.policy"), Some("compact"));
+        Ok(Seen::default())
+    });
+    result.unwrap();
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
+    assert_deterministic(World::run);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_kafka_responses() {
+    assert_deterministic(World::run_offsets);
+}
+
+fn assert_deterministic(schedule: fn(&mut World) -> Result<Seen, Violation>) {
     if cfg!(not(tokio_unstable)) {
         panic!("tokio's lots are not seeded: run scripts/setup, or add `--cfg tokio_unstable` to RUSTFLAGS");
     }
     every_seed(seeds(2, 25), |seed| {
-        let (first, second) = (run(seed, true).1, run(seed, true).1);
+        let first = run_world(seed, true, schedule).1;
+        let second = run_world(seed, true, schedule).1;
         if let Some(at) = first.iter().zip(&second).position(|(one, other)| one != other) {
             let from = at.saturating_sub(5);
             panic!("line {at}: {:#?}\n{:#?}", &first[from..=at], &second[from..=at]);

@@ -2,7 +2,6 @@
 
 use super::machine::Machine;
 use super::{NODES, PARTITIONS, ProducerState, World};
-use crate::broker::Metadata;
 use crate::replica::partition::{Partition, Role};
 use crate::simulation::batches::read;
 use crate::simulation::invariants::{Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, unfenced};
@@ -37,7 +36,7 @@ impl World {
         let mut news = false;
         for machine in &mut self.machines {
             let Some(process) = machine.process.as_ref().filter(|process| process.is_at(self.now)) else { continue };
-            let image = process.metadata.image();
+            let image = process.image();
             if image.offset.0 >= 0 && !machine.image.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image)) {
                 if let Some(cluster) = image.cluster.cluster_id() {
                     self.cluster.belongs(machine.id, cluster)?;
@@ -85,14 +84,14 @@ impl World {
             let machine = self.machines.iter_mut().find(|m| m.id == broker.id()).expect("one of ours");
             // Its loss is in the log with its registration.
             let registered =
-                machine.process.as_ref().is_some_and(|p| p.identity.current().incarnation == broker.record.incarnation);
+                machine.process.as_ref().is_some_and(|p| p.identity().incarnation == broker.record.incarnation);
             let is_later = machine.lost_under.is_none_or(|before| broker.epoch() > before);
             if registered && is_later {
                 (machine.lost, machine.lost_under) = (false, None);
             }
             // It says what it has applied before it is unfenced.
             if let Some(process) = machine.process.as_ref().filter(|_| registered && !broker.fenced) {
-                unfenced(broker.id(), process.metadata.image().offset >= broker.registered_at)?;
+                unfenced(broker.id(), process.image().offset >= broker.registered_at)?;
             }
         }
         for (_, partition) in image.topics.partitions() {
@@ -194,7 +193,7 @@ impl World {
 
     pub(super) fn is_whole(&self) -> bool {
         let voters = self.machines.iter().all(|m| m.voting.is_settled() && m.process.is_some() && !m.lost);
-        let images: Vec<_> = self.machines.iter().filter_map(|m| Some(m.process.as_ref()?.metadata.image())).collect();
+        let images: Vec<_> = self.machines.iter().filter_map(|m| Some(m.process.as_ref()?.image())).collect();
         let same = images.windows(2).all(|pair| pair[0].offset == pair[1].offset);
         let in_sync = self.all_partitions(|p| p.isr.len() == NODES as usize && p.has_leader());
         let idle = self.producers.iter().all(|p| matches!(p.state, ProducerState::Idle { .. }));

@@ -1,0 +1,76 @@
+//! [`NodeContext`]: what the roles of a node share.
+
+use super::tasks::Tasks;
+use super::{LatePublishers, NodeClock, settings};
+use crate::broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
+use crate::config::ServerConfig;
+use crate::peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool};
+use crate::replica::{ReplicaLane, Unpackers};
+use rookery_raft::ids::QuorumNodeId;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+
+/// The handles that exist before any role starts. The roles fill `metadata`, `publishers` and
+/// `replica_lane`, so the peer listener can serve from the start.
+pub struct NodeContext {
+    pub config: Arc<ServerConfig>,
+    pub clock: NodeClock,
+    pub tasks: Tasks,
+    pub identity: LocalIdentity,
+    pub addresses: AddressBook,
+    pub peer_events: PeerEvents,
+    pub pool: PeerPool,
+    pub metadata: MetadataCell,
+    pub quorum_admin: QuorumAdmin,
+    pub publishers: Arc<LatePublishers>,
+    pub replica_lane: ReplicaLane,
+    pub departures: Arc<Departures>,
+    /// Decompression memory, shared by the broker and the HTTP API.
+    pub unpackers: Unpackers,
+}
+
+impl NodeContext {
+    /// `make_pool` chooses the transport to other nodes: TCP or the simulated network.
+    pub fn new(
+        config: ServerConfig,
+        identity: PeerIdentity,
+        control: Handle,
+        make_pool: impl FnOnce(LocalIdentity, AddressBook, PeerEvents) -> PeerPool,
+    ) -> Self {
+        let identity = LocalIdentity::new(identity);
+        let addresses = AddressBook::new();
+        let peer_events = PeerEvents::new();
+        let pool = make_pool(identity.clone(), addresses.clone(), peer_events.clone());
+        let metadata = MetadataCell::default();
+        let voters = settings::listed_voters(&config);
+        let tasks = Tasks::new(control);
+        let departures = Departures::new();
+        let following = departures.clone().follow(peer_events.subscribe(), tasks.stop_token());
+        tasks.spawn_vital_on_control("the watch over departures", following);
+        Self {
+            quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
+            unpackers: Unpackers::new(config.limits.memory.unpacking),
+            config: Arc::new(config),
+            clock: NodeClock::start(),
+            publishers: Arc::default(),
+            replica_lane: ReplicaLane::default(),
+            tasks,
+            identity,
+            addresses,
+            peer_events,
+            pool,
+            metadata,
+            departures,
+        }
+    }
+
+    /// This node's id in the metadata quorum.
+    pub fn quorum_id(&self) -> QuorumNodeId {
+        QuorumNodeId { node_id: self.config.node_id, directory_id: self.identity.current().directory_id }
+    }
+
+    /// A channel to the active controller.
+    pub fn controller_channel(&self) -> ControllerChannel {
+        ControllerChannel::new(self.config.node_id, Arc::new(self.metadata.clone()), self.pool.clone())
+    }
+}

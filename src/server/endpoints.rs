@@ -1,0 +1,134 @@
+//! Serves the ports that `sockets` has chosen: peers, HTTP, Kafka clients and gossip.
+
+use super::broker_role::BrokerRole;
+use super::context::NodeContext;
+use super::error::StartError;
+use super::metadata_role::MetadataRole;
+use super::peer_services::peer_services;
+use super::sockets::GossipSocket;
+use super::view::View;
+use crate::admin::{AdminConfig, HostNames};
+use crate::config::ServerConfig;
+use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile};
+use crate::net::{Backlog, BoundListener, ListenerError, NetConfig, RequestBudget};
+use crate::peer::{PeerConfig, PeerServer, Runtimes};
+use crate::replica::Clock;
+use crate::storage::open_files::ListenerShares;
+use rookery_raft::ids::ClusterId;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// The peer settings, within the peer listener's share of file descriptors.
+pub fn peer_config(config: &ServerConfig, control: Handle) -> PeerConfig {
+    let shares = ListenerShares::current();
+    let defaults = PeerConfig::default();
+    PeerConfig {
+        runtimes: Some(Runtimes { control, data: Handle::current() }),
+        memory_bytes: config.limits.memory.peers,
+        connections_max: defaults.connections_max.min(shares.peers),
+        handshakes_max: defaults.handshakes_max.min(shares.peer_handshakes),
+        ..defaults
+    }
+}
+
+pub fn serve_peers(node: &NodeContext, address: SocketAddr, config: PeerConfig) -> Result<PeerServer, StartError> {
+    let bound = PeerServer::bind(address, node.identity.clone(), peer_services(node), config, node.peer_events.clone());
+    let server = bound.map_err(|e| {
+        let reason = match e.kind() {
+            io::ErrorKind::AddrInUse => "the port is in use by another process".to_owned(),
+            _ => e.to_string(),
+        };
+        ListenerError { address: address.to_string(), reason }
+    })?;
+    tracing::info!(%address, advertised = %node.config.peer_advertised, "peer listener");
+    tokio::spawn(node.tasks.vital.task("the peer listener", server.ended()));
+    Ok(server)
+}
+
+/// The running HTTP API. It outlives the node's other tasks, so that it can report the shutdown.
+pub struct HttpApi {
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl HttpApi {
+    /// `None` if the API is switched off.
+    pub fn serve(node: &NodeContext, listener: Option<TcpListener>, view: &Arc<View>) -> Option<Self> {
+        let config = &node.config;
+        let (address, listener) = config.http.as_ref().zip(listener)?;
+        tracing::info!(%address, "HTTP admin API");
+        let admin = AdminConfig {
+            node_id: config.node_id,
+            names: host_names(config),
+            memory_bytes: config.limits.memory.http,
+            unpackers: node.unpackers.clone(),
+        };
+        let stop = CancellationToken::new();
+        let serving = crate::admin::serve(listener, admin, view.clone(), view.clone(), stop.clone());
+        let task = tokio::spawn(node.tasks.vital.task("the HTTP admin API", async move {
+            if let Err(error) = serving.await {
+                tracing::error!(%error, "the HTTP admin API failed");
+            }
+        }));
+        Some(Self { stop, task })
+    }
+
+    pub async fn stop(self) {
+        self.stop.cancel();
+        let _ = self.task.await;
+    }
+}
+
+/// The host names that the HTTP API accepts: those of all listeners, and `http.allowed.hosts`.
+fn host_names(config: &ServerConfig) -> HostNames {
+    let listeners = config.listeners.iter().flat_map(|l| [&l.bind, &l.advertised]);
+    let places = listeners.chain([&config.peer_bind, &config.peer_advertised]).chain(&config.http);
+    places.map(|place| &place.host).chain(&config.http_names).collect()
+}
+
+pub fn serve_kafka(node: &NodeContext, listeners: Vec<BoundListener>, broker: &BrokerRole) -> Result<(), StartError> {
+    let tasks = &node.tasks;
+    let limits = &node.config.limits;
+    let net = NetConfig {
+        admission: broker.admission.clone(),
+        budget: RequestBudget::new(limits.memory.requests),
+        backlog: Backlog::new(limits.memory.backlog()),
+        frame_bytes_max: limits.request_bytes,
+        idle_max: limits.connection_idle,
+    };
+    for listener in listeners {
+        tracing::info!(address = %listener.address(), "Kafka listener");
+        let serving =
+            listener.serve(net.clone(), broker.handlers.clone(), tasks.group.tracker.clone(), tasks.stop_token())?;
+        tasks.spawn_vital("a Kafka listener", serving);
+    }
+    Ok(())
+}
+
+pub async fn start_gossip(
+    node: &NodeContext,
+    metadata: &MetadataRole,
+    socket: GossipSocket,
+    cluster_id: ClusterId,
+) -> Result<Gossip, StartError> {
+    let peers: Vec<String> = metadata.gossip_seeds.borrow().values().cloned().collect();
+    let GossipSocket { socket, address } = socket.reachable_from(peers).await;
+    let profile = if node.config.timing.gossip_fast { GossipProfile::FAST } else { GossipProfile::LAN };
+    let identity = GossipIdentity {
+        node_id: node.config.node_id,
+        generation: u64::try_from(node.clock.wall_ms()).unwrap_or(0),
+        incarnation: node.identity.current().incarnation,
+        address,
+    };
+    let config = GossipConfig { socket, identity, cluster_id, profile, seed: rand::random() };
+    let _control = node.tasks.control.enter();
+    let gossip = Gossip::start(config, metadata.gossip_seeds.clone(), metadata.gossip_events.clone())
+        .map_err(|e| ListenerError { address: address.to_string(), reason: e.to_string() })?;
+    tokio::spawn(node.tasks.vital.task("the gossip", gossip.ended()));
+    Ok(gossip)
+}

@@ -1,0 +1,58 @@
+//! Sends encoded Kafka requests to a node's handlers, in place of a client connection.
+
+use super::{Violation, World};
+use crate::net::{ConnectionInfo, Handled, RequestBudget, RequestHandler};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use rookery_protocol::messages::header::read_response;
+use rookery_protocol::messages::{Request, request_frame};
+use std::sync::Arc;
+
+const REQUEST_TIMEOUT_MS: u64 = 2_000;
+const LENGTH_PREFIX: usize = 4;
+
+impl World {
+    /// Sends a request to machine `at`, and runs the cluster until the response arrives. `None` if
+    /// the node is not serving, ends meanwhile, or does not respond in time.
+    pub(super) fn request<R: Request>(
+        &mut self,
+        at: usize,
+        version: i16,
+        request: &R,
+    ) -> Result<Option<R::Response>, Violation> {
+        let Some(process) = self.machines[at].running() else { return Ok(None) };
+        let Some(handlers) = process.handlers() else { return Ok(None) };
+        let frame = request_frame(request, version, 0, Some("simulation")).expect("the request encodes");
+        process.reach(self.now);
+        let mut task = process.spawn(exchange(handlers, frame.into_bytes().slice(LENGTH_PREFIX..)));
+        let deadline = self.now + REQUEST_TIMEOUT_MS;
+        while !task.is_finished() && self.now < deadline {
+            self.tick(false)?;
+        }
+        let frame = match (&mut task).now_or_never() {
+            Some(Ok(frame)) => frame,
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            _ => {
+                task.abort();
+                return Ok(None);
+            }
+        };
+        self.network.trace.note(|| format!("{} {} at {at}: {frame:?}", self.now, R::KEY.name()));
+        Ok(Some(read_response::<R>(frame, version).expect("the response decodes").1))
+    }
+}
+
+/// Returns the response to `frame`. Neither has a length prefix.
+async fn exchange(handlers: Arc<impl RequestHandler>, frame: Bytes) -> Bytes {
+    let connection = Arc::new(ConnectionInfo { id: 0, peer: ([127, 0, 0, 1], 1).into(), listener: "PLAINTEXT".into() });
+    let held = RequestBudget::new(8 << 20).take(frame.len()).await;
+    let mut handled = handlers.handle(&connection, frame, held).await;
+    loop {
+        match handled {
+            Handled::Later(later) => handled = later.await,
+            Handled::Reply(reply) => return reply.frame.into_bytes().slice(LENGTH_PREFIX..),
+            Handled::NoReply => panic!("the request has no response"),
+            Handled::Close(why) => panic!("the broker closed the connection: {why}"),
+        }
+    }
+}
