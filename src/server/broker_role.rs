@@ -57,7 +57,9 @@ pub struct BrokerRole {
     pub state: watch::Receiver<BrokerState>,
     /// The budgets of group state and of producer state.
     pub state_budgets: [StateBudget; 2],
-    registration: watch::Receiver<Option<Registration>>,
+    /// Keeps the channel open after a refused registration. Otherwise the store keeper could end
+    /// first, and the node would report that instead of the refusal.
+    registration: watch::Sender<Option<Registration>>,
     lifecycle: TaskGroup,
     coordinators: TaskGroup,
 }
@@ -98,7 +100,7 @@ impl BrokerRole {
             admission,
             state,
             state_budgets: [group_budget, producer_budget],
-            registration: wiring.registration.subscribe(),
+            registration: wiring.registration,
             lifecycle: wiring.lifecycle,
             coordinators: wiring.coordinators,
         })
