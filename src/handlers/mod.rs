@@ -54,7 +54,8 @@
 //! | audit a request or charge a quota | `finish` in `dispatch.rs` |
 //!
 //! Access checks belong in the handler because Kafka returns an error for each resource. Audit and
-//! quotas do not, because a read-only handler may run twice.
+//! quotas do not, because a read-only handler may run twice. A request whose connection ends early
+//! may take effect without reaching `finish`, so record attempts and request bytes in `dispatch`.
 
 mod add_raft_voter;
 mod alter_configs;
