@@ -26,10 +26,10 @@ const HEAD: &str = "# Compatibility with Apache Kafka 4.4
 ## Requests
 
 The table lists the supported versions of each request. ApiVersions reports the same ranges, so clients choose a
-supported version by themselves. *Shown by* names the checks of `make test-clients` that use the request with real
+supported version by themselves. *Tested by* names the checks of `make test-clients` that use the request with real
 clients.
 
-| key | request | versions here | in Kafka 4.4 | shown by | differences |
+| key | request | in Rookery | in Kafka 4.4 | tested by | differences |
 |---|---|---|---|---|---|
 ";
 
@@ -57,7 +57,7 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 A Kafka broker accepts the following until its heap is full. Rookery refuses the one request and keeps serving other
 clients. Each limit can be raised ([memory](memory.md)).
 
-| limit | setting | beyond it |
+| limit | setting | when exceeded |
 |---|---|---|
 | topics, partitions and other entries in one request: 83,886 by default, twice that in a Fetch, at least 16,384 \
 | `memory.budget` | the broker closes the connection and logs the cause |
@@ -112,50 +112,50 @@ const COMMANDS: &str = "
 These are the programs in `bin/` of Kafka 4.4. Use `--bootstrap-server`: every broker forwards requests to the
 controller. `--bootstrap-controller` does not work, because the controller listener uses Rookery's own protocol.
 
-| tool | here | shown by |
+| tool | status | tested by |
 |---|---|---|
 ";
 
 const TOPICS: &str = "
 ## Topic configs
 
-Every topic config of Kafka 4.4 can be set, and an illegal value is refused as in Kafka. Each can be changed at any time.
+Every topic config of Kafka 4.4 can be set and changed at any time. Invalid values are refused as in Kafka.
 
-| config | by default | what it does here | shown by |
+| config | default | description | tested by |
 |---|---|---|---|
 ";
 
 const BROKERS: &str = "
 ## Broker configs
 
-[Configuration](configuration.md) describes how files, unknown names and security settings are read. A *live* config can
-be changed while the cluster runs (`kafka-configs --alter --entity-type brokers`), for one broker or, with
+[Configuration](configuration.md) describes how files, unknown names and security settings are read. A *dynamic* config
+can be changed while the cluster runs (`kafka-configs --alter --entity-type brokers`), for one broker or, with
 `--entity-default`, for all.
 
-| config | by default | live | what it does | shown by |
+| config | default | dynamic | description | tested by |
 |---|---|---|---|---|
 ";
 
 const NOTHING: &str = "
-### Broker configs that do nothing
+### Broker configs without effect
 
-| why | configs |
+| reason | configs |
 |---|---|
 ";
 
 const OTHERS: &str = "
 ### Settings that Kafka does not have
 
-| setting | by default | what it does |
+| setting | default | description |
 |---|---|---|
 ";
 
 const GROUPS: &str = "
-## Configs of groups, and of subscriptions to clients' metrics
+## Group and client metrics configs
 
-They can be set, described and listed, and do nothing yet.
+They can be set, described and listed, but have no effect yet.
 
-| why | configs |
+| reason | configs |
 |---|---|
 ";
 
@@ -215,7 +215,7 @@ fn quoted(names: &[&str]) -> String {
 fn default(def: &ConfigDef) -> String {
     match def.default {
         "" => "not set".to_owned(),
-        value if value == i64::MAX.to_string() || value == i32::MAX.to_string() => "no bound".to_owned(),
+        value if value == i64::MAX.to_string() || value == i32::MAX.to_string() => "no limit".to_owned(),
         value => format!("`{value}`"),
     }
 }
@@ -272,7 +272,7 @@ fn missing(key: ApiKey) -> &'static str {
         24..=28 | 65 | 66 => "no transactions yet",
         17 | 29..=31 | 36 | 38..=41 | 50 | 51 => "no authentication and no ACLs yet",
         48 | 49 => "no quotas yet",
-        68 | 69 => "only the classic group protocol yet",
+        68 | 69 => "only the classic group protocol is supported",
         71 | 72 => "no client metrics yet; Kafka also offers it only with a metrics plugin",
         76..=79 | 83..=87 | 90..=92 => "no share groups yet",
         88 | 89 | 93 => "no streams groups yet",

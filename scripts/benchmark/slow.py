@@ -8,7 +8,7 @@ import re
 # Told by the nodes at these levels: produces above 50 ms, and commits above 10 ms with the part that was the disk's sync.
 LOG_LEVEL = "info,openraft=error,rookery::handlers::produce=debug,rookery::storage::rocksdb::commit=debug"
 UNITS = {"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1.0}
-LINE = re.compile(r"^(\S+Z) +DEBUG \S+: a slow (produce|commit) (.*)$")
+LINE = re.compile(r"^(\S+Z) +DEBUG \S+: slow (produce|commit) (.*)$")
 DURATION = re.compile(r"(\w+)=([\d.]+)(ns|µs|ms|s)\b")
 COLOUR = re.compile(r"\x1b\[[\d;]*m")
 # The rest of a produce is the network, the CPU, and the other replicas' turn to fetch: a fifth of it, or 15 ms.

@@ -27,7 +27,8 @@ pub enum ChannelError {
     Refused(#[from] ControllerError),
     /// No controller answered in time, or the outcome is not known.
     #[error(
-        "no answer of the active controller, {0}; without a majority of the voters there is none (`rookery cluster`)"
+        "no response from the active controller: {0}; check that a majority of the voters is running (`rookery \
+         cluster`)"
     )]
     TimedOut(String),
 }
@@ -110,9 +111,11 @@ impl ControllerChannel {
     ) -> Tried {
         if node == self.me {
             return match timeout_at(until, self.metadata.submit(request.clone())).await {
-                Ok(Err(ControllerError::NotController)) => Tried::Again("this node was the controller".to_owned()),
+                Ok(Err(ControllerError::NotController)) => {
+                    Tried::Again("this node is no longer the controller".to_owned())
+                }
                 Ok(answer) => Tried::Answered(self.metadata.image().offset, answer),
-                Err(_) => Tried::Unknown("the controller of this node did not answer".to_owned()),
+                Err(_) => Tried::Unknown("the local controller did not respond".to_owned()),
             };
         }
         let left = until.saturating_duration_since(Instant::now());
@@ -128,12 +131,12 @@ impl ControllerChannel {
                     }
                     Tried::Answered(applied, answer)
                 }
-                Err(error) => Tried::Unknown(format!("node {node} answered what this version cannot read: {error}")),
+                Err(error) => Tried::Unknown(format!("cannot decode the response of node {node}: {error}")),
             },
             Err(error @ (PeerError::Closed(_) | PeerError::TimedOut { .. })) => Tried::Unknown(error.to_string()),
             // Another try would be as large.
             Err(error @ PeerError::TooLarge { .. }) => {
-                let refusal = ControllerError::InvalidRequest(format!("this is too much for one request: {error}"));
+                let refusal = ControllerError::InvalidRequest(format!("the request is too large: {error}"));
                 Tried::Answered(self.metadata.image().offset, Err(refusal))
             }
             Err(error) => Tried::Again(error.to_string()),

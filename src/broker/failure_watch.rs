@@ -126,7 +126,7 @@ impl FailureWatch {
                         Vec::new()
                     }
                     Err(RecvError::Lagged(missed)) => {
-                        tracing::debug!(missed, "connection events were missed; heartbeats will tell");
+                        tracing::debug!(missed, "missed connection events; relying on heartbeats");
                         Vec::new()
                     }
                     Err(RecvError::Closed) => return,
@@ -302,10 +302,10 @@ impl FailureWatch {
                 // In the event log what spoke against it comes before the verdict.
                 self.tell_findings(&quorum);
                 metrics::counter!("rookery_broker_failure_verdicts_total", "why" => why.name()).increment(1);
-                tracing::warn!(node = id.0, epoch = epoch.0, %why, "broker is dead: fencing it");
+                tracing::warn!(node = id.0, epoch = epoch.0, %why, "broker declared dead; fencing it");
                 tokio::spawn(async move {
                     if let Err(error) = quorum.submit(ControllerRequest::FenceBroker { id, epoch, why }).await {
-                        tracing::warn!(node = id.0, epoch = epoch.0, %error, "the fence was not written");
+                        tracing::warn!(node = id.0, epoch = epoch.0, %error, "failed to fence the broker");
                     }
                     this.with(|watcher, now| {
                         watcher.on_answer(id, epoch, now);

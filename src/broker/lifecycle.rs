@@ -64,9 +64,9 @@ impl BrokerState {
             BrokerState::Fenced => "fenced: catching up with the metadata log",
             BrokerState::Running => "running",
             BrokerState::Unheard => {
-                "no controller answers heartbeats: it is fenced by now, or the metadata quorum has no majority"
+                "no controller responds to heartbeats: this broker is fenced, or the metadata quorum has no majority"
             }
-            BrokerState::Leaving => "handing leadership over",
+            BrokerState::Leaving => "shutting down: transferring partition leadership",
             BrokerState::Left => "left the cluster",
         }
     }
@@ -97,7 +97,8 @@ pub struct LifecycleConfig {
 pub enum RegistrationRefused {
     /// Another process holds the node id.
     #[error(
-        "node id {0} is used twice: another process is registered under it and alive; give this one another node.id, or stop that one"
+        "node id {0} is used twice: another running process is registered with it; change this node's node.id, or \
+         stop the other process"
     )]
     NodeIdUsedTwice(NodeId),
     /// What it registered is not acceptable.
@@ -241,7 +242,7 @@ impl Lifecycle {
     fn enter(&self, state: BrokerState) {
         let changed = self.state.send_if_modified(|now| std::mem::replace(now, state) != state);
         if changed {
-            tracing::info!(node = self.template.id.0, state = state.describe(), "broker state");
+            tracing::info!(node = self.template.id.0, state = state.describe(), "broker state changed");
         }
     }
 
@@ -292,12 +293,12 @@ impl Lifecycle {
                     // The replicas know before anyone acts on it, and before the first heartbeat.
                     self.hooks.registered(epoch, &directories);
                     self.registration.send_replace(Some(registration));
-                    tracing::info!(node = registration.id.0, epoch = epoch.0, "registered");
+                    tracing::info!(node = registration.id.0, epoch = epoch.0, "registered with the controller");
                     return Ok(Some(registration));
                 }
                 Ok(other) => {
                     duplicate = None;
-                    tracing::warn!(?other, "the controller answered a registration with something else");
+                    tracing::warn!(?other, "unexpected response to broker registration");
                 }
                 Err(ChannelError::Refused(
                     error @ (ControllerError::InconsistentClusterId { .. }
@@ -316,7 +317,7 @@ impl Lifecycle {
                         duplicate = None;
                     }
                     if warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
-                        tracing::warn!(node = self.template.id.0, %error, "cannot register; trying on");
+                        tracing::warn!(node = self.template.id.0, %error, "cannot register with the controller; retrying");
                         warned = Some(Instant::now());
                     }
                 }
@@ -341,7 +342,7 @@ impl Lifecycle {
             tokio::select! {
                 biased;
                 () = self.hooks.is_void(), if leave_by.is_none() => {
-                    tracing::warn!(epoch = registration.epoch.0, "what was said under this broker's epoch is void; registering again");
+                    tracing::warn!(epoch = registration.epoch.0, "this broker needs a new broker epoch after losing data; registering again");
                     return false;
                 }
                 _ = beat.tick() => {}
@@ -351,7 +352,7 @@ impl Lifecycle {
                 }
             }
             if leave_by.is_some_and(|at| Instant::now() >= at) {
-                tracing::warn!("leaving without having handed all leadership over: its time is over");
+                tracing::warn!("controlled shutdown timed out before all partition leadership had moved");
                 return true;
             }
             let sent = Instant::now();
@@ -371,7 +372,7 @@ impl Lifecycle {
                         tracing::warn!(
                             here = here.0,
                             there = there.0,
-                            "the metadata log stands still here; the controller is further on"
+                            "this node's metadata is behind the controller's and is not advancing"
                         );
                         self.metadata.stands_still();
                     }
@@ -388,7 +389,7 @@ impl Lifecycle {
                     if leave_by.is_some() {
                         return true;
                     }
-                    tracing::warn!(%error, "this broker's epoch is over; registering again");
+                    tracing::warn!(%error, "this broker's epoch is stale; registering again");
                     return false;
                 }
                 Err(error) => {
@@ -422,10 +423,10 @@ impl Lifecycle {
         match timeout(patience, asked).await {
             Ok(Ok((there, ControllerResponse::BrokerHeartbeat(answer)))) => Ok((there, answer)),
             Ok(Ok((_, other))) => {
-                Err(ChannelError::TimedOut(format!("the controller answered {other:?} to a heartbeat")))
+                Err(ChannelError::TimedOut(format!("unexpected heartbeat response from the controller: {other:?}")))
             }
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(ChannelError::TimedOut("no answer to a heartbeat".to_owned())),
+            Err(_) => Err(ChannelError::TimedOut("no response to a heartbeat".to_owned())),
         }
     }
 }

@@ -48,7 +48,7 @@ impl ProducerIds {
             stock.block = self.fetch().await?;
         }
         let id = stock.block.next();
-        id.ok_or_else(|| ChannelError::TimedOut("the controller gave an empty block of producer ids".to_owned()))
+        id.ok_or_else(|| ChannelError::TimedOut("the controller returned an empty block of producer ids".to_owned()))
     }
 
     /// Keep a block in reserve until told to stop.
@@ -65,7 +65,7 @@ impl ProducerIds {
                         // Producers go on with what there is while the controller is asked.
                         Ok(block) => self.stock.lock().await.reserve = block,
                         Err(error) => {
-                            tracing::debug!(%error, "no producer ids in reserve");
+                            tracing::debug!(%error, "cannot prefetch producer ids");
                             sleep(RETRY).await;
                             continue;
                         }
@@ -86,7 +86,7 @@ impl ProducerIds {
         match self.channel.ask(request, TIMEOUT).await? {
             ControllerResponse::ProducerIds { first, count } => Ok(first..first.saturating_add(i64::from(count))),
             other => {
-                Err(ChannelError::TimedOut(format!("the controller answered {other:?} to a request for producer ids")))
+                Err(ChannelError::TimedOut(format!("unexpected response to a request for producer ids: {other:?}")))
             }
         }
     }

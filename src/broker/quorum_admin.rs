@@ -83,14 +83,15 @@ pub enum Changed {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumChangeError {
     /// There is no such voter.
-    #[error("node {0} is no voter of the metadata quorum")]
+    #[error("node {0} is not a voter of the metadata quorum")]
     NoVoter(NodeId),
     /// Nobody can do it now.
     #[error("no active controller can be reached: {0}")]
     NoController(String),
     /// The controller was lost in the middle: what it was to do may be done.
     #[error(
-        "the active controller was lost meanwhile ({0}): the change may be made or not, `rookery cluster` shows who votes"
+        "lost the active controller during the request ({0}), so the outcome is unknown; `rookery cluster` shows the \
+         current voters"
     )]
     Interrupted(String),
     /// It was tried and failed.
@@ -235,7 +236,7 @@ impl QuorumAdmin {
         let answer = self.pool.call(controller, Lane::Controller, KIND_TRANSFER_CONTROLLER, Vec::new(), TIMEOUT).await;
         match answer.map(|next| node_id(&next)) {
             Ok(Some(next)) => Ok(next),
-            Ok(None) => Err(QuorumChangeError::Failed(format!("node {controller} answered in another language"))),
+            Ok(None) => Err(QuorumChangeError::Failed(format!("cannot decode the response of node {controller}"))),
             Err(error) => Err(self.refused_by(controller, &error, controller)),
         }
     }
@@ -259,7 +260,8 @@ impl QuorumAdmin {
         match leader.filter(|leader| gone && *leader != self.me) {
             Some(next) => Ok(next),
             None => Err(QuorumChangeError::Failed(format!(
-                "node {} handed over, and no other voter has taken over yet: ask `rookery cluster` who is the controller",
+                "node {} resigned, but no other voter has been elected yet; `rookery cluster` shows the active \
+                 controller",
                 self.me
             ))),
         }
@@ -268,10 +270,10 @@ impl QuorumAdmin {
     /// The quorum, if this node is its active controller.
     fn active_here(&self) -> Result<&MetadataQuorum, QuorumChangeError> {
         let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() else {
-            return Err(QuorumChangeError::NoController("this node is no voter".to_owned()));
+            return Err(QuorumChangeError::NoController("this node is not a voter".to_owned()));
         };
         if !quorum.is_active() {
-            return Err(QuorumChangeError::NoController(format!("node {} was taken for it and is not", self.me)));
+            return Err(QuorumChangeError::NoController(format!("node {} is not the active controller", self.me)));
         }
         Ok(quorum)
     }
@@ -308,7 +310,7 @@ impl QuorumAdmin {
         let known = registered.or_else(|| address.map(str::to_owned)).or_else(|| voter.map(|v| v.address.clone()));
         let address = known.ok_or_else(|| {
             let why =
-                format!("node {node} is no broker of this cluster: say at which peer address it is (--peer HOST:PORT)");
+                format!("node {node} is not a broker of this cluster: specify its peer address (--peer HOST:PORT)");
             QuorumChangeError::Failed(why)
         })?;
         let (book, before) = (self.pool.book(), self.pool.book().get(node));
@@ -340,7 +342,7 @@ impl QuorumAdmin {
         let node = asked.node_id;
         let Some(report) = quorum.identify(node, &place).await else { return Err(no_answer(node, &place.address)) };
         if asked.directory_id != DirectoryId::NONE && report.id != asked {
-            let why = format!("at {} answers {}, not {asked}", place.address, report.id);
+            let why = format!("the node at {} is {}, not {asked}", place.address, report.id);
             return Err(QuorumChangeError::Failed(why));
         }
         quorum.add_voter(report.id, place).await.map_err(failed)
@@ -357,7 +359,8 @@ impl QuorumAdmin {
         let voters: Vec<String> =
             others.iter().map(|voter| format!("{}@{}", voter.id.node_id, voter.address)).collect();
         Some(format!(
-            "controller.quorum.voters of this node names none of the others that vote by now, {}: with a new disk it would not find this cluster, and might found another one",
+            "controller.quorum.voters on this node lists none of the other current voters ({}); update it, or after a \
+             disk replacement this node will not find the cluster and may form a new one",
             voters.join(",")
         ))
     }
@@ -365,13 +368,13 @@ impl QuorumAdmin {
 
 fn no_answer(node: NodeId, address: &str) -> QuorumChangeError {
     QuorumChangeError::Failed(format!(
-        "node {node} does not answer as a controller at {address}: start it first, with `controller` among its process.roles"
+        "node {node} does not respond as a controller at {address}: start it first, with `controller` in process.roles"
     ))
 }
 
 fn failed(error: QuorumError) -> QuorumChangeError {
     match error {
-        QuorumError::NotController(_) => QuorumChangeError::Interrupted("it changed".to_owned()),
+        QuorumError::NotController(_) => QuorumChangeError::Interrupted("the controller changed".to_owned()),
         other => QuorumChangeError::Failed(other.to_string()),
     }
 }
@@ -402,7 +405,7 @@ impl PeerService for QuorumAdmin {
                 return Ok(vec![Bytes::copy_from_slice(&next.0.to_be_bytes())]);
             }
             let Ok(change) = serde_json::from_slice::<VoterChange>(&body) else {
-                let message = "unreadable request".into();
+                let message = "malformed request".into();
                 return Err(PeerError::Service { code: 3, message });
             };
             match self.change_here(&change).await {

@@ -32,15 +32,15 @@ impl PeerService for ControllerService {
         Box::pin(async move {
             let answer = match rmp_serde::from_slice::<ControllerRequest>(&body) {
                 Ok(request) if request.speaker().is_some_and(|speaker| speaker != from.node_id) => {
-                    tracing::warn!(node = from.node_id.0, speaker = ?request.speaker(), "a node speaks for another broker");
-                    let why = format!("node {} may not speak for another broker", from.node_id);
+                    tracing::warn!(node = from.node_id.0, speaker = ?request.speaker(), "rejected a request sent on behalf of another broker");
+                    let why = format!("node {} may not send requests on behalf of another broker", from.node_id);
                     Err(ControllerError::InvalidRequest(why))
                 }
                 Ok(request) if is_from_outside(&request) => self.metadata.submit(request).await,
-                Ok(_) => Err(ControllerError::InvalidRequest("only a controller itself may ask for this".to_owned())),
+                Ok(_) => Err(ControllerError::InvalidRequest("this request is internal to the controller".to_owned())),
                 Err(error) => {
-                    tracing::warn!(node = from.node_id.0, %error, "a request to the controller cannot be read");
-                    Err(ControllerError::InvalidRequest(format!("unreadable request: {error}")))
+                    tracing::warn!(node = from.node_id.0, %error, "cannot decode a controller request");
+                    Err(ControllerError::InvalidRequest(format!("malformed request: {error}")))
                 }
             };
             Ok(vec![encode_answer(&answer, self.metadata.image().offset)])

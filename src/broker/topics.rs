@@ -74,7 +74,7 @@ impl AskedTopics {
                 })
                 .collect(),
             outcome => {
-                tracing::debug!(?outcome, "topics that clients asked for were not created");
+                tracing::debug!(?outcome, "automatic topic creation failed");
                 vec![ErrorCode::UnknownTopicOrPartition; names.len()]
             }
         }
@@ -104,11 +104,11 @@ impl AskedTopics {
         let channel = self.channel.clone();
         tokio::spawn(async move {
             match channel.ask(request, TIMEOUT).await {
-                Ok(_) => tracing::info!(topic, "internal topic is there"),
+                Ok(_) => tracing::info!(topic, "internal topic is ready"),
                 Err(ChannelError::Refused(ControllerError::NotReady(why))) => {
-                    tracing::info!(topic, why, "internal topic has to wait");
+                    tracing::info!(topic, why, "cannot create the internal topic yet");
                 }
-                Err(error) => tracing::warn!(topic, %error, "internal topic was not created"),
+                Err(error) => tracing::warn!(topic, %error, "failed to create the internal topic"),
             }
         });
     }

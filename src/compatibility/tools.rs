@@ -21,7 +21,7 @@ const NO_SHARE_GROUPS: &str = "does not work: there are no share groups yet";
 pub const TOOLS: &[Tool] = &[
     tool("connect-distributed", "works, but not `exactly.once.source.support`, which needs transactions", &["connect distributed"]),
     tool("connect-internal-topics", "works", &["connect internal-topics"]),
-    tool("connect-mirror-maker", "works, but copies no ACLs and not exactly once: there are no ACLs and no transactions yet", &["connect mirror-maker"]),
+    tool("connect-mirror-maker", "works, without ACL sync and exactly-once delivery: there are no ACLs or transactions yet", &["connect mirror-maker"]),
     tool("connect-plugin-path", "does not contact a broker", &[]),
     tool("connect-standalone", "works", &["connect standalone"]),
     tool("kafka-acls", "does not work: there are no ACLs yet", &[]),
@@ -96,7 +96,7 @@ pub const TOOLS: &[Tool] = &[
     tool("kafka-server-stop", "not needed: SIGTERM shuts a node down cleanly", &[]),
     tool("kafka-share-consumer-perf-test", NO_SHARE_GROUPS, &[]),
     tool("kafka-share-groups", NO_SHARE_GROUPS, &[]),
-    tool("kafka-storage", "not needed: a node makes its data directory when it first starts", &[]),
+    tool("kafka-storage", "not needed: a node creates its data directory when it first starts", &[]),
     tool("kafka-streams-application-reset", "works", &["streams application-reset"]),
     tool("kafka-streams-groups", "does not work: there are no streams groups yet; applications with the classic protocol are listed by `kafka-consumer-groups`", &[]),
     tool("kafka-topics", "works", &["tools create", "tools describe", "tools list", "tools delete"]),

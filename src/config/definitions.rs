@@ -13,87 +13,85 @@ pub const OWN: &[ConfigDef] = &[
         "peer.listener",
         Text,
         "127.0.0.1:9192",
-        "HOST:PORT where other nodes connect (TCP), and where gossip listens (UDP)",
+        "HOST:PORT to listen on for other nodes (TCP) and for gossip (UDP)",
     ),
     ConfigDef::setting(
         "advertised.peer.listener",
         Text,
         "",
-        "what other nodes are told to connect to; by default `peer.listener`",
+        "HOST:PORT that other nodes use to connect; defaults to `peer.listener`",
     ),
-    ConfigDef::setting(
-        "http.listener",
-        Text,
-        "127.0.0.1:8090",
-        "HOST:PORT of the HTTP admin API; empty switches it off",
-    ),
+    ConfigDef::setting("http.listener", Text, "127.0.0.1:8090", "HOST:PORT of the HTTP admin API; empty disables it"),
     ConfigDef::setting(
         "http.allowed.hosts",
         Text,
         "",
-        "names by which the HTTP admin API may be called, comma-separated, besides localhost, addresses and the hosts of the other \
-         listeners; `*` allows any, also those of web sites that want to look in",
+        "host names that the HTTP admin API accepts, comma-separated, in addition to localhost, IP addresses and the \
+         hosts of the other listeners; `*` accepts any, which disables the protection against DNS rebinding",
     ),
     ConfigDef::setting(
         "leader.imbalance.per.broker.percentage",
         Int(0, 100),
         "0",
-        "leadership is moved back only to a broker that lacks more than this percentage of the leaderships meant for it",
+        "leadership moves back to a broker only if more than this percentage of its preferred partitions have another \
+         leader",
     ),
     ConfigDef::setting(
         "controlled.shutdown.timeout.ms",
         Int(0, 600_000),
         "10000",
-        "how long a clean shutdown waits for leadership to move, in milliseconds",
+        "how long a controlled shutdown waits for leadership to move, in milliseconds",
     ),
     ConfigDef::setting(
         "quorum.heartbeat.interval.ms",
         Int(5, 10_000),
         "40",
-        "heartbeat of the metadata quorum's leader, in milliseconds",
+        "interval between heartbeats of the metadata quorum's leader, in milliseconds",
     ),
     ConfigDef::setting(
         "quorum.election.timeout.min.ms",
         Int(20, 60_000),
         "250",
-        "shortest election time-out of the metadata quorum, and within what time voters answer, in milliseconds",
+        "minimum election timeout of the metadata quorum, and the timeout of requests between voters, in milliseconds",
     ),
     ConfigDef::setting(
         "quorum.election.timeout.max.ms",
         Int(40, 120_000),
         "350",
-        "longest election time-out of the metadata quorum, and its leader's lease, in milliseconds",
+        "maximum election timeout of the metadata quorum, and the length of the leader's lease, in milliseconds",
     ),
     ConfigDef::setting(
         "gossip.enable",
         Boolean,
         "true",
-        "detect failures by gossip; without it detection waits for heartbeats",
+        "use gossip to detect failed nodes; if disabled, detection waits for missed heartbeats",
     ),
     ConfigDef::setting(
         "gossip.profile",
         OneOf(&["lan", "fast"]),
         "lan",
-        "`lan` (probe 200 ms, suspect 300 ms) or `fast` (100, 200)",
+        "gossip timing: `lan` (probe interval 200 ms, suspicion timeout 300 ms) or `fast` (100 ms, 200 ms)",
     ),
     ConfigDef::setting(
         "memory.budget",
         Long(0, 1 << 45),
         "0",
-        "bytes of memory that this node may take, also with a unit (512MiB); 64 MiB are its own, of the rest each kind of buffer or cache has its part, and waits or is refused when that is used up. \
-         0: 1,280 MiB, or half of the memory that there is, if that is less (docs/memory.md)",
+        "memory limit of this node, in bytes or with a unit (512MiB). 64 MiB are fixed overhead; the rest is divided \
+         among buffers and caches, and requests wait or are rejected when their share is exhausted. 0 means 1,280 MiB \
+         or half of the available memory, whichever is less (docs/memory.md)",
     ),
     ConfigDef::setting(
         "queued.max.response.bytes",
         Long(1 << 20, u32::MAX as i64),
         "100663296",
-        "bytes of records that answers to consumers hold until they have been read; beyond it fetches wait (by default its part of `memory.budget`)",
+        "memory for records in fetch responses that consumers have not read yet, in bytes; at the limit fetches wait \
+         (the default is a share of `memory.budget`)",
     ),
     ConfigDef::setting(
         "log.cache.bytes",
         Long(0, 1 << 40),
         "67108864",
-        "recent batches kept in memory for readers at the tail, in bytes (by default its part of `memory.budget`)",
+        "size of the cache of recently written batches, in bytes (the default is a share of `memory.budget`)",
     ),
     ConfigDef::setting(
         "group.state.max.bytes",
@@ -113,40 +111,41 @@ pub const OWN: &[ConfigDef] = &[
         "log.dirs.free.bytes.soft",
         Long(0, 1 << 50),
         "1073741824",
-        "free bytes on the data directory's disk (at most a quarter of it) below which records of clients are refused, \
-         and leadership moves away; 0 never",
+        "free disk space, in bytes, below which the broker rejects produce requests and its leadership moves away; \
+         capped at a quarter of the disk; 0 disables the limit",
     ),
     ConfigDef::setting(
         "log.dirs.free.bytes.hard",
         Long(0, 1 << 50),
         "536870912",
-        "free bytes (at most an eighth of the disk) that are kept for metadata, committed offsets and deletions: below, \
-         clients' partitions are not copied here either; 0 none",
+        "free disk space, in bytes, below which the broker also stops replicating user topics, leaving the rest for \
+         metadata, committed offsets and deletions; capped at an eighth of the disk; 0 disables the limit",
     ),
     ConfigDef::setting(
         "log.dirs.reserve.bytes",
         Long(0, 1 << 40),
         "335544320",
-        "bytes (at most an eighth of the disk) of a file that is deleted when the disk is full to its end, so that what is on \
-         it can be opened and deleted; 0 none",
+        "size in bytes of a reserve file that is released when the disk is completely full, so that the node can \
+         still start and delete data; capped at an eighth of the disk; 0 disables it",
     ),
     ConfigDef::setting(
         "log.scrub.interval.ms",
         Long(0, 1 << 50),
         "604800000",
-        "after how long all stored records are read again to find damage, in milliseconds; 0 only when asked for",
+        "interval between scrubs, which read all stored records to detect corruption, in milliseconds; 0 scrubs only \
+         on request",
     ),
     ConfigDef::setting(
         "log.scrub.io.max.bytes.per.second",
         Long(0, 1 << 50),
         "8388608",
-        "bytes that are read per second to find damage; 0 as fast as the disk",
+        "maximum read rate of a scrub, in bytes per second; 0 for no limit",
     ),
     ConfigDef::setting(
         "log.format",
         OneOf(&["text", "json"]),
         "text",
-        "the process's own log: `text` for people, `json` for machines",
+        "format of the node's log output: `text` or `json`",
     ),
     ConfigDef::setting(
         "log.level",
@@ -177,10 +176,10 @@ pub fn remark(name: &str) -> String {
     match config_def::topic_config_of_broker_config(name) {
         None => String::new(),
         Some(_) if config_def::is_cluster_wide(name) => {
-            " (taken from the node that forms the cluster, afterwards one for all nodes)".to_owned()
+            " (cluster-wide; the node that forms the cluster sets the initial value)".to_owned()
         }
-        Some(topic) if topic.name == name => " (unless the topic says otherwise)".to_owned(),
-        Some(topic) => format!(" (unless the topic says otherwise, with `{}`)", topic.name),
+        Some(topic) if topic.name == name => " (topics can override it)".to_owned(),
+        Some(topic) => format!(" (topics can override it with `{}`)", topic.name),
     }
 }
 

@@ -88,10 +88,10 @@ pub fn listeners(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
     let is_meta_address = |address: &HostPort| address.is_wildcard() && !address.host.is_empty();
     for (name, address) in advertised.iter().filter(|(name, _)| is_for_clients(name)) {
         if !result.iter().any(|listener| listener.name == *name) {
-            return Err(settings.invalid(ADVERTISED, format!("names of `listeners` only; {name} is none")));
+            return Err(settings.invalid(ADVERTISED, format!("only names from `listeners`, which has no {name}")));
         }
         if is_meta_address(address) {
-            return Err(settings.invalid(ADVERTISED, "an address that clients can reach, not every interface"));
+            return Err(settings.invalid(ADVERTISED, "an address that clients can reach, not a wildcard address"));
         }
     }
     for (name, bind) in parse_list(settings, LISTENERS)? {
@@ -149,7 +149,7 @@ fn all(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
     let mut result: Vec<Listener> = Vec::with_capacity(bound.len());
     for (name, mut bind) in bound.iter().cloned() {
         if result.iter().any(|listener| listener.name == name) {
-            return Err(settings.invalid(LISTENERS, format!("every name once; {name} is there twice")));
+            return Err(settings.invalid(LISTENERS, format!("unique listener names; {name} appears twice")));
         }
         // To Java, 0.0.0.0 includes IPv6. An IPv6 listener may share the port instead (KIP-797).
         let shares_port = bound.iter().any(|(other, address)| *other != name && address.port == bind.port);
@@ -174,7 +174,7 @@ pub(super) fn parse_list(settings: &Settings, name: &str) -> Result<Vec<(String,
                 item.split_once("://").and_then(|(n, a)| Some((n.to_uppercase(), HostPort::parse_as_kafka(a)?)));
             match parsed {
                 Some((n, address)) if is_listener_name(&n) => Ok((n, address)),
-                _ => Err(settings.invalid(name, format!("NAME://HOST:PORT, comma-separated; `{item}` is not that"))),
+                _ => Err(settings.invalid(name, format!("NAME://HOST:PORT, comma-separated; `{item}` is invalid"))),
             }
         })
         .collect()
@@ -214,10 +214,10 @@ mod tests {
         };
         refused(&[("listeners", "PLAINTEXT://0.0.0.0:9092")], "advertised.listeners");
         refused(&[("listeners", "A://h:1,A://h:2")], "twice");
-        refused(&[("listeners", "h:1")], "`h:1` is not that");
-        refused(&[("listeners", "A://h:99999")], "is not that");
+        refused(&[("listeners", "h:1")], "`h:1` is invalid");
+        refused(&[("listeners", "A://h:99999")], "is invalid");
         refused(&[("listeners", "SSL://h:1")], "only PLAINTEXT");
-        refused(&[("advertised.listeners", "B://h:1")], "B is none");
+        refused(&[("advertised.listeners", "B://h:1")], "which has no B");
     }
 
     #[test]

@@ -160,7 +160,8 @@ impl MemoryShares {
             let named = shares.parts().into_iter().filter(|(name, _)| s.is_set(name));
             let named = named.map(|(name, bytes)| format!("{name} ({bytes})")).collect::<Vec<_>>().join(" and ");
             return Err(ConfigError::Conflict(format!(
-                "{NAME} ({budget}) has no room for {named} beside its other parts: unset that, lower it by {} bytes, or raise the budget (docs/memory.md)",
+                "{NAME} ({budget}) is too small for {named} plus the other buffers: remove the override, lower it by \
+                 {} bytes, or raise the budget (docs/memory.md)",
                 all as u64 - budget
             )));
         }
@@ -168,8 +169,8 @@ impl MemoryShares {
         let (groups, producers) = (groups?, producers?);
         if set != 0 && groups.saturating_add(producers) as u64 > budget - OWN {
             return Err(ConfigError::Conflict(format!(
-                "group.state.max.bytes ({groups}) and producer.state.max.bytes ({producers}) together exceed \
-                 {NAME} ({budget}) less the node's own {}MiB: lower one, or raise the budget (docs/memory.md)",
+                "group.state.max.bytes ({groups}) and producer.state.max.bytes ({producers}) together exceed {NAME} \
+                 ({budget}) minus {}MiB of fixed overhead: lower one, or raise the budget (docs/memory.md)",
                 OWN / MIB
             )));
         }
@@ -254,7 +255,7 @@ mod tests {
         assert!(refused.contains("memory.budget = `1000`") && refused.contains("at least 128MiB"), "{refused}");
         let refused =
             shares(&[("memory.budget", "1073741824"), ("log.cache.bytes", "1073741824")], 64_000).unwrap_err();
-        assert!(refused.contains("no room for log.cache.bytes (1073741824) beside"), "{refused}");
+        assert!(refused.contains("too small for log.cache.bytes (1073741824) plus"), "{refused}");
         assert!(
             shares(&[("log.cache.bytes", "1073741824")], 64_000).is_ok(),
             "nobody asked for a bound on all of them"

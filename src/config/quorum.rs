@@ -146,7 +146,7 @@ fn check_standalone(s: &Settings, is_controller: bool) -> Result<(), ConfigError
     }
     if !is_controller {
         return Err(ConfigError::Conflict(format!(
-            "a node that is no controller needs {VOTERS} or {BOOTSTRAP_SERVERS}: where is its cluster?"
+            "a node without the controller role needs {VOTERS} or {BOOTSTRAP_SERVERS} to find its cluster"
         )));
     }
     Ok(())
@@ -159,7 +159,7 @@ fn parse_endpoint(text: &str) -> Option<HostPort> {
 }
 
 pub(super) fn bootstrap_servers(s: &Settings) -> Result<Vec<HostPort>, ConfigError> {
-    let invalid = |item| s.invalid(BOOTSTRAP_SERVERS, format!("HOST:PORT, comma-separated; `{item}` is not that"));
+    let invalid = |item| s.invalid(BOOTSTRAP_SERVERS, format!("HOST:PORT, comma-separated; `{item}` is invalid"));
     s.list(BOOTSTRAP_SERVERS).map(|item| parse_endpoint(item).ok_or_else(|| invalid(item))).collect()
 }
 
@@ -172,9 +172,9 @@ fn parse_voters(s: &Settings, me: NodeId) -> Result<Vec<Voter>, ConfigError> {
             Some(Voter { node_id, address })
         });
         let voter =
-            parsed.ok_or_else(|| s.invalid(VOTERS, format!("ID@HOST:PORT, comma-separated; `{item}` is not that")))?;
+            parsed.ok_or_else(|| s.invalid(VOTERS, format!("ID@HOST:PORT, comma-separated; `{item}` is invalid")))?;
         if voters.iter().any(|other| other.node_id == voter.node_id) {
-            return Err(s.invalid(VOTERS, format!("every id once; {} is there twice", voter.node_id)));
+            return Err(s.invalid(VOTERS, format!("unique node ids; {} appears twice", voter.node_id)));
         }
         voters.push(voter);
     }

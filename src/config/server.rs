@@ -241,7 +241,7 @@ fn topic_defaults(s: &Settings) -> Result<BTreeMap<&'static str, String>, Config
     let mut set = BTreeMap::new();
     for (name, value, source) in s.iter() {
         if let Some(config) = topic_config_of_broker_config(name) {
-            let expected = |why| format!("a value of the topic config {} ({why})", config.name);
+            let expected = |why| format!("a valid value for the topic config {} ({why})", config.name);
             config.kind.check(value).map_err(|why| s.invalid(name, expected(why)))?;
             if *source != Source::Default {
                 set.insert(name, value.to_owned());
@@ -268,7 +268,7 @@ fn dynamic_settings(s: &Settings) -> Result<Vec<(&'static str, String)>, ConfigE
             continue;
         };
         if matches!(def.effect, Effect::Does(_)) {
-            def.kind.check(value).map_err(|why| s.invalid(name, format!("a value that fits ({why})")))?;
+            def.kind.check(value).map_err(|why| s.invalid(name, format!("a valid value ({why})")))?;
         }
         set.push((name, value.to_owned()));
     }
@@ -294,14 +294,16 @@ fn resolve_references(s: &mut Settings) -> Result<(), ConfigError> {
     let is_literal =
         (written.starts_with('~') || written.contains("${")) && Path::new(&written).join("directory.json").exists();
     if is_literal {
-        s.warn(format!("log.dirs = {written} is taken literally, because a data directory has that very name"));
+        s.warn(format!(
+            "log.dirs = {written} is taken literally, because a data directory with that exact name exists"
+        ));
     }
     // `log.dir` has been copied to `log.dirs` if it counts.
     providers::resolve(s, if is_literal { &["log.dir", "log.dirs"] } else { &["log.dir"] })?;
     if let Some(rest) = s.text("log.dirs").strip_prefix('~').filter(|_| !is_literal) {
         let home = std::env::home_dir().and_then(|home| home.into_os_string().into_string().ok());
         let home = home.filter(|_| rest.is_empty() || rest.starts_with('/'));
-        let path = home.ok_or_else(|| s.invalid("log.dirs", "a full path: this home directory is not known"))? + rest;
+        let path = home.ok_or_else(|| s.invalid("log.dirs", "an absolute path: the home directory is unknown"))? + rest;
         s.replace("log.dirs", &path);
     }
     Ok(())
@@ -394,7 +396,8 @@ fn timing(s: &Settings) -> Result<Timing, ConfigError> {
     };
     if t.quorum_heartbeat * 2 > t.quorum_election_min || t.quorum_election_min >= t.quorum_election_max {
         return Err(ConfigError::Conflict(
-            "quorum time-outs must grow: 2 × quorum.heartbeat.interval.ms ≤ quorum.election.timeout.min.ms < quorum.election.timeout.max.ms"
+            "quorum timeouts must satisfy 2 × quorum.heartbeat.interval.ms ≤ quorum.election.timeout.min.ms < \
+             quorum.election.timeout.max.ms"
                 .to_owned(),
         ));
     }
@@ -541,9 +544,9 @@ mod tests {
     #[test]
     fn wrong_settings_are_one_clear_line() {
         for (pairs, part) in [
-            (&[("controller.quorum.voters", "1@a:1,1@b:2,3@c:3")][..], "there twice"),
+            (&[("controller.quorum.voters", "1@a:1,1@b:2,3@c:3")][..], "appears twice"),
             (&[("controller.quorum.voters", "1@a")], "ID@HOST:PORT"),
-            (&[("process.roles", "broker")], "where is its cluster"),
+            (&[("process.roles", "broker")], "to find its cluster"),
             (&[("process.roles", "zookeeper")], "`broker`, `controller`"),
             (&[("process.roles", "broker"), ("controller.quorum.voters", "1@a:1")], "has no `controller`"),
             (&[("log.dirs", "/a,/b")], "one directory"),
@@ -552,10 +555,10 @@ mod tests {
             (&[("leader.imbalance.check.interval.seconds", "0")], "from 1 to"),
             (&[("min.insync.replicas", "many")], "not a 32-bit integer"),
             (&[("message.max.bytes", "2GiB")], "from 0 to 2147483647"),
-            (&[("controller.quorum.bootstrap.servers", "a:1,b")], "`b` is not that"),
+            (&[("controller.quorum.bootstrap.servers", "a:1,b")], "`b` is invalid"),
             (&[("replica.fetch.response.max.bytes", "-1")], "from 0 to 2147483647"),
             (&[("num.partitions", "many")], "whole number"),
-            (&[("quorum.heartbeat.interval.ms", "130")], "time-outs must grow"),
+            (&[("quorum.heartbeat.interval.ms", "130")], "timeouts must satisfy"),
             (&[("peer.listener", "0.0.0.0:9192")], "advertised.peer.listener"),
             (&[("group.min.session.timeout.ms", "2000000")], "is above group.max.session.timeout.ms"),
         ] {

@@ -142,7 +142,7 @@ impl Settings {
     pub fn warnings(&self) -> Vec<String> {
         let mut unknown: Vec<String> = self.unknown.iter().filter_map(|name| describe_unknown(name)).collect();
         if unknown.len() < self.unknown.len() {
-            unknown.push(format!("{} not shaped like a setting", self.unknown.len() - unknown.len()));
+            unknown.push(format!("{} with a malformed name", self.unknown.len() - unknown.len()));
         }
         let line = (!unknown.is_empty()).then(|| format!("unknown settings are ignored: {}", unknown.join(", ")));
         line.into_iter().chain(self.warnings.iter().cloned()).collect()
@@ -168,7 +168,7 @@ impl Settings {
             }
         }
         if *self.source(CORDONED_LOG_DIRS) != Source::Default {
-            let why = "it counts only where it is set while the cluster runs: `rookery broker drain`";
+            let why = "it takes effect only as a dynamic config; use `rookery broker drain`";
             by_reason.entry(why).or_default().push(CORDONED_LOG_DIRS);
         }
         self.foreign.iter().for_each(|(name, why)| by_reason.entry(why).or_default().push(name));
@@ -192,7 +192,7 @@ impl Settings {
         }
         if !is_config {
             let example = self.unknown.iter().find_map(|name| describe_unknown(name));
-            let example = example.map(|name| format!(", but {name}")).unwrap_or_default();
+            let example = example.map(|name| format!(", only unknown names such as {name}")).unwrap_or_default();
             return Err(failed(format!("it has no broker setting{example}; expected Java properties or TOML")));
         }
         Ok(())

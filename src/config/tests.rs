@@ -57,7 +57,7 @@ fn unknown_names_share_one_warning_that_shows_no_secret() {
     assert_eq!(
         config.settings.warnings()[0],
         "unknown settings are ignored: num.partition (did you mean `num.partitions`?), retention.ms (did you mean \
-         `log.retention.ms`?), vendor.token, 1 not shaped like a setting"
+         `log.retention.ms`?), vendor.token, 1 with a malformed name"
     );
 }
 

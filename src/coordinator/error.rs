@@ -7,7 +7,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
 pub enum CoordinatorError {
     /// A group's state does not fit into one record.
-    #[error("the server met a condition it does not expect")]
+    #[error("unexpected server error")]
     UnknownServerError,
     /// The metadata beside an offset is longer than `offset.metadata.max.bytes`.
     #[error("the metadata of the offset is too large")]
@@ -28,7 +28,7 @@ pub enum CoordinatorError {
     #[error("the generation is not the current one")]
     IllegalGeneration,
     /// No assignment protocol that all members know, or another protocol type.
-    #[error("the member's protocols do not fit the group's")]
+    #[error("the member's protocols are incompatible with the group's")]
     InconsistentGroupProtocol,
     /// The group id is empty.
     #[error("the group id is invalid")]
@@ -52,7 +52,7 @@ pub enum CoordinatorError {
     #[error("the group id does not exist")]
     GroupIdNotFound,
     /// Join again with the id in the answer (KIP-394).
-    #[error("the member has to join again with the id it was given")]
+    #[error("the member must rejoin with its assigned member id")]
     MemberIdRequired,
     /// The group has `group.max.size` members, or the request exceeds `group.state.max.bytes`.
     #[error("the group is full")]

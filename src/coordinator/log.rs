@@ -31,7 +31,7 @@ pub enum AppendError {
     #[error("not the leader in this epoch")]
     NotLeader,
     /// Refused before anything was written, for now: the same batch is offered again.
-    #[error("the log takes no batch now: {0}")]
+    #[error("the log is not accepting writes: {0}")]
     Refused(String),
     /// Perhaps written, perhaps not: the coordinator loads anew.
     #[error("the append failed: {0}")]

@@ -111,7 +111,9 @@ impl CoordinatorLog for MemoryLog {
             return Err(error);
         }
         let decoded = decode_batches(&batch).map_err(|e| AppendError::Failed(e.to_string()))?;
-        let [only] = decoded.as_slice() else { return Err(AppendError::Failed("not one batch".to_owned())) };
+        let [only] = decoded.as_slice() else {
+            return Err(AppendError::Failed("expected exactly one batch".to_owned()));
+        };
         let appended = Appended { base_offset: p.end, last_offset: p.end + (only.last_offset - only.base_offset) };
         let mut placed = BytesMut::from(&batch[..]);
         placed[..8].copy_from_slice(&p.end.to_be_bytes());

@@ -58,7 +58,9 @@ impl CoordinatorLog for ReplicaLog {
             }
             // Still its leader, and without confirmation: that passes, or ends with the term.
             Err(ReplicaError::NotLeaderOrFollower) if partition.log_as_leader(leader_epoch).is_ok() => {
-                Err(AppendError::Refused("no follower or controller has confirmed this leader lately".to_owned()))
+                Err(AppendError::Refused(
+                    "neither a follower nor the controller has recently confirmed this leader".to_owned(),
+                ))
             }
             Err(ReplicaError::NotLeaderOrFollower | ReplicaError::FencedLeaderEpoch) => Err(AppendError::NotLeader),
             Err(error @ ReplicaError::Storage(StorageError::QueueFull { .. })) => {

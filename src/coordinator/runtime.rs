@@ -207,7 +207,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
 /// Why an active or loading partition stopped being one.
 #[derive(Debug, Error)]
 enum End {
-    #[error("another broker leads")]
+    #[error("another broker is the leader")]
     NotLeader,
     #[error("append: {0}")]
     Append(String),
@@ -269,13 +269,13 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             match end {
                 End::NotLeader => break,
                 End::Record(error) => {
-                    tracing::error!(topic, partition, epoch = epoch.0, %error, "cannot load: the coordinator stays unavailable");
+                    tracing::error!(topic, partition, epoch = epoch.0, %error, "failed to load the coordinator; it remains unavailable");
                     metrics::counter!("rookery_coordinator_failed_loads_total", "topic" => topic).increment(1);
                     refuse_until(&mut queue, CoordinatorError::CoordinatorNotAvailable, &mut stop).await;
                     break;
                 }
                 End::Append(_) | End::Read(_) | End::Batch(_) | End::Panicked => {
-                    tracing::warn!(topic, partition, epoch = epoch.0, error = %end, "loading anew");
+                    tracing::warn!(topic, partition, epoch = epoch.0, error = %end, "reloading the coordinator");
                     metrics::counter!("rookery_coordinator_reloads_total", "topic" => topic).increment(1);
                     let mut slept = pin!(tokio::time::sleep(pause));
                     pause = (pause * 2).min(RELOAD_PAUSE.1);
@@ -414,7 +414,11 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 metrics::counter!("rookery_coordinator_rewrites_total", "topic" => self.config.topic).increment(1);
             }
             Rewriting::Stuck => {
-                tracing::warn!(partition = self.partition, offset = bounds.start, "cannot rewrite: unknown batch");
+                tracing::warn!(
+                    partition = self.partition,
+                    offset = bounds.start,
+                    "cannot compact the coordinator's partition: unknown batch"
+                );
             }
         }
         Ok(self.config.rewrite_interval)
@@ -469,7 +473,7 @@ async fn append_until_taken<L: CoordinatorLog>(
     loop {
         match log.append(partition, epoch, batch.clone()).await {
             Err(AppendError::Refused(why)) => {
-                tracing::debug!(partition, why, "the log refused a batch; it is offered again");
+                tracing::debug!(partition, why, "the log refused a batch; retrying");
                 tokio::time::sleep(APPEND_RETRY).await;
             }
             outcome => return outcome,

@@ -20,13 +20,13 @@ type Identity = GossipIdentity;
 /// Why bytes are no SWIM message, or a message has no room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CodecError {
-    #[error("the datagram ends early")]
+    #[error("the datagram is truncated")]
     Truncated,
     #[error("the datagram is full")]
     Full,
     #[error("unknown tag {0}")]
     Tag(u8),
-    #[error("not a node's identity")]
+    #[error("invalid node identity")]
     Identity,
 }
 

@@ -218,7 +218,7 @@ impl<S: DatagramSocket> Driver<S> {
     }
 
     async fn pause(&self, error: io::Error) {
-        tracing::debug!(%error, "gossip socket");
+        tracing::debug!(%error, "gossip socket error");
         tokio::time::sleep(ERROR_PAUSE).await;
     }
 
@@ -238,7 +238,7 @@ impl<S: DatagramSocket> Driver<S> {
         }
         while let Some(event) = self.swim.pop_event() {
             let GossipEvent { node_id, incarnation, liveness, .. } = event;
-            tracing::info!(node = node_id.0, %incarnation, liveness = liveness.as_str(), "gossip");
+            tracing::info!(node = node_id.0, %incarnation, liveness = liveness.as_str(), "gossip state changed");
             counter!("rookery_gossip_changes_total", "liveness" => liveness.as_str()).increment(1);
             if self.events.try_send(event).is_err() {
                 counter!("rookery_gossip_dropped_events_total").increment(1);

@@ -45,7 +45,7 @@ pub(super) fn encode(identity: &GossipIdentity) -> Vec<u8> {
 
 /// A broadcast that is no mark.
 #[derive(Debug, thiserror::Error)]
-#[error("not a leaving mark")]
+#[error("invalid leave announcement")]
 pub(super) struct NoMark;
 
 /// One node's mark on its way through the cluster.

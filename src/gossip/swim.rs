@@ -296,7 +296,7 @@ impl Swim {
             node = ours.node_id.0,
             generation = ours.generation,
             known = generation,
-            "the gossip knows a later process of this node: the clock was set back, or the node id is used twice"
+            "gossip reports a newer incarnation of this node: the clock was set back, or the node id is used twice"
         );
         self.renewed = Some(now);
         self.refuted_below = 0;
@@ -334,7 +334,7 @@ impl Swim {
                 }
                 if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
                     // The library recovers by itself; it says so in case the timers were ours to blame.
-                    tracing::debug!(%error, "gossip timer");
+                    tracing::debug!(%error, "gossip timer error");
                 }
                 self.absorb(now);
             }
@@ -399,7 +399,10 @@ impl Swim {
         }
         while let Some(notification) = self.effects.to_notify() {
             if let OwnedNotification::Rejoin(identity) = notification {
-                tracing::info!(generation = identity.generation, "declared down by others; rejoining the gossip");
+                tracing::info!(
+                    generation = identity.generation,
+                    "other nodes declared this node down; rejoining gossip"
+                );
                 self.refuted_below = 0;
             }
         }
@@ -460,7 +463,7 @@ impl Swim {
 // The library's other errors are about foreign bytes; ours encode, fit, and follow its rules.
 fn expect_sound<T>(result: Result<T, foca::Error>) {
     if let Err(error) = result {
-        tracing::error!(%error, "the gossip library refused a sound call");
+        tracing::error!(%error, "the gossip library rejected a valid call");
         debug_assert!(false, "the gossip library refused a sound call: {error}");
     }
 }

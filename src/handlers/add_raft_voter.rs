@@ -24,19 +24,28 @@ pub async fn handle(
         ..Default::default()
     };
     if is_other_cluster(handlers, request.cluster_id.as_deref()) {
-        return refused(ErrorCode::InconsistentClusterId, "this is another cluster".to_owned());
+        return refused(
+            ErrorCode::InconsistentClusterId,
+            "the cluster id in the request does not match this cluster".to_owned(),
+        );
     }
     // A node has one address for other nodes, whatever its listeners are called there.
     let Some(listener) = request.listeners.first() else {
-        return refused(ErrorCode::InvalidRequest, "a voter needs a listener: its peer address".to_owned());
+        return refused(
+            ErrorCode::InvalidRequest,
+            "the request must include a listener with the voter's peer address".to_owned(),
+        );
     };
     let address = Address { host: listener.host.to_string(), port: listener.port }.to_string();
     let id = QuorumNodeId { node_id: NodeId(request.voter_id), directory_id: DirectoryId(request.voter_directory_id) };
     let change = handlers.broker.quorum.change_voters(VoterChange::Add(id, Some(address)));
     match tokio::time::timeout(bounded_timeout(request.timeout_ms), change).await {
         Ok(Ok(Changed::Done)) => AddRaftVoterResponse { error_message: None, ..Default::default() },
-        Ok(Ok(Changed::NotNeeded)) => refused(ErrorCode::DuplicateVoter, format!("{id} is a voter already")),
+        Ok(Ok(Changed::NotNeeded)) => refused(ErrorCode::DuplicateVoter, format!("{id} is already a voter")),
         Ok(Err(error)) => refused(quorum_code(&error), error.to_string()),
-        Err(_) => refused(ErrorCode::RequestTimedOut, format!("{id} is not a voter yet: it may still become one")),
+        Err(_) => refused(
+            ErrorCode::RequestTimedOut,
+            format!("timed out adding {id} as a voter; the change may still complete"),
+        ),
     }
 }

@@ -29,7 +29,7 @@ pub async fn handle(
     let of_partition = |p: &ReassignablePartition| 1 + p.replicas.as_ref().map_or(0, Vec::len);
     let named = request.topics.iter().flat_map(|topic| &topic.partitions).map(of_partition).sum::<usize>();
     if named > REPLICAS_MAX {
-        return refused(ErrorCode::InvalidRequest, "more partitions and replicas than one request may name");
+        return refused(ErrorCode::InvalidRequest, "too many partitions and replicas in one request");
     }
     // A name that no topic can have is bounded by nothing but the frame: it goes no further.
     let legal = |topic: &&ReassignableTopic| is_legal_topic_name(&topic.name);
@@ -39,7 +39,7 @@ pub async fn handle(
     let alter = ControllerRequest::AlterPartitionReassignments(Alter { partitions, allow_replication_factor_change });
     let outcomes = match handlers.broker.ask_controller(alter, bounded_timeout(request.timeout_ms)).await {
         Ok(ControllerResponse::AlterPartitionReassignments(outcomes)) if outcomes.len() == count => outcomes,
-        Ok(_) => return refused(ErrorCode::UnknownServerError, "unexpected answer"),
+        Ok(_) => return refused(ErrorCode::UnknownServerError, "unexpected response from the controller"),
         Err(error) => return refused(channel_code(&error), &error.to_string()),
     };
     let mut outcomes = outcomes.into_iter();

@@ -70,7 +70,10 @@ pub async fn change<C>(
             Ok(ControllerResponse::AlterConfigs(results)) if results.len() == places.len() => {
                 results.into_iter().map(|r| r.map_err(|error| (controller_code(&error), error.to_string()))).collect()
             }
-            Ok(_) => vec![Err((ErrorCode::UnknownServerError, "unexpected answer".to_owned())); places.len()],
+            Ok(_) => vec![
+                Err((ErrorCode::UnknownServerError, "unexpected response from the controller".to_owned()));
+                places.len()
+            ],
             Err(error) => vec![Err((channel_code(&error), error.to_string())); places.len()],
         };
         places.into_iter().zip(results).for_each(|(place, result)| outcomes[place] = result);
@@ -92,9 +95,11 @@ fn resource(handlers: &Handlers, resource_type: i8, name: &str) -> Result<Config
     };
     let me = handlers.broker.config.node_id;
     match kind {
-        ConfigResourceType::Topic if name.is_empty() => invalid("topics have no default resource: name one"),
+        ConfigResourceType::Topic if name.is_empty() => {
+            invalid("a topic name is required: topics have no default resource")
+        }
         ConfigResourceType::Topic if !is_legal_topic_name(name) => {
-            Err((ErrorCode::InvalidTopicException, "no topic can have this name".to_owned()))
+            Err((ErrorCode::InvalidTopicException, "invalid topic name".to_owned()))
         }
         // Kafka's clients ask that broker itself.
         ConfigResourceType::Broker if !name.is_empty() && name != me.to_string() => {

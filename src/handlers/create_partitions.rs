@@ -46,7 +46,7 @@ pub async fn handle(
             }
             other => {
                 let outcome = match other {
-                    Ok(_) => refused(ErrorCode::UnknownServerError, "unexpected answer"),
+                    Ok(_) => refused(ErrorCode::UnknownServerError, "unexpected response from the controller"),
                     Err(error) => refused(channel_code(&error), &error.to_string()),
                 };
                 results.extend(asked.iter().map(|topic| result(&topic.name, outcome.clone())));

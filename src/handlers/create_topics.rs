@@ -54,8 +54,11 @@ pub async fn handle(
                     });
                 }
             }
-            Ok(_) => results
-                .extend(asked.iter().map(|(t, _)| refused(t, ErrorCode::UnknownServerError, "unexpected answer"))),
+            Ok(_) => results.extend(
+                asked
+                    .iter()
+                    .map(|(t, _)| refused(t, ErrorCode::UnknownServerError, "unexpected response from the controller")),
+            ),
             Err(error) => {
                 let (code, message) = (channel_code(&error), error.to_string());
                 results.extend(asked.iter().map(|(t, _)| refused(t, code, &message)));
@@ -74,11 +77,11 @@ fn wanted(topic: &CreatableTopic) -> Result<NewTopic, (ErrorCode, &'static str)>
         }
     }
     if !assignments.is_empty() && (topic.num_partitions != -1 || topic.replication_factor != -1) {
-        let message = "with an assignment, the numbers of partitions and replicas follow from it and must be -1";
+        let message = "with a manual assignment, the partition count and the replication factor must be -1";
         return Err((ErrorCode::InvalidRequest, message));
     }
     if topic.configs.iter().any(|config| config.value.is_none()) {
-        return Err((ErrorCode::InvalidConfig, "one of configs has no value: leave it out for its default"));
+        return Err((ErrorCode::InvalidConfig, "an entry in configs has a null value: omit it to use the default"));
     }
     let mut configs: BTreeMap<String, Option<String>> =
         topic.configs.iter().map(|c| (c.name.to_string(), c.value.as_ref().map(ToString::to_string))).collect();

@@ -34,7 +34,7 @@ pub async fn handle(
     let (asked, unclear): (Vec<_>, Vec<_>) = asked.into_iter().partition(is_clear);
     let mut responses =
         if asked.is_empty() { Vec::new() } else { delete(handlers, version, &asked, request.timeout_ms).await };
-    let message = "name a topic once, either by its name or by its id";
+    let message = "specify each topic once, either by name or by id";
     responses.extend(unclear.iter().map(|topic| refused(version, topic, ErrorCode::InvalidRequest, message)));
     DeleteTopicsResponse { responses, ..Default::default() }
 }
@@ -67,9 +67,10 @@ async fn delete(
                 Err(error) => refused(version, topic, controller_code(&error), &error.to_string()),
             })
             .collect(),
-        Ok(_) => {
-            asked.iter().map(|t| refused(version, t, ErrorCode::UnknownServerError, "unexpected answer")).collect()
-        }
+        Ok(_) => asked
+            .iter()
+            .map(|t| refused(version, t, ErrorCode::UnknownServerError, "unexpected response from the controller"))
+            .collect(),
         Err(error) => {
             let (code, message) = (channel_code(&error), error.to_string());
             asked.iter().map(|t| refused(version, t, code, &message)).collect()

@@ -31,7 +31,7 @@ pub async fn handle(
             CONTROLLERS => ErrorCode::MismatchedEndpointType.code(),
             _ => ErrorCode::UnsupportedEndpointType.code(),
         };
-        response.error_message = Some("this listener is a broker's: ask for brokers".into());
+        response.error_message = Some("this is a broker listener; it supports only the broker endpoint type".into());
         return response;
     }
     if request.include_cluster_authorized_operations {

@@ -37,7 +37,7 @@ pub async fn handle(
         let kind = u8::try_from(resource.resource_type).ok().and_then(ConfigResourceType::from_id);
         let described = match kind {
             _ if described_so_far > configs_max => {
-                invalid("Too many resources in one request: ask for fewer at a time.")
+                invalid("Too many resources in one request: describe fewer at a time.")
             }
             Some(ConfigResourceType::Topic) => topic(&handlers.broker.config.topic_configs, &image, resource),
             Some(ConfigResourceType::Broker) => broker(handlers, &image, resource),

@@ -30,11 +30,11 @@ pub async fn handle(
     let election = match request.election_type {
         0 => ElectionRequest::Preferred,
         1 if version >= KINDS_FROM => ElectionRequest::Unclean,
-        _ => return refused(version, &[], ErrorCode::InvalidRequest, "no such kind of election"),
+        _ => return refused(version, &[], ErrorCode::InvalidRequest, "unknown election type"),
     };
     let named = request.topic_partitions.iter().flatten().map(|topic| topic.partitions.len()).sum::<usize>();
     if named > PARTITIONS_MAX {
-        return refused(version, &[], ErrorCode::InvalidRequest, "more partitions than one request may name");
+        return refused(version, &[], ErrorCode::InvalidRequest, "too many partitions in one request");
     }
     // A name that no topic can have is bounded by nothing but the frame: it goes no further.
     let (legal, illegal) = match request.topic_partitions {
@@ -62,7 +62,7 @@ pub async fn handle(
             replica_election_results.extend(illegal.into_iter().map(unknown));
             ElectLeadersResponse { replica_election_results, ..Default::default() }
         }
-        Ok(_) => refused(version, &asked, ErrorCode::UnknownServerError, "unexpected answer"),
+        Ok(_) => refused(version, &asked, ErrorCode::UnknownServerError, "unexpected response from the controller"),
         Err(error) => refused(version, &asked, channel_code(&error), &error.to_string()),
     }
 }

@@ -26,7 +26,7 @@ pub async fn handle(
     match handlers.broker.next_producer_id().await {
         Ok(producer_id) => InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() },
         Err(error) => {
-            tracing::debug!(%error, "no producer id");
+            tracing::debug!(%error, "cannot allocate a producer id");
             match channel_code(&error) {
                 // Producers know this one and ask again.
                 ErrorCode::RequestTimedOut => refused(ErrorCode::CoordinatorLoadInProgress),

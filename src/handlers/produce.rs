@@ -202,7 +202,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
             .await;
             by_durability!("rookery_produce_acknowledge_seconds", fsync).record(appended.elapsed().as_secs_f64());
             if began.elapsed() > SLOW {
-                tracing::debug!(took = ?began.elapsed(), appended = ?(appended - began), "a slow produce");
+                tracing::debug!(took = ?began.elapsed(), appended = ?(appended - began), "slow produce");
             }
             let node_endpoints = endpoints(&broker, &connection.listener, &responses);
             ProduceResponse { responses, node_endpoints, ..Default::default() }.into()

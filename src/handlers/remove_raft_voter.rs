@@ -21,7 +21,10 @@ pub async fn handle(
         ..Default::default()
     };
     if is_other_cluster(handlers, request.cluster_id.as_deref()) {
-        return refused(ErrorCode::InconsistentClusterId, "this is another cluster".to_owned());
+        return refused(
+            ErrorCode::InconsistentClusterId,
+            "the cluster id in the request does not match this cluster".to_owned(),
+        );
     }
     let id = QuorumNodeId { node_id: NodeId(request.voter_id), directory_id: DirectoryId(request.voter_directory_id) };
     match handlers.broker.quorum.change_voters(VoterChange::Remove(id)).await {

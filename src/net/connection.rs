@@ -54,7 +54,7 @@ struct Client<'a> {
 /// Why a connection ended, where that is worth a line.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
-    #[error("a frame of {0} bytes was announced; the bound is {1} (socket.request.max.bytes)")]
+    #[error("invalid request size {0}; the limit is {1} bytes (socket.request.max.bytes)")]
     FrameLength(i32, usize),
     #[error("only {arrived} of a request's {length} bytes arrived in {} s, and {cause}", .after.as_secs())]
     SlowRequest { length: usize, arrived: usize, after: Duration, cause: TooSlow },

@@ -134,9 +134,9 @@ async fn bind(address: (&str, u16)) -> io::Result<socket2::Socket> {
 fn explain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "the port is in use by another process; choose another, or stop that one".to_owned()
+            "the port is in use by another process; choose another port, or stop that process".to_owned()
         }
-        io::ErrorKind::PermissionDenied => "not allowed; ports below 1024 need privileges".to_owned(),
+        io::ErrorKind::PermissionDenied => "permission denied; ports below 1024 need privileges".to_owned(),
         io::ErrorKind::AddrNotAvailable => "this machine has no such address".to_owned(),
         _ => error.to_string(),
     }
@@ -172,12 +172,12 @@ async fn accept_all(
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let mut place = config.admission.place();
         if !place.take(peer.ip()) {
-            tracing::debug!(%peer, "this address has as many connections as it may have");
+            tracing::debug!(%peer, "connection refused: the address has reached max.connections.per.ip");
             metrics::counter!("rookery_net_connections_refused_total").increment(1);
             continue;
         }
         if let Err(error) = prepare(&stream) {
-            tracing::debug!(%peer, %error, "connection ended before it began");
+            tracing::debug!(%peer, %error, "connection closed during setup");
             continue;
         }
         let info =

@@ -62,7 +62,7 @@ async fn dial_at(
     socket::tune(&stream, config).map_err(|error| failed(error.to_string()))?;
     let reply = timeout(config.handshake_timeout, hello::greet(&mut stream, greeting))
         .await
-        .map_err(|_| failed("no reply in time".to_owned()))?
+        .map_err(|_| failed("the request timed out".to_owned()))?
         .map_err(|error| failed(error.to_string()))?;
     Ok((stream, hello::accepted(&reply, local, node)?))
 }
@@ -238,7 +238,7 @@ impl ConnectionTask {
                 Ok(None) => {}
                 Ok(Some(reason)) => return reason,
                 Err(error) if error.is_violation() => {
-                    tracing::warn!(node = self.node.0, lane = %self.lane, %error, "peer broke the protocol; connection closed");
+                    tracing::warn!(node = self.node.0, lane = %self.lane, %error, "peer protocol violation; connection closed");
                     return ClosedReason::Protocol;
                 }
                 Err(_) => return ClosedReason::Lost,

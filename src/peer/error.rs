@@ -17,7 +17,7 @@ pub enum Refusal {
     #[error("it belongs to another cluster")]
     Cluster = 2,
     /// The node that listens there is not the one that was meant: another node id, or another directory (a wiped disk).
-    #[error("another node or another directory answers there")]
+    #[error("the node at this address has a different node id or directory id")]
     Target = 3,
     /// The dialling end carries the accepting node's id without being it: a node id used twice.
     #[error("the node id is used twice")]
@@ -103,10 +103,10 @@ pub enum PeerError {
         timeout: Duration,
     },
     /// A bound was met, here or at the other end; the service has not seen the request.
-    #[error("too many calls in flight")]
+    #[error("too many requests in flight")]
     Overloaded,
     /// A body above the lane's bound; the service has not seen it, or its response cannot be sent.
-    #[error("a frame of {size} bytes exceeds the lane's {limit}")]
+    #[error("a frame of {size} bytes exceeds the lane's limit of {limit}")]
     TooLarge {
         /// Its size in bytes.
         size: usize,
@@ -114,13 +114,13 @@ pub enum PeerError {
         limit: usize,
     },
     /// No service is registered at the other end for this kind on this lane.
-    #[error("kind {0} is served by nobody on this lane")]
+    #[error("request kind {0} is not supported on this lane")]
     UnknownKind(u16),
     /// This end or the other is stopping; the service has not seen the request.
     #[error("shutting down")]
     ShuttingDown,
     /// The service's own refusal: a number and a sentence, both its own.
-    #[error("the service answered {code}: {message}")]
+    #[error("the peer returned error {code}: {message}")]
     Service {
         /// The service's number.
         code: u16,

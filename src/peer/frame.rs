@@ -69,7 +69,7 @@ pub(super) enum FrameError {
     Io(#[from] io::Error),
     #[error("the stream ends inside a frame")]
     Truncated,
-    #[error("a frame of {size} bytes exceeds the lane's {limit}")]
+    #[error("a frame of {size} bytes exceeds the lane's limit of {limit}")]
     TooLarge { size: usize, limit: usize },
     #[error("a frame of {0} bytes is shorter than its header")]
     TooShort(usize),
@@ -83,9 +83,9 @@ pub(super) enum FrameError {
     Coverage,
     #[error("a frame's body did not arrive in time")]
     Stalled,
-    #[error("a request came where a response belongs, or the reverse")]
+    #[error("received a request instead of a response, or the reverse")]
     Role,
-    #[error("an error response does not decode")]
+    #[error("cannot decode an error response")]
     ErrorBody,
 }
 

@@ -34,13 +34,13 @@ const PAYLOAD_MAX: usize = 2048;
 pub(super) enum HelloError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("not the inter-broker protocol (no magic)")]
+    #[error("not the inter-broker protocol (wrong magic bytes)")]
     Magic,
-    #[error("a handshake of {0} bytes exceeds the bound")]
+    #[error("a handshake of {0} bytes exceeds the size limit")]
     TooLong(usize),
     #[error("the handshake fails its checksum")]
     Checksum,
-    #[error("the handshake ends early")]
+    #[error("the handshake is truncated")]
     Truncated,
     #[error("the handshake has an invalid field")]
     Field,

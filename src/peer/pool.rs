@@ -325,9 +325,9 @@ fn report(error: &PeerError, failures: u32) {
         metrics::handshake_failed("client");
     }
     if refused && failures == 1 {
-        tracing::warn!(%error, "no connection to peer");
+        tracing::warn!(%error, "cannot connect to peer");
     } else {
-        tracing::debug!(%error, failures, "no connection to peer");
+        tracing::debug!(%error, failures, "cannot connect to peer");
     }
 }
 

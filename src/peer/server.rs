@@ -127,7 +127,7 @@ async fn accept(listener: TcpListener, shared: Arc<ServerShared>) {
                 shared.tracker.spawn(serve(shared.clone(), stream, remote, handshake));
             }
             Err(error) => {
-                tracing::warn!(%error, "accepting a peer failed");
+                tracing::warn!(%error, "cannot accept a peer connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -149,7 +149,7 @@ async fn serve(shared: Arc<ServerShared>, mut stream: TcpStream, remote: SocketA
         }
         Ok(Err(HelloError::Io(error))) => {
             metrics::handshake_failed("server");
-            return tracing::debug!(%remote, %error, "peer connection ended within its handshake");
+            return tracing::debug!(%remote, %error, "peer connection closed during the handshake");
         }
         Ok(Err(error)) => {
             metrics::handshake_failed("server");
@@ -157,7 +157,7 @@ async fn serve(shared: Arc<ServerShared>, mut stream: TcpStream, remote: SocketA
         }
         Err(_elapsed) => {
             metrics::handshake_failed("server");
-            return tracing::warn!(%remote, "peer connection closed: no handshake in time");
+            return tracing::warn!(%remote, "peer connection closed: the handshake timed out");
         }
     };
     // A socket is woken by the runtime that it was made in.

@@ -50,33 +50,31 @@ pub enum ReplicaError {
     #[error("acks={0} is not 0, 1 or -1")]
     InvalidRequiredAcks(i16),
     /// The topic keeps its records by key alone: they do not go by offset.
-    #[error(
-        "records of a topic that is only compacted cannot be deleted by offset: its cleanup.policy does not have `delete`"
-    )]
+    #[error("cannot delete records from a topic whose cleanup.policy does not include `delete`")]
     OnlyCompacted,
     /// Waited as long as the request allowed.
     #[error("the request timed out")]
     RequestTimedOut,
     /// Too much is waiting on this broker; nothing was done.
-    #[error("too many requests wait on this broker")]
+    #[error("too many requests are waiting on this broker")]
     Overloaded,
     /// The disk is nearly full: clients' records are refused.
-    #[error("the disk of this broker is nearly full: it takes no records until there is space")]
+    #[error("this broker's disk is nearly full: it rejects records until space is freed")]
     ShortOfSpace,
     /// A request of an older incarnation of a broker, or of one that is no replica.
     #[error("the broker epoch of the request is stale")]
     StaleBrokerEpoch,
     /// A peer of another cluster.
-    #[error("the request names another cluster")]
+    #[error("the cluster id in the request does not match this cluster")]
     InconsistentClusterId,
     /// The fetch session is not known (any more).
     #[error("no such fetch session")]
     FetchSessionNotFound,
     /// A fetch of a session came out of turn.
-    #[error("the fetch session is at another epoch")]
+    #[error("the fetch session epoch does not match")]
     InvalidFetchSessionEpoch,
     /// A search has met a batch that unpacks to more than so many bytes.
-    #[error("a batch unpacks to more than the {0} bytes that this node's memory.budget allows: raise it")]
+    #[error("a batch decompresses to more than the {0} bytes that this node's memory.budget allows: raise the budget")]
     UnpacksToMore(usize),
     /// The batches were refused; nothing was appended.
     #[error(transparent)]

@@ -21,16 +21,16 @@ pub const VERSION: u8 = 0;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The bytes end before the message does.
-    #[error("the message ends after {0} bytes, in the middle of a field")]
+    #[error("the message is truncated after {0} bytes")]
     Truncated(usize),
     /// More follows than the message has.
     #[error("{0} bytes follow the end of the message")]
     Trailing(usize),
     /// Written by a build that speaks another format.
-    #[error("format version {0} is not known here")]
+    #[error("format version {0} is not supported")]
     UnknownVersion(u8),
     /// A count, length or offset that cannot be.
-    #[error("`{field}` is {value}, which cannot be")]
+    #[error("`{field}` has the invalid value {value}")]
     Impossible {
         /// Which field.
         field: &'static str,

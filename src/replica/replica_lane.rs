@@ -33,7 +33,7 @@ impl PeerService for ReplicaLane {
                         (Ok(request), Some(service)) if request.broker == from.node_id => service.fetch(request).await,
                         (Ok(_), _) => ReplicaFetchResponse::refused(&ReplicaError::InconsistentClusterId),
                         (Err(error), _) => {
-                            tracing::warn!(node = from.node_id.0, %error, "a replication fetch cannot be read");
+                            tracing::warn!(node = from.node_id.0, %error, "cannot decode a replica fetch request");
                             ReplicaFetchResponse::refused(&ReplicaError::InconsistentClusterId)
                         }
                     };

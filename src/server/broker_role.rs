@@ -80,7 +80,7 @@ impl BrokerRole {
         let rng = Mutex::new(rng);
         let random = move || rng.lock().random::<u64>();
         let groups = Arc::new(GroupCoordinator::with_budget(settings::groups(config), random, group_budget.clone()));
-        let group_elections = wiring.start_coordinator("the group elections", groups.clone());
+        let group_elections = wiring.start_coordinator("the group coordinator election task", groups.clone());
         tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::group_metadata(&config.groups)));
 
         let admission = Admission::new(ConnectionBounds::default());
@@ -88,8 +88,11 @@ impl BrokerRole {
         node.replica_lane.open(replicas.clone());
         node.publishers.begin(vec![replicas.clone(), group_elections, bounds]);
 
-        tasks.spawn_vital("the replicas", replicas.clone().run(Arc::new(wiring.channel.clone()), tasks.stop_token()));
-        tasks.spawn_vital("the producer count", producers.clone().run(replicas.clone(), tasks.stop_token()));
+        tasks.spawn_vital(
+            "the replica manager",
+            replicas.clone().run(Arc::new(wiring.channel.clone()), tasks.stop_token()),
+        );
+        tasks.spawn_vital("the producer id counter", producers.clone().run(replicas.clone(), tasks.stop_token()));
         wiring.start_store_keeper(log_config);
         let state = wiring.start_lifecycle(cluster_id);
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone()).with_producer_admission(producers);
@@ -211,7 +214,7 @@ impl<'a> Wiring<'a> {
             images: self.node.metadata.images(),
             space: self.space.clone(),
         };
-        self.node.tasks.spawn_vital("the store keeper", keeper.run(self.node.tasks.stop_token()));
+        self.node.tasks.spawn_vital("the data directory recovery task", keeper.run(self.node.tasks.stop_token()));
     }
 
     /// Starts registration and heartbeats on the control runtime.
@@ -238,7 +241,7 @@ impl<'a> Wiring<'a> {
         let state = lifecycle.state();
         let running = while_it_beats(Handle::current(), lifecycle.run(self.lifecycle.stop.clone()));
         let vital = node.tasks.vital.clone();
-        let task = node.tasks.vital.task("the broker's lifecycle", async move {
+        let task = node.tasks.vital.task("the broker lifecycle task", async move {
             if let Err(error) = running.await {
                 vital.end(StartError::Refused(error.to_string()));
             }

@@ -46,7 +46,7 @@ impl NodeContext {
         let tasks = Tasks::new(control);
         let departures = Departures::new();
         let following = departures.clone().follow(peer_events.subscribe(), tasks.stop_token());
-        tasks.spawn_vital_on_control("the watch over departures", following);
+        tasks.spawn_vital_on_control("the broker departure monitor", following);
         Self {
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             unpackers: Unpackers::new(config.limits.memory.unpacking),

@@ -56,7 +56,7 @@ impl Disk {
         let reserve_bytes = limits.reserve_bytes;
         let space = blocking(move || SpaceWatch::open(path, watermarks, reserve_bytes)).await?;
         let space = space.map_err(|e| StartError::Directory(format!("{}: {e}", config.data_dir.display())))?;
-        tasks.spawn_vital("the watch over the disk's space", space.clone().run(tasks.stop_token()));
+        tasks.spawn_vital("the disk space monitor", space.clone().run(tasks.stop_token()));
         Ok(Self { space, obstacle: watch::Sender::new(None) })
     }
 
@@ -98,12 +98,14 @@ impl Disk {
         self.space.count(store.clone());
         let in_doubt = logs.in_doubt().len();
         if store.log_lost() {
-            tracing::error!("the data directory lost synced data: its replicas count only after they have caught up");
+            tracing::error!(
+                "the data directory lost synced data; its replicas must catch up before they rejoin the ISR"
+            );
         } else if in_doubt > 0 {
             tracing::warn!(
                 replicas = in_doubt,
-                "the machine went down, and these replicas are of topics with durability=os: they count only \
-                 after they have caught up"
+                "the machine crashed, so replicas of topics with durability=os may have lost records; they must catch \
+                 up before they rejoin the ISR"
             );
         }
         tokio::spawn(node.tasks.vital.task("the commit thread", store.broken().cancelled_owned()));
@@ -149,7 +151,7 @@ impl Disk {
 
     /// Releases the disk reserve and waits until there is enough space to open `store`.
     async fn wait_for_space(&self, store: &Path, why: &str, steps: &mut Steps) {
-        let waits = format!("{} cannot be opened before there is space on its disk: {why}", store.display());
+        let waits = format!("{} cannot be opened until space is freed on its disk: {why}", store.display());
         tracing::error!("{waits}");
         self.obstacle.send_replace(Some(waits));
         self.space.clone().met_the_end().await;
@@ -162,7 +164,7 @@ pub async fn close_store(store: Arc<dyn LogStore>) {
     match timeout(CLOSE_MAX, blocking(move || store.close())).await {
         Ok(Ok(Ok(()))) => {}
         // A disk that hangs must not hold the process.
-        outcome => tracing::warn!(?outcome, "the store was not closed in order; nothing acknowledged is lost"),
+        outcome => tracing::warn!(?outcome, "the store did not close cleanly; no acknowledged records are lost"),
     }
 }
 
@@ -201,8 +203,8 @@ fn unusable_directory(path: &Path, error: &dyn std::error::Error) -> StartError 
 
 fn damaged_logs(path: &Path, error: &StorageError) -> StartError {
     StartError::Directory(format!(
-        "{path}: {error}; restore the disk, or, where other replicas have everything, move {path} away: \
-         all is copied again",
+        "{path}: {error}; restore the disk or, if other replicas have all the data, move {path} away so that this \
+         broker replicates it again",
         path = path.display()
     ))
 }

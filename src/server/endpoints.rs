@@ -129,6 +129,6 @@ pub async fn start_gossip(
     let _control = node.tasks.control.enter();
     let gossip = Gossip::start(config, metadata.gossip_seeds.clone(), metadata.gossip_events.clone())
         .map_err(|e| ListenerError { address: address.to_string(), reason: e.to_string() })?;
-    tokio::spawn(node.tasks.vital.task("the gossip", gossip.ended()));
+    tokio::spawn(node.tasks.vital.task("the gossip task", gossip.ended()));
     Ok(gossip)
 }

@@ -25,7 +25,7 @@ pub enum StartError {
     #[error("{0}")]
     Metadata(String),
     /// Something that has to run as long as the node does has ended.
-    #[error("{task}: {why}; the node cannot go on without it")]
+    #[error("{task}: {why}; the node cannot run without it")]
     Vital {
         /// What.
         task: &'static str,

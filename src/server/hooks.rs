@@ -97,7 +97,7 @@ impl DirectoryReports {
         let store = self.store.clone();
         tokio::spawn(storage::blocking(move || {
             if let Err(error) = store.acknowledge_loss(generation) {
-                tracing::error!(%error, "what the data directory lacks is reported again with the next start");
+                tracing::error!(%error, "failed to clear the data loss marker; the loss will be reported again at the next start");
             }
         }));
     }

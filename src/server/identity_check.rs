@@ -60,8 +60,8 @@ impl IdentityCheck {
                             continue;
                         }
                         return Some(format!(
-                            "node id {} is used twice: another process answers at {}, where controller.quorum.voters says this node is; \
-                             give this one another node.id, or stop that one",
+                            "node id {} is used twice: another process responds at {}, this node's address in \
+                             controller.quorum.voters; change this node's node.id, or stop the other process",
                             self.me, voter.address
                         ));
                     }
@@ -75,14 +75,14 @@ impl IdentityCheck {
                 let at = at.join(", ");
                 match self.other_voters().await {
                     OtherVoters::Friends => {
-                        tracing::warn!(%mine, %theirs, voters = at, "controller.quorum.voters names voters of another cluster: it is out of date");
+                        tracing::warn!(%mine, %theirs, voters = at, "controller.quorum.voters lists voters of another cluster; update it");
                         return None;
                     }
                     OtherVoters::Silent if strange_since.get_or_insert_with(Instant::now).elapsed() < STARTING_MAX => {}
                     OtherVoters::Silent | OtherVoters::None => {
                         return Some(format!(
-                            "{} belongs to cluster {mine}, but the voters {at} belong to cluster {theirs}: \
-                             the wrong data directory, or the wrong controller.quorum.voters",
+                            "{} belongs to cluster {mine}, but the voters {at} belong to cluster {theirs}: check \
+                             log.dirs and controller.quorum.voters",
                             self.data_dir,
                         ));
                     }

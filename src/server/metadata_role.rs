@@ -69,7 +69,7 @@ impl MetadataRole {
         let watch =
             FailureWatch::new(config.node_id, config.timing.broker_heartbeat, pool.clone(), node.departures.clone());
         let watching = watch.clone().run(quorum.clone(), parts.connections, gossip_receiver, tasks.stop_token());
-        tasks.spawn_vital_on_control("the failure watch", watching);
+        tasks.spawn_vital_on_control("the failure detector", watching);
         node.metadata.open(LocalMetadata::Voter { quorum, watch, candidates: candidates(config) });
         Ok(Self { metadata: node.metadata.clone(), gossip_seeds, gossip_events })
     }
@@ -87,7 +87,7 @@ impl MetadataRole {
         let mut logged = String::new();
         loop {
             if let Some(id) = self.metadata.cluster_id() {
-                tracing::info!(cluster = %id, node = node.config.node_id.0, "member of the cluster");
+                tracing::info!(cluster = %id, node = node.config.node_id.0, "joined the cluster");
                 node.identity.set_cluster_id(id);
                 return id;
             }

@@ -66,7 +66,7 @@ impl Node {
             Err(error) = node.join_cluster(directory, sockets) => Err(error),
         };
         if let Err(error) = &ended {
-            tracing::error!(%error, "this node cannot go on");
+            tracing::error!(%error, "fatal error; stopping this node");
         }
         node.shut_down().await;
         ended

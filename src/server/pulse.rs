@@ -19,9 +19,7 @@ pub async fn while_it_beats<T>(there: Handle, work: impl Future<Output = T>) -> 
             is_felt = is_felt => is_felt,
         };
         if !is_felt {
-            tracing::error!(
-                "the threads that serve clients stand still: this broker sends no heartbeats until they go on"
-            );
+            tracing::error!("the request threads are stalled; this broker sends no heartbeats until they resume");
             let _ = beat.await;
         }
     }

@@ -59,7 +59,7 @@ impl QuorumKeeper {
             let Some(error) = self.quorum.disk_failure() else { return why };
             let observer = self.quorum.observe();
             metrics::gauge!("rookery_quorum_offline").set(1.0);
-            tracing::error!(%error, "the metadata log is offline: this node takes no part in the metadata quorum");
+            tracing::error!(%error, "the metadata log is offline; this node cannot participate in the metadata quorum");
             if let Err(why) = self.bring_back(error, &mut steps).await {
                 return why;
             }

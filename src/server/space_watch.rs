@@ -92,7 +92,7 @@ impl SpaceWatch {
                 Ok(_) => {}
                 // The runtime is shutting down.
                 Err(error) if error.is_cancelled() => return,
-                Err(error) => tracing::error!(%error, "the measurement of the disk's space panicked"),
+                Err(error) => tracing::error!(%error, "the disk space check panicked"),
             }
         }
     }
@@ -102,11 +102,11 @@ impl SpaceWatch {
         match tokio::task::spawn_blocking(move || this.reserve.make()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, bytes = self.reserve.size(), "the reserve of the disk cannot be made; trying again");
+                tracing::warn!(%error, bytes = self.reserve.size(), "cannot create the disk reserve file; retrying");
                 tokio::time::sleep(MAKE_AGAIN).await;
             }
             Err(error) if error.is_cancelled() => {}
-            Err(error) => tracing::error!(%error, "making the reserve panicked"),
+            Err(error) => tracing::error!(%error, "creating the disk reserve file panicked"),
         }
     }
 
@@ -118,7 +118,7 @@ impl SpaceWatch {
         let space = match FileSystemSpace::of(&self.path) {
             Ok(space) => space,
             Err(error) => {
-                tracing::debug!(%error, "the space on the disk cannot be measured");
+                tracing::debug!(%error, "cannot measure free disk space");
                 return false;
             }
         };
@@ -155,7 +155,7 @@ impl SpaceWatch {
         }
         match self.reading.borrow().trouble() {
             Some(trouble) => tracing::warn!(unflushed, "{trouble}"),
-            None => tracing::info!(available = space.available, "there is space on the disk again: records are taken"),
+            None => tracing::info!(available = space.available, "disk space is available again; accepting records"),
         }
     }
 }
@@ -175,9 +175,9 @@ impl Room for SpaceWatch {
             });
             match released.await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::error!(%error, "the reserve of the disk was not given free"),
+                Ok(Err(error)) => tracing::error!(%error, "failed to release the disk reserve file"),
                 Err(error) if error.is_cancelled() => {}
-                Err(error) => tracing::error!(%error, "giving the reserve free panicked"),
+                Err(error) => tracing::error!(%error, "releasing the disk reserve file panicked"),
             }
             self.reading.borrow().level
         }

@@ -167,7 +167,8 @@ impl StoreKeeper {
         let directory = opened.await.unwrap_or(Err(StorageError::Closed))?;
         if self.reports.finds_a_loss(&directory) && !planted!(LossyReopenKeepsEpoch) {
             tracing::error!(
-                "the data directory has lost records that had counted: this broker registers anew, and catches up before it counts"
+                "the data directory lost records that this broker had acknowledged; it registers again and must catch \
+                 up before it rejoins the ISR"
             );
             self.reports.ask_for_another_epoch();
             while self.reports.owes_a_loss() || !self.replicas.knows_its_life() {
@@ -191,7 +192,7 @@ impl StoreKeeper {
         match self.channel.ask(request, TELL_MAX).await {
             Ok(_) => true,
             Err(error) => {
-                tracing::warn!(%error, "the controller was not told of the data directory's state");
+                tracing::warn!(%error, "failed to report the data directory's state to the controller");
                 false
             }
         }

@@ -182,7 +182,7 @@ impl NodeView for View {
             && let Some(failure) = quorum.failure()
         {
             reasons.push(format!(
-                "the metadata log is offline, and this node has no part in the metadata quorum: {failure}"
+                "the metadata log is offline, so this node cannot participate in the metadata quorum: {failure}"
             ));
         }
         if let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() {
@@ -190,7 +190,8 @@ impl NodeView for View {
             let stalled = quorum.disk_stall();
             if stalled > STALL_SHOWN && quorum.failure().is_none() {
                 reasons.push(format!(
-                    "the disk of the metadata log hangs: it has not answered for {stalled:.1?}; this node follows the other voters"
+                    "the disk of the metadata log is stalled: no response for {stalled:.1?}; this node fetches \
+                     metadata from the other voters"
                 ));
             }
         }
@@ -215,12 +216,13 @@ impl NodeView for View {
             }
             let oldest = replicas.directory().store().oldest_unfinished_commit_age().unwrap_or_default();
             if oldest > STALL_SHOWN {
-                reasons
-                    .push(format!("the disk of the data directory hangs: a commit has not finished for {oldest:.1?}"));
+                reasons.push(format!(
+                    "the disk of the data directory is stalled: a write has been pending for {oldest:.1?}"
+                ));
             }
             let counts = replicas.counts();
             if counts.offline > 0 {
-                reasons.push(format!("{} of {} replicas here are offline", counts.offline, counts.replicas));
+                reasons.push(format!("{} of {} replicas on this broker are offline", counts.offline, counts.replicas));
             }
         }
         reasons
@@ -232,11 +234,11 @@ impl NodeView for View {
         let Some(damage) = self.replicas.get().map(|replicas| replicas.damage()) else { return warnings };
         let mending = damage.batches - damage.nowhere_sound;
         if mending > 0 {
-            warnings.push(format!("{mending} stored batches are damaged and being mended from other replicas"));
+            warnings.push(format!("{mending} stored batches are damaged and being repaired from other replicas"));
         }
         if let Some(example) = damage.example {
             warnings.push(format!(
-                "{} stored batches are damaged and NO REPLICA HAS A SOUND COPY, first of all {example}",
+                "{} stored batches are damaged and NO REPLICA HAS AN INTACT COPY; the first is in {example}",
                 damage.nowhere_sound
             ));
         }
@@ -250,7 +252,10 @@ impl NodeView for View {
             ));
         }
         if damage.given_up > 0 {
-            warnings.push(format!("{} logs are damaged and given up: copied anew once others lead", damage.given_up));
+            warnings.push(format!(
+                "{} logs are damaged and offline; they will be replicated again once another broker is the leader",
+                damage.given_up
+            ));
         }
         warnings
     }
@@ -333,8 +338,10 @@ impl NodeView for View {
 
 impl NodeActions for View {
     fn scrub_now(&self) -> Result<bool, Problem> {
-        let replicas =
-            self.replicas.get().ok_or_else(|| Problem::unavailable("no partition logs are open here".to_owned()))?;
+        let replicas = self
+            .replicas
+            .get()
+            .ok_or_else(|| Problem::unavailable("no partition logs are open on this node".to_owned()))?;
         Ok(replicas.scrub_now())
     }
 

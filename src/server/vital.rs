@@ -91,7 +91,7 @@ struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        let why = if std::thread::panicking() { "it panicked" } else { "it ended" };
+        let why = if std::thread::panicking() { "it panicked" } else { "it exited unexpectedly" };
         self.vital.report(self.name, why.to_owned());
     }
 }
@@ -105,15 +105,18 @@ mod tests {
         let vital = Vital::new();
         let panics = tokio::spawn(vital.task("the panicking one", async { panic!("planted") }));
         assert!(panics.await.unwrap_err().is_panic(), "nothing is swallowed");
-        assert_eq!(vital.ended().await.to_string(), "the panicking one: it panicked; the node cannot go on without it");
+        assert_eq!(vital.ended().await.to_string(), "the panicking one: it panicked; the node cannot run without it");
 
         let vital = Vital::new();
         tokio::spawn(vital.task("the ending one", async {}));
-        assert_eq!(vital.ended().await.to_string(), "the ending one: it ended; the node cannot go on without it");
+        assert_eq!(
+            vital.ended().await.to_string(),
+            "the ending one: it exited unexpectedly; the node cannot run without it"
+        );
 
         let vital = Vital::new();
         tokio::spawn(vital.failure("the log", async { "the disk is full".to_owned() }));
-        assert_eq!(vital.ended().await.to_string(), "the log: the disk is full; the node cannot go on without it");
+        assert_eq!(vital.ended().await.to_string(), "the log: the disk is full; the node cannot run without it");
     }
 
     #[tokio::test]

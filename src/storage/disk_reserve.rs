@@ -66,7 +66,7 @@ impl DiskReserve {
                 tracing::info!(
                     found = found.len(),
                     wanted = reserve.size,
-                    "the reserve on the disk is not whole: made anew"
+                    "the disk reserve file is incomplete; recreating it"
                 );
                 reserve.remove()?;
             }
@@ -115,7 +115,7 @@ impl DiskReserve {
         self.released.store(true, Ordering::Release);
         if self.held.load(Ordering::Acquire) > 0 {
             self.remove()?;
-            tracing::warn!(bytes = self.size, "the disk is full: its reserve is in use until there is space again");
+            tracing::warn!(bytes = self.size, "the disk is full; released the reserve file until space is freed");
         }
         Ok(())
     }
@@ -137,7 +137,7 @@ impl DiskReserve {
             return Err(error);
         }
         if self.released.swap(false, Ordering::AcqRel) {
-            tracing::info!(bytes = self.size, "the reserve of the disk is back");
+            tracing::info!(bytes = self.size, "restored the disk reserve file");
         }
         Ok(())
     }

@@ -121,19 +121,20 @@ impl SpaceReading {
     /// What is wrong, in words.
     pub fn trouble(&self) -> Option<String> {
         let free = self.space.available >> 20;
-        let reserve = if self.reserve_is_out { ", its reserve is out" } else { "" };
+        let reserve = if self.reserve_is_out { "; its reserve file is released" } else { "" };
         match self.level {
             DiskSpace::Ample if !self.reserve_is_out => None,
-            DiskSpace::Ample => {
-                Some(format!("the disk of the data directory was full, its reserve is out ({free} MiB free)"))
-            }
+            DiskSpace::Ample => Some(format!(
+                "the disk of the data directory was full; its reserve file is released and not yet restored \
+                     ({free} MiB free)"
+            )),
             DiskSpace::Low => Some(format!(
-                "the disk of the data directory is nearly full ({free} MiB free{reserve}): records are refused until there is \
-                 space; delete topics, shorten retention, or enlarge the disk"
+                "the disk of the data directory is nearly full ({free} MiB free{reserve}): records are refused until \
+                 space is freed; delete topics, shorten retention, or enlarge the disk"
             )),
             DiskSpace::Reserve => Some(format!(
-                "the disk of the data directory is full ({free} MiB free{reserve}): nothing is written but metadata, committed \
-                 offsets and deletions; delete topics, shorten retention, or enlarge the disk"
+                "the disk of the data directory is full ({free} MiB free{reserve}): only metadata, committed offsets \
+                 and deletions are written; delete topics, shorten retention, or enlarge the disk"
             )),
         }
     }

@@ -18,7 +18,7 @@ pub enum StorageError {
     #[error("the store is closed")]
     Closed,
     /// The log belongs to an earlier open of its store.
-    #[error("the log belongs to {held:?} of the store, which is now at {current:?}")]
+    #[error("the store was reopened: the log has {held:?}, but the store has {current:?}")]
     StaleGeneration {
         /// The generation the log was loaded under.
         held: StoreGeneration,
@@ -27,7 +27,8 @@ pub enum StorageError {
     },
     /// More is queued than the store's bound: try again once a commit has finished.
     #[error(
-        "more comes than the disk takes: the {queued_bytes} bytes that wait for it fill their part of memory.budget"
+        "the disk cannot keep up with writes: {queued_bytes} queued bytes fill the write queue's share of \
+         memory.budget"
     )]
     QueueFull {
         /// Bytes that wait for a commit.
@@ -47,7 +48,7 @@ pub enum StorageError {
     #[error("corrupt data on disk: {0}")]
     Corrupt(Arc<str>),
     /// The same, and no replica has a sound copy.
-    #[error("corrupt data on disk, and no replica has a sound copy: {0}")]
+    #[error("corrupt data on disk, and no replica has an intact copy: {0}")]
     NowhereSound(Arc<str>),
     /// The log was truncated below the awaited offset.
     #[error("the log was truncated to {new_end}")]
@@ -56,7 +57,7 @@ pub enum StorageError {
         new_end: i64,
     },
     /// The log does not end where it did when this was decided. Nothing was changed.
-    #[error("the log ends at {end}, this was decided for an end at {expected}")]
+    #[error("the log end offset changed: expected {expected}, found {end}")]
     EndMoved {
         /// The end it was decided for.
         expected: OffsetAndEpoch,
@@ -84,7 +85,7 @@ pub enum AppendError {
     #[error("invalid record batch: {0}")]
     InvalidBatch(Arc<str>),
     /// The sequence does not follow the producer's last one. Kafka: OUT_OF_ORDER_SEQUENCE_NUMBER (45).
-    #[error("producer {producer_id} sent sequence {first_sequence} where {expected} follows")]
+    #[error("producer {producer_id} sent sequence {first_sequence}, expected {expected}")]
     OutOfOrderSequence {
         /// The producer.
         producer_id: i64,
@@ -104,7 +105,7 @@ pub enum AppendError {
         current: i16,
     },
     /// A transaction marker from a coordinator that has been replaced. Kafka: TRANSACTION_COORDINATOR_FENCED (52).
-    #[error("a marker of coordinator epoch {epoch} after epoch {current}")]
+    #[error("the transaction marker's coordinator epoch {epoch} is older than {current}")]
     TransactionCoordinatorFenced {
         /// The marker's coordinator epoch.
         epoch: i32,
@@ -112,7 +113,7 @@ pub enum AppendError {
         current: i32,
     },
     /// A follower's batch does not continue its log.
-    #[error("the batch starts at {base_offset}, the log ends at {log_end}")]
+    #[error("the batch starts at offset {base_offset}, but the log end offset is {log_end}")]
     NotAtLogEnd {
         /// The batch's base offset.
         base_offset: i64,
@@ -120,7 +121,7 @@ pub enum AppendError {
         log_end: i64,
     },
     /// A batch, or a leader, of an epoch older than the log's last.
-    #[error("leader epoch {epoch} after leader epoch {last}")]
+    #[error("leader epoch {epoch} is older than the log's latest epoch {last}")]
     StaleLeaderEpoch {
         /// The batch's epoch.
         epoch: LeaderEpoch,

@@ -31,7 +31,7 @@ impl LogDirectory {
             let log = PartitionLog::load(store.clone(), stored, config.clone(), now_ms)?;
             let partition = log.topic_id_partition();
             if logs.insert(partition, log).is_some() {
-                return Err(StorageError::corrupt(format!("two logs claim to be {partition}")));
+                return Err(StorageError::corrupt(format!("found two logs for {partition}")));
             }
         }
         Ok(Self { store, generation, config, logs: Mutex::new(logs) })

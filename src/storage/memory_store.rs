@@ -126,7 +126,7 @@ impl MemoryStore {
                     inner.lose_unsynced(kept);
                     Some(StorageError::Offline("fsync failed".into()))
                 }
-                Some(Fault::DiskFull) => Some(StorageError::DiskFull("as told".into())),
+                Some(Fault::DiskFull) => Some(StorageError::DiskFull("injected fault".into())),
             };
             match error {
                 None => {

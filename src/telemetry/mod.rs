@@ -25,10 +25,10 @@ pub enum TelemetryError {
         reason: String,
     },
     /// Set up twice in one process.
-    #[error("the process's log or metrics are set up already: {0}")]
+    #[error("logging or metrics are already initialized: {0}")]
     Twice(String),
     /// Never set up.
-    #[error("this process has no log that could be changed")]
+    #[error("logging is not initialized in this process")]
     NoLog,
 }
 
@@ -93,7 +93,7 @@ fn parsed(filter: &str) -> Result<EnvFilter, TelemetryError> {
     let is_known = |part: &&str| part.is_empty() || part.contains(['=', '[', ':']) || is_level(part);
     let parts: Vec<&str> = filter.split(',').map(str::trim).collect();
     if let Some(unknown) = parts.iter().find(|part| !is_known(part)) {
-        return Err(wrong(format!("there is no level `{unknown}`: off, error, warn, info, debug or trace")));
+        return Err(wrong(format!("unknown log level `{unknown}`: use off, error, warn, info, debug or trace")));
     }
     EnvFilter::try_new(parts.join(",")).map_err(|e| wrong(e.to_string()))
 }

@@ -157,7 +157,7 @@ fn a_node_on_a_disk_full_to_the_last_byte_did_not_start() {
     disk.fill();
 
     cluster.launch(0);
-    cluster.wait_for_reason(0, "its reserve is out");
+    cluster.wait_for_reason(0, "its reserve file is released");
     cluster.until("it serves", || cluster.not_ready(0).filter(|why| !why.contains("open")).map(|_| ()));
     // Also until it listens.
     assert_eq!(cluster.consume("kept"), expected(500));
@@ -187,7 +187,7 @@ fn a_node_that_had_no_room_to_start_ended_instead_of_waiting_for_it() {
     disk.fill();
 
     cluster.launch_with(0, &nothing_kept_back);
-    cluster.wait_for_reason(0, "cannot be opened before there is space on its disk");
+    cluster.wait_for_reason(0, "cannot be opened until space is freed on its disk");
     cluster.wait_for_reason(0, "No space left");
     assert!(cluster.get(0, "/health/live").is_some() && cluster.is_running(0), "{}", cluster.tail(0));
     disk.drop_filling();
@@ -216,7 +216,7 @@ fn a_store_that_met_the_end_of_the_disk_waited_for_space_that_only_it_could_give
         (!reserve.exists()).then_some(())
     });
     let serves = |cluster: &Cluster| {
-        cluster.wait_for_reason(0, "its reserve is out");
+        cluster.wait_for_reason(0, "its reserve file is released");
         cluster.until("it is online", || (!says(cluster, 0, "offline")).then_some(()));
         // Also until it listens.
         assert_eq!(cluster.consume("kept"), expected(500));
@@ -319,7 +319,7 @@ fn a_metadata_log_that_met_the_end_of_the_disk_is_opened_again_in_the_process() 
         let (error, _) = alter(cluster.nodes[0].kafka, (TOPIC, "kept"), "retention.ms", "86400000");
         (error == 0).then_some(())
     });
-    cluster.wait_for_reason(0, "its reserve is out");
+    cluster.wait_for_reason(0, "its reserve file is released");
     assert_eq!(cluster.consume("kept"), expected(500));
 
     disk.drop_filling();
@@ -357,9 +357,9 @@ fn a_node_whose_disk_hangs_gives_everything_away_and_comes_back_when_it_moves() 
             cluster.until("another is the controller", || cluster.controller(watcher).filter(|now| *now != hung));
             cluster.wait_for_reason(hung, "the metadata log is offline");
         } else {
-            cluster.wait_for_reason(hung, "the disk of the metadata log hangs");
+            cluster.wait_for_reason(hung, "the disk of the metadata log is stalled");
         }
-        cluster.wait_for_reason(hung, "the disk of the data directory hangs");
+        cluster.wait_for_reason(hung, "the disk of the data directory is stalled");
         // Its clients wait until it knows itself.
         cluster.until("it knows that it leads nothing", || {
             let brokers = cluster.view(hung)?["brokers"].clone();

@@ -56,7 +56,7 @@ fn whoever_creates_a_topic_is_told_why_it_waits(cluster: &Cluster) {
         .unwrap();
     let mut said = BufReader::new(waiting.stderr.take().unwrap()).lines().map(Result::unwrap);
     let why = said.find(|line| !line.contains("waiting for a response")).unwrap();
-    assert!(why.contains("without a majority of the voters") && why.contains("retrying"), "{why}");
+    assert!(why.contains("check that a majority of the voters is running") && why.contains("retrying"), "{why}");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     waiting.kill().unwrap();
     waiting.wait().unwrap();
@@ -78,7 +78,7 @@ fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
         cluster.kill(*i);
     }
     for i in BROKERS {
-        cluster.wait_for_reason(i, "no controller answers heartbeats");
+        cluster.wait_for_reason(i, "no controller responds to heartbeats");
     }
     assert_eq!(create_topic(&cluster, leader, "u"), "REQUEST_TIMED_OUT");
     whoever_creates_a_topic_is_told_why_it_waits(&cluster);

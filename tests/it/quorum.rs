@@ -15,7 +15,7 @@ fn the_first_formation_waits_for_every_voter_and_later_a_majority_is_enough() {
     cluster.launch(0);
     cluster.launch(1);
     for i in [0, 1] {
-        cluster.wait_for_reason(i, "the first formation needs all listed voters; no answer from node 3");
+        cluster.wait_for_reason(i, "forming a new cluster requires all listed voters; no response from node 3");
         assert_eq!(cluster.view(i).unwrap()["cluster_id"], serde_json::Value::Null);
     }
     cluster.launch(2);
@@ -67,7 +67,7 @@ fn a_wiped_voter_has_no_vote_until_it_is_replaced_and_then_counts_again() {
     cluster.kill(controller);
     let term = |cluster: &Cluster| cluster.view(left).unwrap()["quorum"]["term"].clone();
     let before = term(&cluster);
-    cluster.wait_for_reason(left, "no controller answers");
+    cluster.wait_for_reason(left, "no controller responds");
     assert_eq!(
         (term(&cluster), cluster.controller(left)),
         (before, None),
@@ -154,7 +154,7 @@ fn two_wiped_voters_of_three_are_no_cluster() {
         cluster.launch(i);
     }
     for i in [0, 1] {
-        cluster.wait_for_reason(i, "no answer from node 3");
+        cluster.wait_for_reason(i, "no response from node 3");
     }
     cluster.launch(2);
     for i in [0, 1] {
@@ -250,7 +250,7 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
     let (is_done, told) = said(cluster.quorum(&["add", "4", "--peer", &peer], 0));
     assert!(is_done, "{told}\n{}", cluster.tails());
     let (is_done, told) = said(cluster.quorum(&["remove", "1"], 0));
-    assert!(!is_done && told.contains("node 1 is no voter"), "{told}");
+    assert!(!is_done && told.contains("node 1 is not a voter"), "{told}");
     cluster.rookery(&["topic", "create", "u"], "");
 
     // The one that was removed serves on, also after a restart with settings that still call it the only voter.

@@ -45,7 +45,7 @@ fn deleting_a_small_topic_on_a_full_disk_frees_its_space_and_writes_resume() {
     assert!(cluster.consume("keep") == lines(0..640));
     cluster.until("writes resume", || (cluster.produce_once(0, "keep", 0) == "NONE").then_some(()));
     let log = std::fs::read_to_string(cluster.log(0)).unwrap();
-    assert!(!log.contains("its reserve is in use"), "relocation filled the disk\n{log}");
+    assert!(!log.contains("released the reserve file"), "relocation filled the disk\n{log}");
 }
 
 /// Every file under a directory, with its content.

@@ -46,7 +46,7 @@ fn a_port_in_use_or_a_wrong_setting() {
     for (args, part) in [
         (vec!["--set", "num.partitions=none"], "num.partitions = `none` (from flag --set num.partitions)"),
         (vec!["--set", "num.partition=1"], "did you mean `num.partitions`?"),
-        (vec!["--roles", "broker"], "where is its cluster?"),
+        (vec!["--roles", "broker"], "to find its cluster"),
         (vec!["--roles", "broker", "--voters", "1@127.0.0.1:9192"], "process.roles has no `controller`"),
     ] {
         assert_refused(&[vec!["server"], args].concat(), part, 2);
@@ -89,7 +89,7 @@ fn a_directory_that_is_not_this_nodes() {
     std::fs::create_dir(&foreign).unwrap();
     std::fs::write(foreign.join("precious"), "data").unwrap();
     let before = snapshot(&foreign);
-    assert_refused(&start(1, &foreign, ports), "not a data directory of Rookery", 1);
+    assert_refused(&start(1, &foreign, ports), "not a Rookery data directory", 1);
     assert!(before == snapshot(&foreign));
 
     // Put right again, nothing is lost.

@@ -44,7 +44,7 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
         assert_eq!(leads(&cluster), Some(0));
         if is_controller {
             let handed = std::fs::read_to_string(cluster.log(leaving)).unwrap();
-            assert!(handed.contains("handing over the leadership"), "{handed}");
+            assert!(handed.contains("transferring quorum leadership"), "{handed}");
             assert!(cluster.controller(watcher).is_some_and(|now| now != leaving), "{}", cluster.tails());
         }
         cluster.launch(leaving);

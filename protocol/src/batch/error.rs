@@ -9,7 +9,7 @@ use crate::error::ErrorCode;
 #[derive(Debug, Error)]
 pub enum BatchError {
     /// The bytes end inside a batch.
-    #[error("the batch needs {needed} bytes, {actual} are there")]
+    #[error("the batch is truncated: expected {needed} bytes, found {actual}")]
     Truncated {
         /// Size of the batch, or of its header if not even that is there.
         needed: usize,
@@ -17,13 +17,13 @@ pub enum BatchError {
         actual: usize,
     },
     /// The length field is smaller than a header.
-    #[error("the batch says that its length is {0}")]
+    #[error("invalid batch length {0}")]
     InvalidLength(i32),
     /// Formats 0 and 1, or one of the future.
     #[error("format version {0} is not supported, only 2 is")]
     UnsupportedMagic(i8),
     /// The checksum differs.
-    #[error("the checksum is {stored:#010x}, but that of the bytes is {computed:#010x}")]
+    #[error("checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Checksum {
         /// In the header.
         stored: u32,
@@ -31,10 +31,10 @@ pub enum BatchError {
         computed: u32,
     },
     /// A codec that there is not.
-    #[error("compression type {0} is not known")]
+    #[error("unknown compression type {0}")]
     UnknownCompression(u8),
     /// Offsets below zero or beyond 64 bits.
-    #[error("base offset {base_offset} with last offset delta {last_offset_delta} is not possible")]
+    #[error("invalid offsets: base offset {base_offset}, last offset delta {last_offset_delta}")]
     InvalidOffsets {
         /// First offset.
         base_offset: i64,
@@ -45,7 +45,7 @@ pub enum BatchError {
     #[error("the base offset of a produced batch is {0}, not 0")]
     NonZeroBaseOffset(i64),
     /// No record, or a number of records that does not fit the offsets.
-    #[error("the batch says {count} records, its offsets say {expected}")]
+    #[error("the batch declares {count} records, but its offsets imply {expected}")]
     Count {
         /// What the header says.
         count: i32,
@@ -53,10 +53,10 @@ pub enum BatchError {
         expected: i64,
     },
     /// A produce request without, or with more than one batch for a partition.
-    #[error("a produce request has exactly one batch for each partition")]
+    #[error("a produce request must contain exactly one batch per partition")]
     NotOneBatch,
     /// Larger than the topic allows.
-    #[error("the batch has {size} bytes, the topic allows {max}")]
+    #[error("the batch has {size} bytes, but the topic allows {max} (max.message.bytes)")]
     TooLarge {
         /// Size with header.
         size: usize,
@@ -67,7 +67,7 @@ pub enum BatchError {
     #[error("clients may not write control batches")]
     ControlBatch,
     /// A producer id without a sequence.
-    #[error("a batch with producer id {producer_id} has sequence {base_sequence}")]
+    #[error("a batch with producer id {producer_id} has invalid base sequence {base_sequence}")]
     InvalidSequence {
         /// Whose.
         producer_id: i64,
@@ -95,7 +95,7 @@ pub enum BatchError {
     #[error(transparent)]
     Compression(#[from] CompressionError),
     /// More than 2 GiB.
-    #[error("{0} bytes are too many for one batch")]
+    #[error("{0} bytes exceed the maximum batch size")]
     TooManyBytes(usize),
 }
 

@@ -194,10 +194,7 @@ impl Iterator for RecordIter {
         Some(next?.and_then(|record| {
             if record.headers.left > OWNED_HEADERS_MAX {
                 self.done = true;
-                return Err(BatchError::MalformedRecord {
-                    index: self.index - 1,
-                    what: "it has too many headers to be taken out",
-                });
+                return Err(BatchError::MalformedRecord { index: self.index - 1, what: "too many headers to decode" });
             }
             Ok(own(&self.header, &self.plain, record))
         }))
@@ -223,7 +220,7 @@ impl<'a> Cursor<'a> {
         let mut body = Cursor(self.take(length)?);
         let Fields { timestamp_delta, offset_delta, key, value, header_count } = body.fields()?;
         if offset_delta < 0 {
-            return Err("its offset lies before its batch");
+            return Err("its offset is below the batch's base offset");
         }
         let headers = RecordHeaders { left: header_count, bytes: body };
         body.skip_headers(header_count)?;

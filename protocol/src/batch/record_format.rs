@@ -7,9 +7,9 @@
 //! Numbers are zigzag varints. A key, a value, and a header's name and value are each a length and
 //! that many bytes; the length -1 means null. Errors say what is wrong with the record.
 
-pub(super) const TRUNCATED: &str = "it ends too early";
-pub(super) const TRAILING_BYTES: &str = "there are bytes behind the last record";
-const TOO_MANY_BITS: &str = "a variable-length number has too many bits";
+pub(super) const TRUNCATED: &str = "it is truncated";
+pub(super) const TRAILING_BYTES: &str = "trailing bytes after the last record";
+const TOO_MANY_BITS: &str = "a varint is too long";
 
 /// The part of a record between its length and its headers.
 pub(super) struct Fields<F> {
@@ -74,14 +74,14 @@ pub(super) trait RecordInput {
             offset_delta: self.varint()?,
             key: self.nullable()?,
             value: self.nullable()?,
-            header_count: usize::try_from(self.varint()?).map_err(|_| "the number of its headers is negative")?,
+            header_count: usize::try_from(self.varint()?).map_err(|_| "its header count is negative")?,
         })
     }
 
     /// A header's name and value.
     #[inline]
     fn header(&mut self) -> Result<(Self::Field, Option<Self::Field>), &'static str> {
-        let name = self.nullable()?.ok_or("a header has no name")?;
+        let name = self.nullable()?.ok_or("a header key is null")?;
         Ok((name, self.nullable()?))
     }
 
@@ -91,7 +91,7 @@ pub(super) trait RecordInput {
         for _ in 0..count {
             self.header()?;
         }
-        if self.is_empty() { Ok(()) } else { Err("it is shorter than its length") }
+        if self.is_empty() { Ok(()) } else { Err("it is shorter than its declared length") }
     }
 }
 

@@ -47,7 +47,10 @@ impl RecordBatch {
             // Most records lie within one chunk, where they are parsed in place.
             let chunk = stream.chunk()?;
             if chunk.is_empty() {
-                return Err(BatchError::MalformedRecord { index, what: "the header counts it, but it is missing" });
+                return Err(BatchError::MalformedRecord {
+                    index,
+                    what: "it is missing, although the batch header counts it",
+                });
             }
             let mut rest = Cursor(chunk);
             while index < count && flow.is_continue() {

@@ -126,7 +126,7 @@ impl RecordBatch {
             let limits = DecompressionLimits::of(rules.plain_bytes_max);
             let scanned = batch.check_records(rules, limits).map_err(|invalid| invalid.error)?;
             if let Some(index) = scanned.first_misnumbered {
-                return Err(BatchError::MalformedRecord { index, what: "its offset is not the next one" });
+                return Err(BatchError::MalformedRecord { index, what: "its offset is not consecutive" });
             }
         }
         Ok(batch)

@@ -24,7 +24,7 @@ pub enum DecodeError {
         length: i64,
     },
     /// Null where this version has no null.
-    #[error("at byte {offset}: null in a field that is never null")]
+    #[error("at byte {offset}: null in a non-nullable field")]
     UnexpectedNull {
         /// Behind the null.
         offset: usize,
@@ -60,7 +60,7 @@ pub enum DecodeError {
         offset: usize,
     },
     /// A variable-length number that does not fit its type.
-    #[error("at byte {offset}: a variable-length number has too many bits")]
+    #[error("at byte {offset}: a varint is too long")]
     VarintTooLong {
         /// Where the number starts.
         offset: usize,
@@ -78,7 +78,7 @@ pub enum DecodeError {
         used: usize,
     },
     /// An API key that no declaration has.
-    #[error("API key {0} is not known")]
+    #[error("unknown API key {0}")]
     UnknownApiKey(i16),
     /// A version outside the message's valid ones.
     #[error("{message} has no version {version}")]
@@ -104,7 +104,7 @@ pub enum EncodeError {
         version: i16,
     },
     /// Null in a version in which the field is never null.
-    #[error("null in a field that is never null in version {version}")]
+    #[error("null in a field that is not nullable in version {version}")]
     UnexpectedNull {
         /// The version.
         version: i16,

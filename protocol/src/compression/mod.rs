@@ -59,7 +59,7 @@ pub enum CompressionError {
         source: std::io::Error,
     },
     /// More comes out than is allowed.
-    #[error("{compression}: more than {limit} bytes come out")]
+    #[error("{compression}: the decompressed data exceeds {limit} bytes")]
     TooLarge {
         /// Which codec.
         compression: Compression,

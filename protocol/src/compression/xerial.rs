@@ -84,7 +84,10 @@ impl<'a> Blocks<'a> {
         let Some(block) = block else { return Ok(None) };
         let length = decompress_len(block)?;
         if length > block.len().saturating_mul(EXPANSION_MAX) {
-            return Err(Error::new(ErrorKind::InvalidData, "a snappy block claims more than it can hold"));
+            return Err(Error::new(
+                ErrorKind::InvalidData,
+                "a snappy block declares an impossible decompressed length",
+            ));
         }
         Ok(Some((block, length)))
     }

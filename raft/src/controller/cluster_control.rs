@@ -346,7 +346,7 @@ impl ClusterControl {
             let after = batch.preview(&records)?;
             records.extend(self.change_replicas_of(&after, id, |_, builder| Some(builder.leave_isr(id))));
             batch.push(Cause::ShutdownRequested, records)?;
-            tracing::info!(broker = id.0, "broker is shutting down, its leaderships move");
+            tracing::info!(broker = id.0, "broker is in controlled shutdown; moving its partition leadership");
             return Ok(false);
         }
         // The entry that moved the leaderships is applied here. Once every active broker has applied it too, no client
@@ -380,12 +380,14 @@ impl ClusterControl {
             return Ok(());
         }
         match (before.stalled, disk.stalled) {
-            (false, true) => tracing::warn!(broker = id.0, ?oldest, "commits stall: leaderships move"),
-            (true, false) => tracing::info!(broker = id.0, "commits move again"),
+            (false, true) => {
+                tracing::warn!(broker = id.0, ?oldest, "broker's disk is stalled; moving its partition leadership")
+            }
+            (true, false) => tracing::info!(broker = id.0, "broker's disk is no longer stalled"),
             _ => {}
         }
         if before.space != disk.space {
-            tracing::warn!(broker = id.0, before = ?before.space, now = ?disk.space, "the space on a broker's disk changed");
+            tracing::warn!(broker = id.0, before = ?before.space, now = ?disk.space, "broker's disk space level changed");
         }
         if before.report() != disk.report() {
             let finding = match disk.report() {
@@ -431,7 +433,7 @@ impl ClusterControl {
         let are_most = |some: usize| some * 2 > all && all > 1;
         let (most_stall, most_are_full) = (are_most(stalled), are_most(full));
         if most_stall || most_are_full {
-            tracing::warn!(stalled, full, all, "most brokers' disks hang, or are full: nobody leaves an ISR for it");
+            tracing::warn!(stalled, full, all, "most brokers' disks are stalled or full; not removing them from ISRs");
         }
         let must_go =
             |disk: DiskCondition| (disk.stalled && !most_stall) || (disk.space == DiskSpace::Reserve && !most_are_full);
@@ -521,7 +523,7 @@ impl ClusterControl {
         let own_lag = now.saturating_sub(self.last_expiry_check);
         self.last_expiry_check = now;
         if own_lag > timeout / 2 {
-            tracing::warn!(?own_lag, "the controller itself lagged: all sessions begin anew");
+            tracing::warn!(?own_lag, "the controller was paused or overloaded; restarting all broker session timers");
             self.sessions.values_mut().for_each(|s| s.last_contact = now);
             return Ok(ControllerResponse::Fenced(vec![]));
         }
@@ -724,14 +726,14 @@ fn check_registration(image: &MetadataImage, request: &RegisterBrokerRequest) ->
     let invalid = |why: &str| Err(ControllerError::InvalidRegistration(why.to_owned()));
     let too_long = |text: &str| text.len() > NAME_BYTES_MAX;
     if request.id.0 < 0 {
-        return invalid("a node id is not negative");
+        return invalid("the node id must not be negative");
     }
     if request.listeners.is_empty() || request.listeners.len() > LISTENERS_MAX {
-        return invalid("a broker advertises at least one listener, and not more than 64");
+        return invalid("a broker must advertise between 1 and 64 listeners");
     }
     let names: BTreeSet<&str> = request.listeners.iter().map(|l| l.name.as_str()).collect();
     if names.len() != request.listeners.len() {
-        return invalid("two listeners have one name");
+        return invalid("two listeners have the same name");
     }
     if request.listeners.iter().any(|l| too_long(&l.name) || too_long(&l.host) || l.host.is_empty() || l.port == 0) {
         return invalid("a listener needs a host and a port");
@@ -750,7 +752,7 @@ fn check_registration(image: &MetadataImage, request: &RegisterBrokerRequest) ->
 fn check_directories(image: &MetadataImage, id: NodeId, directories: &[Directory]) -> Result<(), ControllerError> {
     let invalid = |why: String| Err(ControllerError::InvalidRegistration(why));
     if directories.is_empty() || directories.len() > DIRECTORIES_MAX {
-        return invalid("a broker has at least one data directory, and not more than 256".into());
+        return invalid("a broker must have between 1 and 256 data directories".into());
     }
     for (i, directory) in directories.iter().enumerate() {
         if directory.id == DirectoryId::NONE || directories[..i].iter().any(|d| d.id == directory.id) {
@@ -758,7 +760,11 @@ fn check_directories(image: &MetadataImage, id: NodeId, directories: &[Directory
         }
         let owner = |b: &&Arc<BrokerRegistration>| b.id() != id && b.directory_state(directory.id).is_some();
         if let Some(other) = image.cluster.brokers().find(owner) {
-            return invalid(format!("directory {} belongs to broker {}: a copied disk?", directory.id, other.id()));
+            return invalid(format!(
+                "directory {} belongs to broker {}; check whether the data directory was copied",
+                directory.id,
+                other.id()
+            ));
         }
     }
     Ok(())

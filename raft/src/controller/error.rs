@@ -15,10 +15,10 @@ pub enum ControllerError {
     #[error("try again: {0}")]
     NotReady(String),
     /// UNKNOWN_SERVER_ERROR: the decision would have made a state that must not be; nothing was written.
-    #[error("refused to write an impossible record: {0}")]
+    #[error("refused to write an invalid metadata record: {0}")]
     Internal(String),
     /// INCONSISTENT_CLUSTER_ID.
-    #[error("the broker belongs to cluster {theirs}, this is cluster {ours}")]
+    #[error("the broker belongs to cluster {theirs}, but this is cluster {ours}")]
     InconsistentClusterId {
         /// This cluster.
         ours: String,
@@ -38,7 +38,7 @@ pub enum ControllerError {
     #[error("broker {0} is not registered")]
     BrokerIdNotRegistered(NodeId),
     /// STALE_BROKER_EPOCH.
-    #[error("broker {id} has epoch {current}, the request says {given}")]
+    #[error("broker {id} has epoch {current}, but the request has epoch {given}")]
     StaleBrokerEpoch {
         /// The broker.
         id: NodeId,
@@ -90,7 +90,7 @@ pub enum ControllerError {
     #[error("{0}")]
     InvalidFeatureLevel(String),
     /// INELIGIBLE_REPLICA (KIP-903): a member of the asked ISR is fenced, shutting down or of another epoch.
-    #[error("replica {0} may not be in the ISR now: {1}")]
+    #[error("replica {0} is not eligible for the ISR: {1}")]
     IneligibleReplica(NodeId, String),
     /// PREFERRED_LEADER_NOT_AVAILABLE.
     #[error("the preferred leader is not in sync or not available")]
@@ -102,7 +102,7 @@ pub enum ControllerError {
     #[error("No partition reassignment is in progress.")]
     NoReassignmentInProgress,
     /// ELECTION_NOT_NEEDED.
-    #[error("the partition has the leader it should have")]
+    #[error("no election is needed for the partition")]
     ElectionNotNeeded,
 }
 

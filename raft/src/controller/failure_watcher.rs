@@ -383,7 +383,7 @@ impl FailureWatcher {
         let own_lag = now.saturating_sub(self.last_tick);
         self.last_tick = now;
         if own_lag > silence {
-            tracing::warn!(?own_lag, "the failure watcher itself lagged: all cases are dropped");
+            tracing::warn!(?own_lag, "the failure detector was paused or overloaded; discarding all suspicions");
             for watched in self.brokers.values_mut() {
                 watched.last_heartbeat = now;
                 watched.case = None;
@@ -484,7 +484,7 @@ fn open_case(watched: &mut Watched, now: Duration) {
 }
 
 fn convict(id: NodeId, watched: &mut Watched, why: Conviction) -> Verdict {
-    tracing::info!(broker = id.0, epoch = watched.epoch.0, %why, "broker found dead");
+    tracing::info!(broker = id.0, epoch = watched.epoch.0, %why, "broker declared dead");
     watched.case = None;
     watched.proposal = Proposal::Waits;
     Verdict::Fence { id, epoch: watched.epoch, why }

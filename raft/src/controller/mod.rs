@@ -167,7 +167,7 @@ impl Batch {
         let version = self.image.features.metadata_version();
         if records.iter().any(|record| record.min_metadata_version() > version) {
             return Err(ControllerError::UnsupportedVersion(format!(
-                "metadata.version {version} does not have what this needs"
+                "metadata.version {version} does not support this operation"
             )));
         }
         let applied = self.image.offset;

@@ -125,7 +125,7 @@ impl PartitionControl<'_> {
             return Err(ControllerError::UnknownLeaderEpoch);
         }
         if partition.leader != leader {
-            return invalid("only the leader changes the ISR");
+            return invalid("only the leader can change the ISR");
         }
         let is_stale = change.partition_epoch != partition.partition_epoch && !planted!(SkipEpochsOfIsrChange);
         if is_stale && !planted!(SkipPartitionEpochOfIsrChange) {
@@ -136,16 +136,16 @@ impl PartitionControl<'_> {
         }
         for (i, (replica, epoch)) in change.isr.iter().enumerate() {
             if !partition.replicas.contains(replica) || change.isr[..i].iter().any(|(r, _)| r == replica) {
-                return invalid("the ISR holds a broker that is no replica, or one twice");
+                return invalid("the ISR contains a duplicate, or a broker that is not a replica");
             }
             self.check_member(image, partition, *replica, *epoch)?;
         }
         if change.recovery_state == LeaderRecoveryState::Recovering {
             if partition.recovery_state == LeaderRecoveryState::Recovered {
-                return invalid("a recovered leader does not become unrecovered");
+                return invalid("the leader recovery state cannot change from recovered to recovering");
             }
             if change.isr.len() > 1 {
-                return invalid("the ISR does not grow before the leader has recovered");
+                return invalid("the ISR cannot expand while the leader is recovering");
             }
         }
         Ok(())
@@ -162,10 +162,10 @@ impl PartitionControl<'_> {
         let refuse = |why: &str| Err(ControllerError::IneligibleReplica(replica, why.to_owned()));
         let Some(broker) = image.cluster.broker(replica) else { return refuse("it is not registered") };
         if epoch != BrokerEpoch::UNKNOWN && epoch != broker.epoch() && !planted!(SkipBrokerEpochOfMember) {
-            return refuse("it has another broker epoch");
+            return refuse("its broker epoch does not match");
         }
         if epoch == BrokerEpoch::UNKNOWN && !partition.isr.contains(&replica) {
-            return refuse("it joins without a broker epoch");
+            return refuse("its broker epoch is missing");
         }
         // Who is in the ISR was left there by the controller itself, whatever its disk does: that is no reason to refuse
         // others. Fenced brokers and those that leave are out of every ISR already.
@@ -173,7 +173,7 @@ impl PartitionControl<'_> {
             && self.cluster.suitability(image, partition, replica) < Suitability::LastResort
             && !planted!(FencedBrokerJoinsIsr)
         {
-            return refuse("it is fenced, shutting down, or its directory is offline, hangs, or is full");
+            return refuse("it is fenced or shutting down, or its data directory is offline, stalled or full");
         }
         Ok(())
     }
@@ -195,7 +195,7 @@ impl PartitionControl<'_> {
             let elected = self.elect_one(&image, &partition, election).and_then(|(elected, change)| {
                 if changes.len() >= ELECTIONS_MAX {
                     return Err(ControllerError::NotReady(format!(
-                        "one request elects {ELECTIONS_MAX} leaders at most"
+                        "a request can elect at most {ELECTIONS_MAX} leaders"
                     )));
                 }
                 changes.push(MetadataRecord::PartitionChange(change));
@@ -229,7 +229,7 @@ impl PartitionControl<'_> {
         match (elected, built) {
             (Some(leader), Some(built)) if election != Election::Preferred || partition.replicas[0] == leader => {
                 if built.unclean {
-                    tracing::warn!(partition = %name, leader = leader.0, "UNCLEAN leader election, asked for");
+                    tracing::warn!(partition = %name, leader = leader.0, "UNCLEAN leader election requested by an operator");
                 }
                 Ok((ElectedLeader { leader, unclean: built.unclean }, built.change))
             }

@@ -16,7 +16,7 @@ impl ProducerIdControl {
         let first = batch.image().next_producer_id;
         let next = first
             .checked_add(i64::from(PRODUCER_ID_BLOCK))
-            .ok_or_else(|| ControllerError::Internal("all producer ids are used up".into()))?;
+            .ok_or_else(|| ControllerError::Internal("producer ids are exhausted".into()))?;
         batch.push(Cause::ProducerIdsRequested, vec![MetadataRecord::ProducerIds { next }])?;
         Ok(ControllerResponse::ProducerIds { first, count: PRODUCER_ID_BLOCK })
     }

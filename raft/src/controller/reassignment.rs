@@ -25,7 +25,7 @@ impl PartitionControl<'_> {
                 return Err(ControllerError::InvalidRequest(format!("{} is named twice.", asked.partition)));
             }
             if changes.len() >= REASSIGNMENTS_MAX {
-                let why = format!("one request moves the replicas of {REASSIGNMENTS_MAX} partitions at most");
+                let why = format!("a request can reassign at most {REASSIGNMENTS_MAX} partitions");
                 return Err(ControllerError::NotReady(why));
             }
             let change = self.reassign_one(&image, asked, request.allow_replication_factor_change)?;
@@ -91,7 +91,8 @@ fn check_copies(
         return Ok(());
     }
     Err(ControllerError::InvalidReplicaAssignment(format!(
-        "Replica {dropped} cannot be dropped now: {left} of the others would hold every acknowledged record, and \
-         min.insync.replicas asks for {needed}. Wait until more of them are in sync, or name a target that keeps it."
+        "Replica {dropped} cannot be removed yet: {left} of the remaining replicas would hold every acknowledged \
+         record, but min.insync.replicas requires {needed}. Wait until more of them are in sync, or keep it in the \
+         assignment."
     )))
 }

@@ -28,8 +28,9 @@ const PASSES_MAX: usize = 16;
 /// There are not enough brokers for the replicas.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "partition {partition} has {replicas} replicas, and only {brokers} brokers are active, stay and take new ones: add a broker, or give it fewer \
-     replicas first (`rookery reassign replication-factor N --topic {}`)",
+    "partition {partition} has {replicas} replicas, but only {brokers} brokers are active and neither drained nor \
+     cordoned: add a broker, or lower the replication factor first (`rookery reassign replication-factor N --topic \
+     {}`)",
     partition.topic
 )]
 pub struct TooFewBrokers {

@@ -228,8 +228,8 @@ impl TopicControl<'_> {
         let needed_active = image.min_isr(&request.name, replication_factor);
         if image.cluster.len() < replication_factor || active < needed_active {
             return Err(ControllerError::NotReady(format!(
-                "{} waits for {replication_factor} brokers, {needed_active} of them active: {} are registered, {active} \
-                 active",
+                "{} requires {replication_factor} brokers, {needed_active} of them active, but {} are registered and \
+                 {active} active",
                 request.name,
                 image.cluster.len()
             )));

@@ -47,10 +47,10 @@ pub struct ReplayError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Impossible {
     /// An entry at or below one that was applied already.
-    #[error("entry {0} was applied before")]
+    #[error("entry {0} was already applied")]
     OutOfOrder(MetadataOffset),
     /// The cluster was formed before.
-    #[error("the cluster is formed twice")]
+    #[error("the cluster is already formed")]
     SecondFormation,
     /// The broker is not registered.
     #[error("broker {0} is not registered")]
@@ -66,7 +66,7 @@ pub enum Impossible {
         given: BrokerEpoch,
     },
     /// A registration that does not come after the one before.
-    #[error("the registration of broker {id} has epoch {given}, after {current}")]
+    #[error("broker {id} registers with epoch {given}, which is not above its current epoch {current}")]
     EpochNotAbove {
         /// The broker.
         id: NodeId,
@@ -79,28 +79,28 @@ pub enum Impossible {
     #[error("topic {0} does not exist")]
     UnknownTopic(TopicId),
     /// The name or the id is taken.
-    #[error("topic {0} exists already")]
+    #[error("topic {0} already exists")]
     DuplicateTopic(String),
     /// The partition does not exist.
     #[error("partition {1} of topic {0} does not exist")]
     UnknownPartition(TopicId, i32),
     /// Partitions come in order.
-    #[error("partition {1} of topic {0} is not the next one")]
+    #[error("partition {1} of topic {0} is out of sequence")]
     PartitionGap(TopicId, i32),
     /// Every change counts one up, leaders never count down, and a new leader has a new epoch.
-    #[error("the epochs of partition {1} of topic {0} do not follow the ones before")]
+    #[error("the epochs of partition {1} of topic {0} are out of sequence")]
     EpochGap(TopicId, i32),
     /// A partition in a state that must not be.
     #[error("partition {1} of topic {0}: {2}")]
     BrokenPartition(TopicId, i32, &'static str),
     /// Producer ids only grow.
-    #[error("producer ids go back to {0}")]
+    #[error("the next producer id would go back to {0}")]
     ProducerIdsGoBack(i64),
     /// A `metadata.version` this build cannot replay.
-    #[error("metadata.version {0} is not known to this build")]
+    #[error("metadata.version {0} is not supported by this build")]
     UnknownMetadataVersion(i16),
     /// A rule that does not exist is removed.
-    #[error("an access rule or credential that does not exist is removed")]
+    #[error("the ACL or credential to remove does not exist")]
     UnknownRule,
 }
 

@@ -61,7 +61,7 @@ pub enum SnapshotError {
     #[error("not a metadata snapshot: wrong magic bytes")]
     BadMagic,
     /// Written by a newer build.
-    #[error("snapshot version {0} is not known to this build")]
+    #[error("snapshot version {0} is not supported by this build")]
     UnknownVersion(u8),
     /// A chunk's checksum does not match its bytes.
     #[error("snapshot chunk {0} is corrupt: checksum mismatch")]
@@ -172,7 +172,7 @@ pub fn read_snapshot(mut from: impl Read) -> Result<MetadataImage, SnapshotError
         let mut input = Decoder::new(&payload);
         while input.remaining() > 0 {
             if builder.done {
-                return Err(SnapshotError::Inconsistent("items follow the end"));
+                return Err(SnapshotError::Inconsistent("items after the end marker"));
             }
             builder.item(&mut input)?;
         }
@@ -181,7 +181,7 @@ pub fn read_snapshot(mut from: impl Read) -> Result<MetadataImage, SnapshotError
         }
     }
     if from.read(&mut [0u8; 1])? != 0 {
-        return Err(SnapshotError::Inconsistent("bytes follow the end"));
+        return Err(SnapshotError::Inconsistent("bytes after the end marker"));
     }
     Ok(builder.image)
 }
@@ -250,7 +250,7 @@ impl Builder {
     fn item(&mut self, input: &mut Decoder<'_>) -> Result<(), SnapshotError> {
         let tag = input.u64()?;
         if self.topic.is_some() != (tag == tag::PARTITION) {
-            return Err(SnapshotError::Inconsistent("a topic and its partitions are torn apart"));
+            return Err(SnapshotError::Inconsistent("a topic is not directly followed by its partitions"));
         }
         if tag != tag::CONFIG {
             self.finish_configs();
@@ -261,11 +261,11 @@ impl Builder {
                 Some(MetadataRecord::Formation(formation)) => {
                     self.image.cluster.formation = Some(Arc::new(formation));
                 }
-                _ => return Err(SnapshotError::Inconsistent("the formation is another record")),
+                _ => return Err(SnapshotError::Inconsistent("expected a cluster formation record")),
             },
             tag::VOTERS => match decode_records(input.slice()?)?.pop() {
                 Some(MetadataRecord::Voters(voters)) => self.image.cluster.voters = voters.into(),
-                _ => return Err(SnapshotError::Inconsistent("the voters are another record")),
+                _ => return Err(SnapshotError::Inconsistent("expected a voters record")),
             },
             tag::BROKER => self.broker(input)?,
             tag::TOPIC => self.begin_topic(input)?,

@@ -20,13 +20,13 @@ pub(crate) const FORMAT: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Fewer bytes than the value needs.
-    #[error("{0} is cut short")]
+    #[error("{0} is truncated")]
     Short(&'static str),
     /// More bytes than the value needs.
-    #[error("{0} bytes follow the value")]
+    #[error("{0} trailing bytes after the value")]
     Trailing(usize),
     /// A value outside its range.
-    #[error("{what} has the impossible value {value}")]
+    #[error("{what} has the invalid value {value}")]
     Invalid {
         /// Of what.
         what: &'static str,

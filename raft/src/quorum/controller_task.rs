@@ -267,7 +267,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             // Without the lease it is asked again with the next tick.
             Ok(Ok(_) | Err(QuorumError::NotController(_))) => Ok(()),
             Ok(Err(error)) => {
-                tracing::warn!(%error, "a request of the controller itself failed");
+                tracing::warn!(%error, "an internal controller request failed");
                 Ok(())
             }
             Err(_) => Err(Lost),
@@ -314,9 +314,12 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             Err(error) => {
                 // Also when the batch was merely too large: the controller's soft state may rest on it.
                 if matches!(error, QuorumError::NotController(_)) {
-                    tracing::info!(requests = answers.len(), "a metadata batch was not written: the office is lost");
+                    tracing::info!(
+                        requests = answers.len(),
+                        "metadata write failed; this node is no longer the active controller"
+                    );
                 } else {
-                    tracing::warn!(%error, requests = answers.len(), "a metadata batch was not written");
+                    tracing::warn!(%error, requests = answers.len(), "metadata write failed");
                 }
                 answers.into_iter().for_each(|(answer, _)| drop(answer.send(Err(error.clone()))));
                 Err(Lost)
@@ -334,7 +337,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         }
         let bytes = encode_records(records);
         if bytes.len() > MAX_ENTRY_BYTES {
-            let what = format!("a decision of {} bytes, {MAX_ENTRY_BYTES} are allowed", bytes.len());
+            let what = format!("the metadata batch has {} bytes, but the limit is {MAX_ENTRY_BYTES}", bytes.len());
             return Err(QuorumError::Refused(ControllerError::Internal(what)));
         }
         let (responder, applied) = OneshotResponder::new_pair();

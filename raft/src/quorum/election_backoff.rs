@@ -105,7 +105,7 @@ impl ElectionBackoff {
         }
         let patience = self.patience(now);
         if patience > before {
-            tracing::warn!(?patience, "elections follow each other: this voter waits longer for a silent leader");
+            tracing::warn!(?patience, "repeated controller elections; raising this voter's election timeout");
         }
     }
 

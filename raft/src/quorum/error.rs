@@ -36,6 +36,6 @@ pub enum QuorumError {
     #[error(transparent)]
     Refused(#[from] ControllerError),
     /// A change of voters that cannot be made.
-    #[error("change of voters: {0}")]
+    #[error("voter change: {0}")]
     Voters(String),
 }

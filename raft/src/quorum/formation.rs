@@ -149,10 +149,10 @@ impl Encode for Report {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     /// It belongs to a cluster, or agreed to another set.
-    #[error("it already keeps {0}")]
+    #[error("it already stores {0}")]
     Keeps(String),
     /// The set does not name it, or by another directory.
-    #[error("the proposed voters do not name it as {0}")]
+    #[error("the proposed voters do not include it as {0}")]
     NotNamed(QuorumNodeId),
     /// Its own list of voters is another.
     #[error("its own list of voters is {0}")]
@@ -296,7 +296,7 @@ impl Formation {
                 self.accepted.insert(from);
                 self.trouble = None;
             }
-            Err(refusal) => self.trouble = Some(format!("node {from} refused to be a first voter: {refusal}")),
+            Err(refusal) => self.trouble = Some(format!("node {from} refused to be an initial voter: {refusal}")),
         }
     }
 
@@ -350,12 +350,12 @@ impl Formation {
             (Standing::Joined(_), _) => without_vote(self.me),
             (Standing::Formed(id), _) => format!("cluster {id} is formed"),
             (_, Some(report)) => format!(
-                "node {} keeps {}: a directory was replaced in the middle of the first formation; nothing is stored yet, \
-                 erase the metadata directories of all listed voters to begin anew",
+                "node {} stores {}: a data directory was replaced while the cluster was forming. No data is stored \
+                 yet; delete the metadata directories of all listed voters and start again",
                 report.id, report.standing
             ),
             (_, None) if !silent.is_empty() => {
-                format!("the first formation needs all listed voters; no answer from node {}", silent.join(", "))
+                format!("forming a new cluster requires all listed voters; no response from node {}", silent.join(", "))
             }
             (Standing::Empty, None) => "waiting for the voter with the lowest id to form the cluster".into(),
             (Standing::Prepared(set), None) => format!("agreed to form cluster {}", set.cluster_id),
@@ -369,7 +369,7 @@ impl fmt::Display for Standing {
             Standing::Empty => f.write_str("nothing"),
             Standing::Prepared(set) => {
                 let voters: Vec<String> = set.voters.keys().map(ToString::to_string).collect();
-                write!(f, "first voters {} of cluster {}", voters.join(", "), set.cluster_id)
+                write!(f, "initial voters {} of cluster {}", voters.join(", "), set.cluster_id)
             }
             Standing::Joined(id) => write!(f, "cluster {id}, as an observer"),
             Standing::Formed(id) => write!(f, "cluster {id}"),
@@ -517,7 +517,7 @@ mod tests {
         world.settle();
         assert!(world.clusters().is_empty());
         let why = world.nodes[0].formation.as_ref().expect("runs").why();
-        assert!(why.contains("no answer from node 1"), "{why}");
+        assert!(why.contains("no response from node 1"), "{why}");
         world.start(1);
         world.settle();
         assert_eq!(world.clusters().len(), 1);

@@ -131,7 +131,7 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
     pub(crate) async fn run(mut self) -> Result<(), String> {
         let formed = self.form().await;
         formed.map_err(|error| {
-            let why = format!("the cluster's formation cannot go on: {error}");
+            let why = format!("cannot form the cluster: {error}");
             let report = self.formation.report();
             self.status.send_replace(FormationStatus { report, why: why.clone() });
             why
@@ -173,8 +173,8 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
             let changed = *old != status;
             if changed {
                 match status.report.standing {
-                    Standing::Joined(_) => tracing::warn!(why = %status.why, "metadata quorum"),
-                    _ => tracing::info!(why = %status.why, "metadata quorum"),
+                    Standing::Joined(_) => tracing::warn!(why = %status.why, "metadata quorum status"),
+                    _ => tracing::info!(why = %status.why, "metadata quorum status"),
                 }
                 *old = status;
             }

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 /// One change of the voters at a time.
 pub(super) type Changing = Arc<tokio::sync::Mutex<()>>;
 
-pub(super) const UNCONFIRMED: &str = "it is made and not confirmed yet by a majority of the voters before and after it: nothing else can be decided until they answer. \
-                           See that they run; the change then comes to its end by itself";
+pub(super) const UNCONFIRMED: &str = "waiting for a majority of both the old and the new voters to confirm it; metadata cannot change until then. Make \
+     sure that they are running, and the change completes automatically";
 /// Between two looks for a change that is half done.
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -37,7 +37,7 @@ pub(super) async fn finish_changes<Rt: AsyncRuntime>(
         }
         let Ok(_one_at_a_time) = changing.try_lock() else { continue };
         if let Err(error) = finish(&raft).await {
-            tracing::warn!(%error, "the change of the metadata quorum's voters does not come to its end yet");
+            tracing::warn!(%error, "the voter change has not completed yet");
         }
     }
 }
@@ -47,7 +47,7 @@ pub(super) async fn finish<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Result<(), Quor
     if is_settled {
         return Ok(());
     }
-    tracing::info!(?voters, "a change of the metadata quorum's voters was left half done: it goes on");
+    tracing::info!(?voters, "resuming an unfinished voter change");
     let finished = raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await;
     finished.map(|_| ()).map_err(|error| change_failed(&error))
 }

@@ -124,7 +124,7 @@ impl MemoryStorage {
         if disk.generation == self.generation {
             Ok(())
         } else {
-            Err(QuorumStorageError::Closed("the disk was opened anew or lost power".into()))
+            Err(QuorumStorageError::Closed("the disk was reopened or lost power".into()))
         }
     }
 }
@@ -138,7 +138,7 @@ impl QuorumStorage for MemoryStorage {
         if let Some((first, last)) = log
             && last - first + 1 != contents.log.len() as u64
         {
-            return Err(QuorumStorageError::Corrupt(format!("a hole between {first} and {last}")));
+            return Err(QuorumStorageError::Corrupt(format!("a gap between {first} and {last}")));
         }
         Ok(SavedState { meta: contents.meta.clone(), log })
     }

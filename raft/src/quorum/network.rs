@@ -59,11 +59,11 @@ pub(crate) struct Peers {
 pub(crate) enum CallError {
     #[error(transparent)]
     Transport(#[from] TransportError),
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
-    #[error("its answer is unreadable: {0}")]
+    #[error("cannot decode the response: {0}")]
     Unreadable(#[from] DecodeError),
-    #[error("it answered something else")]
+    #[error("unexpected response")]
     Unexpected,
     #[error("refused: {0}")]
     Refused(Refused),
@@ -99,7 +99,7 @@ pub(crate) async fn ask_one<Rt: AsyncRuntime>(
         Ok(Reply::Report(report, voters)) if report.id.node_id == node_id => Some((report, voters)),
         Ok(_) => None,
         Err(error) => {
-            tracing::debug!(node_id = node_id.0, %error, "no report");
+            tracing::debug!(node_id = node_id.0, %error, "cannot get a voter's status");
             None
         }
     }
@@ -107,12 +107,12 @@ pub(crate) async fn ask_one<Rt: AsyncRuntime>(
 
 /// A voter has forgotten whom it has promised not to elect another for so long.
 #[derive(Debug, thiserror::Error)]
-#[error("this voter has just started: it votes when every leader it may have heard before has lost its lease")]
+#[error("this voter has just started and does not vote until any previous leader's lease has expired")]
 pub(crate) struct JustStarted;
 
 /// See `election_backoff`.
 #[derive(Debug, thiserror::Error)]
-#[error("elections have followed each other: this voter waits longer for its leader")]
+#[error("this voter has raised its election timeout after repeated elections")]
 struct BackedOff;
 
 /// Makes clients.
@@ -182,8 +182,8 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
             tracing::error!(
                 voter = %self.target,
                 acknowledged,
-                "this voter has lost metadata that it had synced, and gets them again: unless its directory was restored from a copy, \
-                 its disk does not keep what it promises and should be replaced"
+                "this voter has lost synced metadata and is fetching it again; unless its data directory was restored \
+                 from a backup, the disk does not honour fsync and should be replaced"
             );
         }
     }

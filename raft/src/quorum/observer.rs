@@ -107,9 +107,9 @@ struct Task {
 enum Attempt {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("no cluster is known there")]
+    #[error("the voter has not joined a cluster")]
     NoCluster,
-    #[error("it is behind")]
+    #[error("the voter is behind this observer")]
     Behind,
     #[error("snapshot: {0}")]
     Snapshot(#[from] io::Error),
@@ -229,12 +229,12 @@ impl Task {
                     asked += usize::from(stands_still);
                 }
                 Err(Attempt::Fatal(why)) => {
-                    tracing::error!(%why, "the metadata log cannot be applied; this observer stops");
+                    tracing::error!(%why, "cannot apply the metadata log; stopping this observer");
                     self.status.send_modify(|status| status.failure = Some(why));
                     return;
                 }
                 Err(error) => {
-                    tracing::debug!(node_id = node_id.0, %error, "a voter did not serve this observer");
+                    tracing::debug!(node_id = node_id.0, %error, "metadata fetch from a voter failed");
                     (asked, failed) = (asked + 1, failed + 1);
                     if failed >= voters.len() {
                         failed = 0;

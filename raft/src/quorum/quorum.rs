@@ -156,7 +156,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let run = self.run();
         run.stop.cancel();
         if let Err(error) = run.service.raft.shutdown().await {
-            tracing::warn!(%error, "Raft did not end in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         let tasks = std::mem::take(&mut *run.tasks.lock());
         let stand_in = run.stand_in.lock().take();
@@ -178,7 +178,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         async move {
             // openraft takes a message after its end for an error worth telling.
             if run.stop.is_cancelled() {
-                return Reply::Refused(Refused::NotRunning("it stops".into())).seal();
+                return Reply::Refused(Refused::NotRunning("it is shutting down".into())).seal();
             }
             run.service.handle(request).await
         }
@@ -270,7 +270,11 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             let run = this.run();
             if silent && leadership.term == term && run.may_stand.load(Ordering::Relaxed) {
                 if run.stood_in.swap(term, Ordering::Relaxed) != term {
-                    tracing::info!(leader = leader.0, term, "the leader is silent: standing for election");
+                    tracing::info!(
+                        leader = leader.0,
+                        term,
+                        "no heartbeat from the quorum leader; starting an election"
+                    );
                 }
                 // A Raft that has ended says why itself.
                 let _ = run.service.raft.trigger().elect(true).await;
@@ -389,7 +393,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let replicated = metrics.replication.into_iter().flatten();
         let next = replicated.filter(|(id, _)| *id != me && voters.contains(id)).max_by_key(|(_, matched)| *matched);
         let Some((next, _)) = next else { return !self.is_leader() };
-        tracing::info!(to = %next, "handing over the leadership");
+        tracing::info!(to = %next, "transferring quorum leadership");
         // From then on openraft takes no entry of this leader's, and sends no heartbeat: it is for others to elect.
         self.run().handed_over.send_replace(Some(metrics.current_term));
         if self.run().service.raft.trigger().transfer_leader(next).await.is_err() {

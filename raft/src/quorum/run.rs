@@ -247,7 +247,7 @@ async fn watch_disk<Rt: AsyncRuntime>(
             metrics.state == ServerState::Leader && metrics.membership_config.voter_ids().count() > 1
         };
         if leads_others {
-            let why = format!("its disk hangs: a write has not come back for {stalled:?}");
+            let why = format!("its disk is stalled: a write has been pending for {stalled:?}");
             let why = QuorumStorageError::Io(why);
             storage.abandon(&why);
             return Err(why.to_string());
@@ -302,7 +302,7 @@ fn standing(saved: &SavedState) -> Result<Standing, QuorumStorageError> {
     match kept {
         // A log without a cluster: somebody else's directory, or half of one.
         Standing::Empty if has_raft_state => {
-            Err(QuorumStorageError::Corrupt("there is a log, but no word of its cluster".into()))
+            Err(QuorumStorageError::Corrupt("the log exists, but its cluster id is missing".into()))
         }
         // The process ended between the first write of Raft and keeping that it had begun.
         Standing::Prepared(set) if has_raft_state => Ok(Standing::Formed(set.cluster_id)),
@@ -335,12 +335,12 @@ async fn watch_leadership<Rt: AsyncRuntime>(
         [now.active, now.in_office] = ends.map(|end| entitled && (held == Held::Always || at < end));
         let before = leadership.borrow().clone();
         if before.active && !now.active && now.in_office {
-            tracing::debug!(term = now.term, "this leader's lease has lapsed: its controller stands by");
+            tracing::debug!(term = now.term, "the quorum leader's lease expired; pausing the controller");
         }
         match waiting {
             Some((term, since)) if !entitled || now.active || term != now.term => {
                 let (waited, again) = (at - since, now.active && term == now.term);
-                tracing::info!(term, ?waited, again, "this leader no longer waits for a majority");
+                tracing::info!(term, ?waited, again, "the quorum leader stopped waiting for a majority");
                 waiting = None;
             }
             None if entitled && !now.in_office && before.in_office && before.term == now.term => {
@@ -348,7 +348,8 @@ async fn watch_leadership<Rt: AsyncRuntime>(
                 tracing::warn!(
                     term = now.term,
                     ?within,
-                    "no majority has answered this leader for longer than its lease: its controller resigns"
+                    "no response from a majority of the voters within the leader's lease; resigning as active \
+                     controller"
                 );
                 waiting = Some((now.term, at));
             }

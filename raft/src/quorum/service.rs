@@ -121,7 +121,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             Request::Features => Ok(Reply::Features(supported_features().into_iter().collect())),
             Request::Propose(set) if !any_directory => {
                 let answer = self.formation.propose(set).await;
-                answer.map(Reply::Proposal).ok_or_else(|| Refused::NotRunning("it stops".into()))
+                answer.map(Reply::Proposal).ok_or_else(|| Refused::NotRunning("it is shutting down".into()))
             }
             Request::Fetch { from, wait_ms } => {
                 self.check_cluster(&envelope)?;
@@ -138,7 +138,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                 // be named by a membership that is never committed; it learns from its own log whether it was taken in.
                 if let Standing::Prepared(_) = self.formation.standing() {
                     let began = self.formation.began().await;
-                    began.ok_or_else(|| Refused::NotRunning("it stops".into()))?;
+                    began.ok_or_else(|| Refused::NotRunning("it is shutting down".into()))?;
                 }
                 self.raft(envelope, raft).await
             }
@@ -196,7 +196,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             | Request::Features
             | Request::Propose(_)
             | Request::Fetch { .. }
-            | Request::FetchSnapshot { .. } => Err(Refused::Unreadable("not a request of Raft".into())),
+            | Request::FetchSnapshot { .. } => Err(Refused::Unreadable("not a Raft request".into())),
         }
     }
 
@@ -208,11 +208,11 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         part: Bytes,
     ) -> Result<Reply, Refused> {
         let end = offset.checked_add(part.len() as u64).filter(|end| *end <= total && total <= SNAPSHOT_BYTES_MAX);
-        let end = end.ok_or_else(|| Refused::Unreadable("a part beyond the snapshot's end".into()))?;
+        let end = end.ok_or_else(|| Refused::Unreadable("a chunk is beyond the end of the snapshot".into()))?;
         let earlier = self.receiving.lock().take();
         let earlier = earlier.filter(|r| r.from == from && r.session == session && r.at == offset && offset > 0);
         if earlier.is_none() && offset > 0 {
-            return Err(Refused::Unreadable("a snapshot's part out of order".into()));
+            return Err(Refused::Unreadable("a snapshot chunk is out of order".into()));
         }
         let written = self.snapshots.blocking::<Rt, _>(move |snapshots| {
             let mut sink = match earlier {
@@ -245,9 +245,9 @@ impl<Rt: AsyncRuntime> Service<Rt> {
 
     async fn fetch(&self, observer: NodeId, from: u64, wait: Duration) -> Result<Reply, Refused> {
         if let Standing::Joined(_) = self.formation.standing() {
-            return Err(Refused::NotRunning("it has no vote, and observes itself".into()));
+            return Err(Refused::NotRunning("it is an observer, not a voter".into()));
         }
-        let next = i64::try_from(from).map_err(|_| Refused::Unreadable("an impossible log index".into()))?;
+        let next = i64::try_from(from).map_err(|_| Refused::Unreadable("invalid log index".into()))?;
         {
             let mut observers = self.observers.lock();
             if observers.contains_key(&observer) || observers.len() < OBSERVERS_MAX {
@@ -283,7 +283,9 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             return Ok(Reply::SnapshotNeeded);
         }
         let total = current.blob.size();
-        let left = total.checked_sub(offset).ok_or_else(|| Refused::Unreadable("beyond the snapshot's end".into()))?;
+        let left = total
+            .checked_sub(offset)
+            .ok_or_else(|| Refused::Unreadable("the position is beyond the end of the snapshot".into()))?;
         let n = usize::try_from(left).unwrap_or(PART).min(PART);
         let blob: Arc<dyn SnapshotBlob> = current.blob;
         let part = self.snapshots.blocking::<Rt, _>(move |_| blob.read_at(offset, n)).await.map_err(not_running)?;
@@ -306,7 +308,7 @@ fn not_running(error: impl std::fmt::Display) -> Refused {
 
 /// A leader's vote is committed, a candidate's is not; openraft takes that for granted.
 fn check_vote(vote: &VoteValue, committed: bool) -> Result<(), Refused> {
-    if vote.committed == committed { Ok(()) } else { Err(Refused::Unreadable("a vote of the wrong kind".into())) }
+    if vote.committed == committed { Ok(()) } else { Err(Refused::Unreadable("unexpected vote type".into())) }
 }
 
 /// Entries have consecutive indexes after `previous`, and terms that do not fall.
@@ -315,9 +317,9 @@ fn check_entries(previous: Option<LogIndexId>, entries: &[LogEntry]) -> Result<(
     for entry in entries {
         let id = entry.log_id;
         let expected = last.map_or(Some(0), |last| last.index.checked_add(1));
-        let expected = expected.ok_or_else(|| Refused::Unreadable("an entry behind the last possible index".into()))?;
+        let expected = expected.ok_or_else(|| Refused::Unreadable("an entry exceeds the maximum log index".into()))?;
         if id.index != expected || Some(id.leader_id) < last.map(|last| last.leader_id) {
-            return Err(Refused::Unreadable(format!("entry {} where {expected} belongs", id.index)));
+            return Err(Refused::Unreadable(format!("found entry {}, expected {expected}", id.index)));
         }
         last = Some(id);
     }
@@ -341,7 +343,7 @@ mod tests {
     fn an_entry_behind_the_last_index_overflowed() {
         for index in [0, u64::MAX] {
             let refused = check_entries(Some(id(1, u64::MAX)), &[blank(1, index)]).expect_err("refused");
-            assert!(refused.to_string().contains("behind the last possible index"), "{refused}");
+            assert!(refused.to_string().contains("exceeds the maximum log index"), "{refused}");
         }
         assert_eq!(check_entries(Some(id(1, u64::MAX - 1)), &[blank(1, u64::MAX)]), Ok(()));
     }

@@ -146,19 +146,19 @@ impl VerifiedSnapshot {
     pub(crate) fn verify(blob: Arc<dyn SnapshotBlob>) -> io::Result<Self> {
         let head = blob.read_at(0, MAGIC.len() + 5)?;
         if &head[..4] != MAGIC {
-            return Err(invalid("not one"));
+            return Err(invalid("wrong magic bytes"));
         }
         if head[4] == 0 || head[4] > FORMAT {
             return Err(invalid(format!("format {} is newer than {FORMAT}", head[4])));
         }
         let length = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
         if length > MAX_METADATA {
-            return Err(invalid("impossible metadata length"));
+            return Err(invalid("invalid metadata length"));
         }
         let body = head.len() as u64 + u64::from(length);
         let sealed = blob.read_at(head.len() as u64, length as usize)?;
         let metadata = unseal(&sealed).and_then(SnapshotMetadata::from_bytes).map_err(invalid)?;
-        let end = blob.size().checked_sub(TRAILER).filter(|end| *end >= body).ok_or_else(|| invalid("cut short"))?;
+        let end = blob.size().checked_sub(TRAILER).filter(|end| *end >= body).ok_or_else(|| invalid("truncated"))?;
         let snapshot = Self { blob, metadata, body, end };
         snapshot.check_trailer()?;
         Ok(snapshot)
@@ -178,7 +178,7 @@ impl VerifiedSnapshot {
             }
         }
         if length != self.end - self.body || crc != expected {
-            return Err(invalid("checksum does not fit"));
+            return Err(invalid("checksum mismatch"));
         }
         Ok(())
     }
@@ -269,7 +269,7 @@ impl SnapshotStore for SnapshotFiles {
             Some(path) if path.starts_with(&self.directory) => blob.clone(),
             _ => copy(self, &**blob)?,
         };
-        let path = blob.temporary_path().ok_or_else(|| invalid("a copy has no file"))?;
+        let path = blob.temporary_path().ok_or_else(|| invalid("the copy has no temporary file"))?;
         fs::rename(path, self.directory.join(CURRENT))?;
         File::open(&self.directory)?.sync_all()?;
         *current = Some(blob);
@@ -291,7 +291,7 @@ impl SnapshotBlob for SnapshotFile {
     }
     fn read_at(&self, offset: u64, n: usize) -> io::Result<Bytes> {
         if self.size.checked_sub(offset).is_none_or(|left| left < n as u64) {
-            return Err(invalid("cut short"));
+            return Err(invalid("truncated"));
         }
         let mut out = vec![0; n];
         self.file.read_exact_at(&mut out, offset)?;
@@ -377,7 +377,7 @@ impl SnapshotBlob for Bytes {
     }
     fn read_at(&self, offset: u64, n: usize) -> io::Result<Bytes> {
         let start = usize::try_from(offset).map_err(invalid)?;
-        let end = start.checked_add(n).filter(|end| *end <= self.len()).ok_or_else(|| invalid("cut short"))?;
+        let end = start.checked_add(n).filter(|end| *end <= self.len()).ok_or_else(|| invalid("truncated"))?;
         Ok(self.slice(start..end))
     }
 }

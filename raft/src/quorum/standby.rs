@@ -129,7 +129,7 @@ impl Standby {
             (self.let_stand)(!is_out || (self.log_end)() > published.offset);
             match self.formation.standing() {
                 Standing::Formed(_) if is_out => {
-                    tracing::info!("this node is no voter of the metadata quorum any more: it observes");
+                    tracing::info!("this node is no longer a voter of the metadata quorum; continuing as an observer");
                     self.formation.settle(false).await;
                 }
                 Standing::Formed(_) if (self.is_told)() && applied.offset >= observer.image().offset => return,
@@ -138,7 +138,7 @@ impl Standby {
                         && votes(&applied, me)
                         && ((self.is_told)() || end.is_some_and(|end| applied.offset.0 + 1 >= end)) =>
                 {
-                    tracing::info!("this node is a voter of the metadata quorum: its own log has caught up");
+                    tracing::info!("this node has caught up and is a voter of the metadata quorum");
                     self.formation.settle(true).await;
                 }
                 _ => {}

@@ -80,7 +80,7 @@ impl Snapshots {
             Ok(())
         });
         if let Err(error) = closed.await {
-            tracing::warn!(%error, "the metadata snapshots were not closed in order");
+            tracing::warn!(%error, "the metadata snapshot store did not close cleanly");
         }
     }
 
@@ -92,7 +92,7 @@ impl Snapshots {
     fn promote(&self, new: VerifiedSnapshot) -> io::Result<()> {
         let mut current = self.current.lock();
         if current.closed {
-            return Err(io::Error::other("the run that made this snapshot is over"));
+            return Err(io::Error::other("the snapshot store is closed"));
         }
         if current.snapshot.as_ref().is_some_and(|old| old.metadata.last > new.metadata.last) {
             return Ok(());
@@ -196,7 +196,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<TypeConfig<Rt>> for StateMachine<Rt> {
         while let Some(batch) = batches.next().await {
             let batch = batch.into_iter().collect::<io::Result<Vec<_>>>()?;
             if let Err(error) = self.apply_batch(batch) {
-                tracing::error!(%error, "the metadata log cannot be applied; this node's quorum stops");
+                tracing::error!(%error, "cannot apply the metadata log; stopping the metadata quorum on this node");
                 return Err(error);
             }
         }
@@ -225,7 +225,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<TypeConfig<Rt>> for StateMachine<Rt> {
             })
             .await?;
         if snapshot.metadata.last != meta.last_log_id {
-            return Err(io::Error::other("a snapshot covers something else than it was announced to"));
+            return Err(io::Error::other("the snapshot's contents do not match its announced metadata"));
         }
         tracing::info!(last = ?snapshot.metadata.last.map(|id| id.index), "installed a metadata snapshot");
         self.applied = snapshot.metadata.last;

@@ -98,7 +98,7 @@ impl Engine {
     fn write(&mut self, batch: &[LogWrite], durability: Durability) -> Result<(), QuorumStorageError> {
         let result = self.open()?.write(batch, durability);
         if let Err(reason) = &result {
-            tracing::error!(%reason, "metadata log: a write failed; this storage takes no more");
+            tracing::error!(%reason, "metadata log write failed; rejecting further writes");
             self.failed = Some(reason.clone());
             self.failure.note(reason);
         }
@@ -205,11 +205,11 @@ impl StorageThread {
 
     async fn unless_abandoned<T>(&self, work: impl Future<Output = T>) -> Result<T, QuorumStorageError> {
         if self.abandoned.is_cancelled() {
-            return Err(QuorumStorageError::Closed("its disk hung".into()));
+            return Err(QuorumStorageError::Closed("its disk stalled".into()));
         }
         match select(pin!(work), pin!(self.abandoned.cancelled())).await {
             Either::Left((done, _)) => Ok(done),
-            Either::Right(_) => Err(QuorumStorageError::Closed("its disk hangs".into())),
+            Either::Right(_) => Err(QuorumStorageError::Closed("its disk is stalled".into())),
         }
     }
 

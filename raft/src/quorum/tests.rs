@@ -109,7 +109,7 @@ impl QuorumTransport for Wire {
             let voter = self.hub.running.lock().get(&to).cloned();
             let voter = voter.ok_or_else(|| TransportError::Unreachable("connection refused".into()))?;
             let reply = if asks == Ok(Request::Features) && self.hub.outdated.lock().contains(&to) {
-                Reply::Refused(Refused::Unreadable("request kind has the impossible value 9".into())).seal()
+                Reply::Refused(Refused::Unreadable("request kind has the invalid value 9".into())).seal()
             } else {
                 voter.handle(request).await
             };
@@ -481,7 +481,7 @@ fn nothing_forms_while_a_voter_is_away_and_the_node_says_why() {
         for voter in cluster.running() {
             assert_eq!(voter.status().cluster_id, None);
             let why = voter.formation().borrow().why.clone();
-            assert!(why.contains("no answer from node 2"), "{why}");
+            assert!(why.contains("no response from node 2"), "{why}");
         }
         cluster.start(2).await;
         cluster.write(1).await;
@@ -777,7 +777,7 @@ fn a_change_of_voters_that_would_leave_no_majority_is_refused() {
         Rt::sleep(Duration::from_secs(3)).await;
         let refused = cluster.voter(cluster.active().await).remove_voter(cluster.id(alive)).await;
         let said = refused.expect_err("two voters, one of them dead").to_string();
-        assert!(said.contains(&format!("node {dead} does not answer")), "{said}");
+        assert!(said.contains(&format!("node {dead} does not respond")), "{said}");
         cluster.write(2).await;
         // The dead one may go; and the last voter never.
         cluster.remove(dead).await;
@@ -831,7 +831,7 @@ fn a_new_voter_that_wrote_nothing_stopped_the_quorum() {
         };
         cluster.machines[&NodeId(2)].disk.set_fault(Some(Box::new(full)));
         let refused = cluster.voter(1).add_voter(cluster.id(2), Cluster::node(2)).await;
-        assert!(refused.expect_err("refused").to_string().contains("does not catch up"));
+        assert!(refused.expect_err("refused").to_string().contains("did not catch up"));
         cluster.write(2).await;
         assert_eq!(voters_of(&cluster.voter(1).image()), [1]);
         let members = cluster.voter(1).raft().metrics().borrow_watched().membership_config.nodes().count();
@@ -1676,7 +1676,7 @@ async fn a_leader_whose_disk_hung_kept_the_office() {
 
     let thaw = cluster.freeze(id);
     let _ = tokio::time::timeout(Duration::from_secs(1), old.submit(set(2))).await;
-    cluster.within("it gives up", || old.failure().is_some_and(|why| why.contains("hangs"))).await;
+    cluster.within("it gives up", || old.failure().is_some_and(|why| why.contains("is stalled"))).await;
     assert!(matches!(old.disk_failure(), Some(QuorumStorageError::Io(_))));
     let stopping = tokio::spawn({
         let old = old.clone();

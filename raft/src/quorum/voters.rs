@@ -101,10 +101,13 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         match self.identify(new.node_id, &node).await {
             Some(report) if report.id == new && report.standing.cluster_id() == mine => {}
             Some(report) => {
-                let what = format!("at {} answers {}, which keeps {}", node.address, report.id, report.standing);
+                let what = format!(
+                    "the node at {} is {} and stores {}, which does not match the requested voter and cluster",
+                    node.address, report.id, report.standing
+                );
                 return Err(QuorumError::Voters(what));
             }
-            None => return Err(QuorumError::Voters(format!("no answer from {new} at {}", node.address))),
+            None => return Err(QuorumError::Voters(format!("no response from {new} at {}", node.address))),
         }
         self.check_features(new, &node).await?;
         let one_at_a_time = self.begin(&raft).await?;
@@ -123,7 +126,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             Ok(caught_up) => caught_up?,
             Err(_) => {
                 forget_learners(&raft, |id| *id == new).await?;
-                return Err(QuorumError::Voters(format!("{new} does not catch up")));
+                return Err(QuorumError::Voters(format!("{new} did not catch up with the metadata log")));
             }
         }
         // A level may have been finalized while the learner caught up.
@@ -206,7 +209,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             Ok(changed) => changed.map(|_| ()).map_err(|error| change_failed(&error))?,
             Err(_) => return Err(QuorumError::Voters(UNCONFIRMED.into())),
         }
-        tracing::info!(voters = names.join(", "), "the metadata quorum has other voters");
+        tracing::info!(voters = names.join(", "), "the voters of the metadata quorum changed");
         // The controller's task looks at them with its next batch, and this makes one: the next change may be that it goes itself.
         self.observed(Vec::new());
         Ok(())
@@ -236,7 +239,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         }
         let (silent, all) = (silent.join(", "), voters.len());
         Err(QuorumError::Voters(format!(
-            "of the {all} voters that there would be, node {silent} does not answer, and the others are no majority: start or remove it first"
+            "the resulting {all} voters would have no reachable majority, because node {silent} does not respond: \
+             start or remove it first"
         )))
     }
 }

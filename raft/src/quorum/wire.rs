@@ -105,13 +105,13 @@ pub enum Refused {
     #[error("it belongs to another cluster: {0}")]
     Cluster(ClusterId),
     /// The request is for somebody who was at this address, or will be.
-    #[error("it is {0}")]
+    #[error("the node at this address is {0}")]
     Identity(QuorumNodeId),
     /// Its Raft state is stopped or not there yet.
     #[error("its quorum is not running: {0}")]
     NotRunning(String),
     /// It cannot read the request.
-    #[error("it cannot read the request: {0}")]
+    #[error("it cannot decode the request: {0}")]
     Unreadable(String),
 }
 

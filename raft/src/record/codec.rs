@@ -9,7 +9,7 @@ use uuid::Uuid;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The bytes end inside a value.
-    #[error("the bytes end inside a value")]
+    #[error("the data is truncated")]
     Truncated,
     /// A record ended before its frame did: written by a newer build.
     #[error("{count} bytes follow the last known field of record type {kind} version {version}")]
@@ -53,7 +53,7 @@ pub enum RecordError {
     #[error("a string is not UTF-8")]
     BadString,
     /// More bytes or elements than can be.
-    #[error("a length of {0} exceeds what can be there")]
+    #[error("length {0} exceeds the available data")]
     TooLong(u64),
 }
 

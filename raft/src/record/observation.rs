@@ -105,22 +105,25 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::SuspectedByGossip => "is suspected by gossip",
-            Self::ConnectionClosed => "has no open connection left with the controller",
+            Self::ConnectionClosed => "has lost all connections to the controller",
             Self::Silent => "has sent no heartbeat for three intervals",
-            Self::Acquitted => "lives: the suspicion is refuted",
+            Self::Acquitted => "is alive: the suspicion is refuted",
             Self::HeldBackLonely => {
-                "is silent, but so are most brokers: the controller may be the one cut off, and fences nobody for it"
+                "is unresponsive, but so are most brokers: the controller may be isolated, so it does not fence them \
+                 early"
             }
-            Self::HeldBackAgain => "is silent again soon after it came back: its session timeout decides",
-            Self::WatcherLagged => "did not run for a while as controller: all its suspicions are dropped",
-            Self::DiskInOrder => "has a disk in order again",
-            Self::DiskLow => "has a disk short of space: it takes no clients' records",
-            Self::DiskFull => "has a full disk: it takes no records",
-            Self::DiskStalled => "has a disk that hangs: commits do not finish",
+            Self::HeldBackAgain => {
+                "is unresponsive again soon after rejoining: it is fenced only if its session expires"
+            }
+            Self::WatcherLagged => "was paused or overloaded as controller and discarded its suspicions",
+            Self::DiskInOrder => "has a healthy disk again",
+            Self::DiskLow => "is low on disk space and rejects produce requests",
+            Self::DiskFull => "has a full disk and accepts no records",
+            Self::DiskStalled => "has a stalled disk: writes do not complete",
             Self::ControllerActivated => "is the active controller",
             Self::Deposed => "led the quorum until another node was elected",
             Self::VoterAdded => "became a voter of the metadata quorum",
-            Self::VoterRemoved => "is no voter of the metadata quorum any more",
+            Self::VoterRemoved => "is no longer a voter of the metadata quorum",
         })
     }
 }

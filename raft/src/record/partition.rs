@@ -106,16 +106,16 @@ impl PartitionRegistration {
             return Some("a replica is listed twice");
         }
         if !subset(&self.isr) || !subset(&self.elr) {
-            return Some("ISR or ELR holds a broker that is no replica");
+            return Some("the ISR or ELR contains a broker that is not a replica");
         }
         if self.isr.iter().any(|r| self.elr.contains(r)) {
-            return Some("a replica is in ISR and ELR");
+            return Some("a replica is in both the ISR and the ELR");
         }
         if !subset(&self.adding) || !subset(&self.removing) || !distinct(&self.adding) || !distinct(&self.removing) {
-            return Some("a broker that is added or removed is no replica, or listed twice");
+            return Some("an adding or removing replica is not in the replica list, or is listed twice");
         }
         if self.adding.iter().any(|r| self.removing.contains(r)) || self.adding.len() == self.replicas.len() {
-            return Some("a replica is added and removed, or all of them are added");
+            return Some("a replica is both adding and removing, or all replicas are adding");
         }
         if self.has_leader() && !self.isr.contains(&self.leader) {
             return Some("the leader is outside the ISR");

@@ -148,10 +148,10 @@ impl Conviction {
 impl fmt::Display for Conviction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::ConnectionClosedAndRefused => "its connection closed and nobody listens there any more",
-            Self::SilentAndRefused => "it sends no heartbeats and nobody listens there",
-            Self::SilentAndPingsUnanswered => "it neither sends heartbeats nor answers pings",
-            Self::OtherIncarnationAnswered => "another process answers in its place",
+            Self::ConnectionClosedAndRefused => "its connection closed and its port refuses connections",
+            Self::SilentAndRefused => "its heartbeats stopped and its port refuses connections",
+            Self::SilentAndPingsUnanswered => "its heartbeats stopped and it does not respond to pings",
+            Self::OtherIncarnationAnswered => "a different process responds at its address",
         })
     }
 }
@@ -182,10 +182,10 @@ impl DiskReport {
 impl fmt::Display for DiskReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::InOrder => "is in order",
-            Self::Low => "is short of space",
+            Self::InOrder => "is healthy",
+            Self::Low => "is low on space",
             Self::Full => "is full",
-            Self::Stalled => "hangs: commits do not finish",
+            Self::Stalled => "is stalled: writes do not complete",
         })
     }
 }
@@ -195,33 +195,33 @@ impl fmt::Display for Cause {
         let text = match self {
             Self::Formation => "the cluster was formed",
             Self::Registration => "a process registered as this broker",
-            Self::CaughtUp => "it sends heartbeats and has applied its registration",
-            Self::FenceRequested => "it asked for it",
-            Self::ShutdownRequested => "it shuts down in order",
-            Self::ShutdownCompleted => "it shut down in order",
+            Self::CaughtUp => "it is sending heartbeats and has caught up with the metadata log",
+            Self::FenceRequested => "it requested fencing",
+            Self::ShutdownRequested => "it began a controlled shutdown",
+            Self::ShutdownCompleted => "it completed a controlled shutdown",
             Self::Convicted(conviction) => return conviction.fmt(f),
-            Self::SessionExpired => "its session expired: no heartbeat came in time",
+            Self::SessionExpired => "its session expired without a heartbeat",
             Self::UnregistrationRequested => "an operator unregistered it",
             Self::DirectoriesReported { broker, reopened: true } => {
-                return write!(f, "broker {broker} opened its store again");
+                return write!(f, "broker {broker} reopened its data directory");
             }
             Self::DirectoriesReported { broker, reopened: false } => {
                 return write!(f, "broker {broker} reported its data directories");
             }
             Self::DiskReported { broker, disk } => return write!(f, "the disk of broker {broker} {disk}"),
-            Self::DisksImpaired => "disks of some brokers hang or are short of space",
-            Self::IsrProposed { leader } => return write!(f, "leader {leader} asked for it"),
-            Self::LeaderBalance => "leadership goes back to preferred leaders",
-            Self::ElectionRequested { unclean: true } => "an operator asked for an UNCLEAN election",
-            Self::ElectionRequested { unclean: false } => "an operator asked for preferred leaders",
-            Self::TopicCreationRequested => "a client asked to create it",
-            Self::TopicDeletionRequested => "a client asked to delete it",
-            Self::PartitionsRequested => "a client asked for more partitions",
-            Self::InternalTopicNeeded => "the cluster needs it",
-            Self::ConfigsRequested => "a client asked for it",
-            Self::ProducerIdsRequested => "a broker asked for producer ids",
-            Self::Observed => "it was seen",
-            Self::ReassignmentRequested => "an operator moves replicas",
+            Self::DisksImpaired => "some brokers' disks are stalled or low on space",
+            Self::IsrProposed { leader } => return write!(f, "leader {leader} requested it"),
+            Self::LeaderBalance => "the controller rebalanced leadership to preferred replicas",
+            Self::ElectionRequested { unclean: true } => "an operator requested an UNCLEAN election",
+            Self::ElectionRequested { unclean: false } => "an operator requested a preferred leader election",
+            Self::TopicCreationRequested => "a client requested its creation",
+            Self::TopicDeletionRequested => "a client requested its deletion",
+            Self::PartitionsRequested => "a client requested more partitions",
+            Self::InternalTopicNeeded => "the cluster needs this internal topic",
+            Self::ConfigsRequested => "a client requested a config change",
+            Self::ProducerIdsRequested => "a broker requested producer ids",
+            Self::Observed => "the controller observed it",
+            Self::ReassignmentRequested => "an operator requested a reassignment",
         };
         f.write_str(text)
     }

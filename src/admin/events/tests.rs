@@ -68,7 +68,7 @@ fn an_event_says_who_when_what_and_why() {
     let fence = serde_json::to_value(&events[0]).unwrap();
     assert_eq!(fence["time"], "1970-01-01T12:00:02.345Z");
     assert_eq!((&fence["kind"], &fence["term"]), (&"broker_fenced".into(), &1.into()));
-    assert_eq!(fence["because"], "its connection closed and nobody listens there any more");
+    assert_eq!(fence["because"], "its connection closed and its port refuses connections");
     assert_eq!(fence["broker"]["id"], 2);
     let election = serde_json::to_value(&events[1]).unwrap();
     assert_eq!(election["what"], "leader elected: t-0 2 → 1 (epoch 1, ISR {2, 1} → {1})");

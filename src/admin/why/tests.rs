@@ -25,7 +25,7 @@ fn a_partition_whose_only_replica_was_killed() {
     scenario.now += Duration::from_secs(7);
     scenario.kill(2);
     let why = partition(&scenario.scene(&[(2, Liveness::Down)]), "t", 0).unwrap();
-    let because = "its connection closed and nobody listens there any more";
+    let because = "its connection closed and its port refuses connections";
     assert_eq!(
         why.summary,
         format!("leader none: ISR was {{2}}; broker 2 fenced at 12:00:07 because {because}; waiting for broker 2")
@@ -70,7 +70,7 @@ fn a_partition_that_waits_for_the_right_one_of_two() {
     let why = partition(&scenario.scene(&[]), "three", 0).unwrap();
     let state = "leader 1 (epoch 0), in sync {1, 3} of {1, 2, 3}";
     assert_eq!(why.summary, format!("{state}; broker 2 is out of sync and catching up"));
-    assert!(texts(&why).contains("three-0 ISR {1, 3, 2} → {1, 3}, because leader 1 asked for it"), "{}", texts(&why));
+    assert!(texts(&why).contains("three-0 ISR {1, 3, 2} → {1, 3}, because leader 1 requested it"), "{}", texts(&why));
 }
 
 #[test]

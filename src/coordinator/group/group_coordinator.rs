@@ -241,7 +241,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         let one = |partition| self.runtime.request(partition, GroupRequest::TopicsDeleted(topics.clone()));
         for result in join_all(self.runtime.partitions().into_iter().map(one)).await {
             if let Err(error) = result {
-                tracing::debug!(%error, "offsets of deleted topics are left to their retention");
+                tracing::debug!(%error, "cannot delete the offsets of deleted topics; they remain until they expire");
             }
         }
     }

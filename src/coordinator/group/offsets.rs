@@ -218,7 +218,7 @@ impl GroupShard {
             }
         }
         if !expired.is_empty() || !emptied.is_empty() {
-            tracing::info!(offsets = expired.len(), groups = emptied.len(), "expired");
+            tracing::info!(offsets = expired.len(), groups = emptied.len(), "removed expired offsets");
         }
         metrics::counter!("rookery_coordinator_expired_offsets_total").increment(expired.len() as u64);
         for (group_id, topic, partition) in expired {

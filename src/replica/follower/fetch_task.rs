@@ -194,12 +194,12 @@ impl Stream {
             Ok(body) => match ReplicaFetchResponse::decode(body) {
                 Ok(response) => Some(response),
                 Err(error) => {
-                    tracing::warn!(source = self.source.0, %error, "a replication answer cannot be read");
+                    tracing::warn!(source = self.source.0, %error, "cannot decode a replica fetch response");
                     None
                 }
             },
             Err(error) => {
-                tracing::debug!(source = self.source.0, %error, "replication fetch");
+                tracing::debug!(source = self.source.0, %error, "replica fetch failed");
                 None
             }
         }
@@ -288,7 +288,7 @@ impl Stream {
                 let pause = self.surroundings.replicas.pause_after_copying(id, copied, now);
                 let mut fetcher = self.fetcher.lock();
                 if fetcher.moved(id, leader_epoch, position) {
-                    tracing::info!(partition = %id, source = self.source.0, "replication of this partition goes on");
+                    tracing::info!(partition = %id, source = self.source.0, "replication of this partition resumed");
                 }
                 // Whoever is all but in sync may be what producers wait for.
                 if !pause.is_zero() && partition.lag() > 0 {
@@ -304,7 +304,7 @@ impl Stream {
                     // Nothing is said of a log that was given up.
                     self.fetcher.lock().stop(id);
                 } else if stuck == Some(Duration::ZERO) {
-                    tracing::warn!(partition = %id, source = self.source.0, %error, "replication of this partition is stuck; trying on");
+                    tracing::warn!(partition = %id, source = self.source.0, %error, "replication of this partition is stuck; retrying");
                 }
             }
         }

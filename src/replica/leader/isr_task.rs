@@ -92,7 +92,7 @@ impl IsrQueue {
                 Some(results) if results.len() == proposals.len() => {
                     for ((partition, change), result) in proposals.iter().zip(results) {
                         let Err(error) = result else { continue };
-                        tracing::debug!(partition = %partition.id(), %error, "the controller refused an ISR");
+                        tracing::debug!(partition = %partition.id(), %error, "the controller rejected an ISR change");
                         match consequence(&error) {
                             Consequence::Wait => {}
                             Consequence::Retry => again.push(partition.id()),

@@ -110,7 +110,7 @@ impl Partition {
             let offsets = role.log.offsets();
             let high_watermark = self.high_watermark();
             self.replication.lock().high_watermark.follow(high_watermark, offsets.log_start, offsets.log_end);
-            tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, leader_log_start, "started over at the leader's log start");
+            tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, leader_log_start, "truncated the whole log; restarting at the leader's log start offset");
             return Ok(position(&role.log));
         }
         Err(ReplicaError::OffsetOutOfRange {

@@ -457,7 +457,7 @@ impl Partition {
         let waiting = self.stop_leading(None);
         drop(role);
         self.let_go(waiting);
-        tracing::error!(partition = %self.id, %what, "the log of this replica is given up");
+        tracing::error!(partition = %self.id, %what, "marked this replica's log as failed");
         self.context.events.log_damaged(self.id);
     }
 

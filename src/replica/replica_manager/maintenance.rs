@@ -65,7 +65,7 @@ impl Maintenance {
                 () = &mut scrubbing => return,
                 _ = lag.tick() => {
                     if let Some(source) = self.reconciler.streams.broken_stream() {
-                        tracing::error!(leader = source.0, "the task that fetches from a leader has panicked");
+                        tracing::error!(leader = source.0, "a replica fetcher panicked");
                         return;
                     }
                     self.reconciler.check_store();
@@ -108,7 +108,7 @@ impl Maintenance {
     pub fn checkpoint(&self) {
         for partition in self.table.load().values() {
             if let Err(error) = partition.log().checkpoint(partition.high_watermark()) {
-                tracing::debug!(partition = %partition.id(), %error, "no checkpoint");
+                tracing::debug!(partition = %partition.id(), %error, "failed to checkpoint the log");
             }
         }
     }

@@ -190,13 +190,13 @@ impl Reconciler {
             let directory = self.logs.directory();
             match directory.delete(id).and_then(|()| self.logs.open_in(&directory, &image, *id)) {
                 Ok(log) => {
-                    tracing::warn!(partition = %id, leader = registration.leader.0, "a damaged log is copied anew");
+                    tracing::warn!(partition = %id, leader = registration.leader.0, "replicating a damaged log again from the leader");
                     metrics::counter!("rookery_replica_copied_anew_total").increment(1);
                     self.logs.request_reclaim();
                     partition.store_reopened(log);
                     self.apply(&image, *id, registration);
                 }
-                Err(error) => tracing::warn!(partition = %id, %error, "a damaged log is still there; trying again"),
+                Err(error) => tracing::warn!(partition = %id, %error, "failed to delete a damaged log; retrying"),
             }
         }
     }
@@ -257,7 +257,7 @@ impl Reconciler {
                 partition.store_failed(); // fails the requests that wait on it
                 self.logs.request_reclaim();
                 if let Err(error) = self.logs.directory().delete(id) {
-                    tracing::warn!(partition = %id, %error, "the log of a deleted replica is still there; trying again");
+                    tracing::warn!(partition = %id, %error, "failed to delete the log of a removed replica; retrying");
                     self.unfinished.lock().strays = true;
                 }
                 tracing::info!(partition = %id, "replica deleted");
@@ -273,7 +273,7 @@ impl Reconciler {
                     table.insert(**id, Partition::new(log, Arc::clone(&self.context)));
                 }
                 Err(error) => {
-                    tracing::error!(partition = %id, %error, "no log for a new replica yet; trying again");
+                    tracing::error!(partition = %id, %error, "failed to create the log of a new replica; retrying");
                     self.unfinished.lock().missing.insert(**id);
                 }
             }
@@ -302,7 +302,7 @@ impl Reconciler {
                     self.apply(image, id, registration);
                 }
                 Err(error) => {
-                    tracing::debug!(partition = %id, %error, "still no log for a new replica");
+                    tracing::debug!(partition = %id, %error, "still cannot create the log of a new replica");
                     self.unfinished.lock().missing.insert(id);
                 }
             }
@@ -328,7 +328,7 @@ impl Reconciler {
                 }
                 Err(error) => {
                     left = true;
-                    tracing::debug!(partition = %id, %error, "a stray log is still there");
+                    tracing::debug!(partition = %id, %error, "failed to delete a stray log");
                 }
             }
         }
@@ -363,10 +363,10 @@ impl Reconciler {
             }
             Ok(Applied::Waits) => {
                 self.streams.unfollow(id, None);
-                tracing::info!(partition = %id, epoch = state.leader_epoch.0, "waits for the next leader epoch");
+                tracing::info!(partition = %id, epoch = state.leader_epoch.0, "replica is waiting for the next leader epoch");
             }
             Ok(Applied::StillLeader | Applied::Nothing) => {}
-            Err(error) => tracing::error!(partition = %id, %error, "cannot take up what the metadata says"),
+            Err(error) => tracing::error!(partition = %id, %error, "failed to apply a metadata change to the replica"),
         }
         if registration.directory_of(self.context.node) == Some(DirectoryId::LOST) {
             self.signals.damage_found.notify_one(); // the log may have been replaced
@@ -390,7 +390,7 @@ impl Reconciler {
     fn refresh_logs(&self, image: &MetadataImage) {
         for (id, partition) in self.table.load().iter() {
             if let Err(error) = self.logs.configure(&partition.log(), image) {
-                tracing::warn!(partition = %id, %error, "the log does not follow its topic's configs yet; trying again");
+                tracing::warn!(partition = %id, %error, "failed to apply topic configs to the log; retrying");
                 self.unfinished.lock().configs = true;
             }
         }

@@ -175,7 +175,7 @@ impl Repair {
                     Mended::Nowhere => {
                         if !damage.nowhere_sound {
                             let (what, offset) = (&damage.what, damage.last_offset);
-                            tracing::error!(partition = %id, offset, %what, "NO REPLICA has a sound copy of a damaged batch");
+                            tracing::error!(partition = %id, offset, %what, "NO REPLICA has an intact copy of a damaged batch");
                         }
                         sooner(AGAIN_NOWHERE);
                     }
@@ -205,7 +205,7 @@ impl Repair {
         if self.has_others(partition.id()) {
             partition.give_up(&what);
         } else if log.note_only_copy() {
-            tracing::error!(partition = %partition.id(), %what, "what is stored cannot be read, and there is NO OTHER REPLICA of it");
+            tracing::error!(partition = %partition.id(), %what, "stored data is unreadable, and there is NO OTHER REPLICA to repair it from");
         }
     }
 
@@ -227,7 +227,7 @@ impl Repair {
         if last_offset >= partition.high_watermark() {
             let is_stuck = self.context.clock.now().saturating_sub(since) > self.context.config.lag_max;
             if role == Role::Leader && is_stuck && !log.is_cached(last_offset) && self.has_others(partition.id()) {
-                partition.give_up("a batch that is not committed yet is damaged");
+                partition.give_up("an uncommitted batch is damaged");
             }
             return Mended::Later;
         }
@@ -240,7 +240,7 @@ impl Repair {
                     match mended {
                         Some(Ok(())) => return Mended::Done,
                         Some(Err(error @ RepairError::WrongCopy(_))) => {
-                            tracing::warn!(source = source.0, last_offset, %error, "a copy of a damaged batch was refused");
+                            tracing::warn!(source = source.0, last_offset, %error, "rejected another replica's copy of a damaged batch");
                         }
                         _ => somewhere = true,
                     }
@@ -266,13 +266,13 @@ impl Repair {
         let request = BatchRequest { cluster, broker, broker_epoch, id, leader_epoch, last_offset };
         let answer = self.pool.call(source, Lane::Replication, KIND_BATCH, vec![request.encode()], ANSWER_MAX).await;
         let answer = answer.inspect_err(
-            |error| tracing::info!(source = source.0, %error, "a copy of a damaged batch is not to be had"),
+            |error| tracing::info!(source = source.0, %error, "cannot fetch another replica's copy of a damaged batch"),
         );
         match BatchResponse::decode(answer.ok()?) {
             Ok(BatchResponse { error: 0, batch }) => Some(Ok(batch)),
             Ok(BatchResponse { error, .. }) => Some(Err(error)),
             Err(error) => {
-                tracing::warn!(source = source.0, %error, "a copy of a damaged batch cannot be read");
+                tracing::warn!(source = source.0, %error, "cannot decode another replica's copy of a damaged batch");
                 None
             }
         }
@@ -346,7 +346,7 @@ impl Repair {
                     counts.nowhere_sound += 1;
                     counts
                         .example
-                        .get_or_insert_with(|| format!("{id}, the batch that ends at {}", damage.last_offset));
+                        .get_or_insert_with(|| format!("{id}, the batch that ends at offset {}", damage.last_offset));
                 }
             }
         }

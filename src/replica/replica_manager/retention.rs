@@ -53,14 +53,14 @@ impl Retention {
                 Err(error) => Err(error.into()),
             };
             if let Err(error) = result {
-                tracing::warn!(partition = %id, %error, "retention");
+                tracing::warn!(partition = %id, %error, "failed to apply retention");
             }
         }
         // This also counts deletions on followers and by DeleteRecords.
         if self.context.deleted_bytes() > 0 {
             self.reclaim();
         } else if let Err(error) = self.logs.directory().store().merge_tables() {
-            tracing::debug!(%error, "small tables were not merged");
+            tracing::debug!(%error, "failed to merge small index tables");
         }
     }
 
@@ -89,7 +89,7 @@ impl Retention {
     pub fn reclaim(&self) {
         self.context.forget_deleted_bytes();
         if let Err(error) = self.logs.directory().store().reclaim() {
-            tracing::warn!(%error, "space was not given back");
+            tracing::warn!(%error, "failed to reclaim disk space");
             self.logs.request_reclaim();
         }
     }

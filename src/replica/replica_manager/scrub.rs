@@ -118,7 +118,7 @@ impl Scrub {
             std::fs::rename(&temp, &path)
         });
         if let Some(Err(error)) = written.await {
-            tracing::debug!(%error, "the progress of the scrub was not written down");
+            tracing::debug!(%error, "failed to save the scrub's progress");
         }
     }
 
@@ -185,7 +185,7 @@ impl Scrub {
                 let step = match storage::blocking(move || log.scrub(offset, STEP_BYTES)).await {
                     Some(Ok(step)) => step,
                     Some(Err(error)) => {
-                        tracing::warn!(partition = %id, offset, %error, "the scrub leaves this log out");
+                        tracing::warn!(partition = %id, offset, %error, "the scrub skipped this log");
                         self.status.lock().found.logs_unread += 1;
                         break;
                     }
@@ -210,7 +210,7 @@ impl Scrub {
             (status.running, status.at, status.finished_ms) = (false, None, self.context.clock.wall_ms());
             status.last = Some(status.found.clone());
             let ScrubFound { batches, bytes, damaged, logs_unread } = status.found;
-            tracing::info!(batches, bytes, damaged, logs_unread, "a scrub of the data directory has ended");
+            tracing::info!(batches, bytes, damaged, logs_unread, "finished scrubbing the data directory");
         }
         self.show_scrub();
         metrics::counter!("rookery_storage_scrub_passes_total").increment(1);
@@ -234,7 +234,7 @@ impl Scrub {
         let hindrance = || {
             let oldest = self.logs.directory().store().oldest_unfinished_commit_age();
             match () {
-                () if self.context.disk_space() != DiskSpace::Ample => Some("the disk is short of space"),
+                () if self.context.disk_space() != DiskSpace::Ample => Some("the disk is low on space"),
                 () if oldest.is_some_and(|age| age > BUSY) => Some("the disk is busy"),
                 () => None,
             }

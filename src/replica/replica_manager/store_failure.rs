@@ -43,7 +43,7 @@ impl StoreFailure {
             first
         });
         if first {
-            tracing::error!(%error, "the data directory is offline: this broker gives up its replicas");
+            tracing::error!(%error, "the data directory is offline; taking this broker's replicas offline");
         }
     }
 }

@@ -43,8 +43,8 @@ impl Stray {
     /// For people.
     pub fn as_str(self) -> &'static str {
         match self {
-            Stray::TopicDeleted => "its topic is deleted",
-            Stray::NoReplica => "this broker is no replica of it",
+            Stray::TopicDeleted => "its topic was deleted",
+            Stray::NoReplica => "the partition is not assigned to this broker",
         }
     }
 }

@@ -158,7 +158,7 @@ impl Segments {
     pub(super) fn report_missing(&self, id: SegmentId) {
         if self.missing.lock().insert(id) {
             let path = self.path(id);
-            tracing::error!(path = %path.display(), "a segment is missing; its batches count as damaged until it is put back");
+            tracing::error!(path = %path.display(), "a segment is missing; its batches are treated as damaged until it is restored");
         }
     }
 

@@ -133,7 +133,7 @@ impl Dead {
             }
         }
         if let Some(error) = fs::remove_file(&self.path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            tracing::warn!(%error, file = %self.path.display(), "not deleted: it may be removed by hand, else the next start tries again");
+            tracing::warn!(%error, file = %self.path.display(), "failed to delete a file; delete it manually, or the node retries at its next start");
         }
         Some(())
     }

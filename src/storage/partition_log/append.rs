@@ -81,7 +81,7 @@ impl PartitionLog {
             offset = i64::from(header.last_offset_delta)
                 .checked_add(1)
                 .and_then(|records| offset.checked_add(records))
-                .ok_or_else(|| AppendError::InvalidBatch("the log's offsets are used up".into()))?;
+                .ok_or_else(|| AppendError::InvalidBatch("the log's offsets are exhausted".into()))?;
             producers.add(&header, how.now_ms);
             let stamped = stamped(bytes, header.base_offset, how.leader_epoch.0, log_append_time);
             batches.push((header, stamped.map_err(corrupt)?));
@@ -121,7 +121,7 @@ impl PartitionLog {
                 return Err(AppendError::StaleLeaderEpoch { epoch, last });
             }
             if epoch.0 < 0 {
-                return Err(AppendError::InvalidBatch("a replicated batch without leader epoch".into()));
+                return Err(AppendError::InvalidBatch("a replicated batch has no leader epoch".into()));
             }
             last_epoch = Some(epoch);
             log_end = header.last_offset() + 1;
@@ -201,11 +201,11 @@ fn split_batches(records: &Bytes, ignore_partial_tail: bool) -> Result<Vec<LogBa
                 batches.push((checked(&batch).map_err(corrupt)?, batch));
             }
             _ if ignore_partial_tail => break,
-            _ => return Err(AppendError::CorruptBatch("the last batch is cut off".into())),
+            _ => return Err(AppendError::CorruptBatch("the last batch is truncated".into())),
         }
     }
     if batches.is_empty() {
-        return Err(AppendError::InvalidBatch("no whole batch".into()));
+        return Err(AppendError::InvalidBatch("no complete batch".into()));
     }
     Ok(batches)
 }

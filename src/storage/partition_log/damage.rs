@@ -112,10 +112,10 @@ pub struct Scrubbed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RepairError {
     /// There is nothing to mend (any more).
-    #[error("there is nothing to mend")]
+    #[error("there is nothing to repair")]
     NotDamaged,
     /// It is not the batch that was there, or not sound itself.
-    #[error("the copy is not the batch that was here: {0}")]
+    #[error("the copy does not match the damaged batch: {0}")]
     WrongCopy(String),
     /// The log refused.
     #[error(transparent)]
@@ -302,17 +302,17 @@ impl PartitionLog {
             return Err(RepairError::NotDamaged);
         }
         if header.last_offset() != last_offset {
-            return Err(wrong("it ends at another offset"));
+            return Err(wrong("its last offset differs"));
         }
         let epoch = state.epochs.epoch_of(last_offset).map(|epoch| epoch.0);
         if epoch != Some(header.partition_leader_epoch) && !planted!(RepairFromAnotherEpoch) {
-            return Err(wrong("it is of another leader epoch"));
+            return Err(wrong("its leader epoch differs"));
         }
         let extent = state.extents.iter().rposition(|extent| extent.from_offset <= last_offset).unwrap_or(0);
         // What lies below the log's start is of no interest: the first batch may span it.
         let before = self.last_offset_below(&state, extent, last_offset)?;
         if before.is_some_and(|before| header.base_offset <= before) {
-            return Err(wrong("it begins before the end of the batch before it"));
+            return Err(wrong("it overlaps the previous batch"));
         }
         let class = state.extents[extent].class;
         let write = smallvec![StoreOp::PutBatch { class, last_offset, batch: Bytes::copy_from_slice(copy) }];

@@ -472,7 +472,7 @@ impl PartitionLog {
             && state.damaged.remove(&mended).is_some()
         {
             metrics::counter!("rookery_storage_damage_mended_total").increment(1);
-            tracing::info!(partition = %self.partition, last_offset = mended, "a damaged batch was mended from another replica");
+            tracing::info!(partition = %self.partition, last_offset = mended, "repaired a damaged batch from another replica");
         }
         let Some(synced_end) = write.synced_end.filter(|end| *end > state.synced_end) else {
             return Settled { waiters, moved: None };

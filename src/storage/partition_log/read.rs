@@ -217,7 +217,10 @@ impl PartitionLog {
             Some(epoch) if epoch.0 == header.partition_leader_epoch => Ok(()),
             known => {
                 let said = header.partition_leader_epoch;
-                Err(self.damage(last_offset, &format!("it says leader epoch {said}, the epoch cache {known:?}")))
+                Err(self.damage(
+                    last_offset,
+                    &format!("it has leader epoch {said}, but the leader epoch cache has {known:?}"),
+                ))
             }
         }
     }
@@ -284,6 +287,6 @@ impl PartitionLog {
     }
 
     fn damage(&self, last_offset: i64, what: &str) -> String {
-        format!("{}: the batch that ends at {last_offset}: {what}", self.partition)
+        format!("{}: the batch that ends at offset {last_offset}: {what}", self.partition)
     }
 }

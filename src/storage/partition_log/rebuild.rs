@@ -193,7 +193,7 @@ impl PartitionLog {
         for stored in self.batches(from..replay.end, REPLAY_READ_BYTES) {
             match stored?.header {
                 Ok(header) => producers.replay(&header, 0),
-                Err(what) => tracing::warn!(%what, "a snapshot of the producers leaves a damaged batch out"),
+                Err(what) => tracing::warn!(%what, "the producer snapshot skips a damaged batch"),
             }
         }
         Ok(producers)

@@ -232,7 +232,7 @@ impl CommitThread {
         if self.writer.sync_due().is_some()
             && let Err(error) = self.open_mark.doubt()
         {
-            tracing::error!(%error, "it could not be written down that records may be missing");
+            tracing::error!(%error, "failed to persist the marker that records may be missing");
         }
         self.queue.state.lock().committing_since = None;
     }
@@ -290,7 +290,7 @@ impl CommitMetrics {
         self.writes.record(group.len() as f64);
         if took > SLOW {
             let waited = group.first().map(|oldest| started - oldest.queued_at);
-            tracing::debug!(?took, ?synced, ?waited, writes = group.len(), bytes, "a slow commit");
+            tracing::debug!(?took, ?synced, ?waited, writes = group.len(), bytes, "slow commit");
         }
     }
 }

@@ -24,7 +24,7 @@ pub enum DirectoryError {
     #[error("{0} is in use by another process")]
     InUse(PathBuf),
     /// It holds something, and nothing says it is ours.
-    #[error("{0} is not empty and has no directory.json: not a data directory of Rookery")]
+    #[error("{0} is not a Rookery data directory: it is not empty and has no directory.json")]
     Foreign(PathBuf),
     /// `directory.json` cannot be read.
     #[error("{path} is damaged: {reason}")]
@@ -43,7 +43,7 @@ pub enum DirectoryError {
         found: u32,
     },
     /// It belongs to another node.
-    #[error("{path} belongs to node {found}, this is node {expected}")]
+    #[error("{path} belongs to node {found}, but this is node {expected}")]
     OtherNode {
         /// The directory.
         path: PathBuf,
@@ -136,7 +136,7 @@ impl DataDirectory {
             let properties =
                 Properties { format_version: FORMAT_VERSION, node_id, directory_id, former_ids, cluster_id, parts };
             write_durably(&file, &to_json(&properties)).map_err(io_error)?;
-            tracing::info!(path = %path.display(), %directory_id, "made a new data directory");
+            tracing::info!(path = %path.display(), %directory_id, "created a new data directory");
             return Ok(Self { path: path.to_owned(), properties, _lock: lock });
         };
         let damaged = |reason: String| DirectoryError::Damaged { path: file.clone(), reason };

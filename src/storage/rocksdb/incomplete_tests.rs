@@ -122,7 +122,7 @@ fn a_metadata_log_that_lacks_a_file_or_its_end_is_refused_and_left_as_it_is() {
     let wal = files_ending(&quorum, "log").pop_last().unwrap();
     let whole = fs::read(&wal).unwrap();
     for content in [None, Some(&whole[..50_000]), Some(&whole[..1 << 16])] {
-        assert_refused(root, &wal, content, "a write-ahead log (*.log) is missing, cut or damaged", start);
+        assert_refused(root, &wal, content, "a write-ahead log (*.log) is missing, truncated or damaged", start);
     }
     assert_eq!(open_log(root).unwrap().load().unwrap().log, Some((0, 1)));
 }

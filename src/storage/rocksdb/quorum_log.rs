@@ -133,7 +133,7 @@ impl QuorumLog {
         let witnessed = evidence.open(|| open_database(&database)).map_err(quorum_error)?;
         if witnessed.lost {
             let (found, named) = (witnessed.recovered, witnessed.mark.commit());
-            let text = format!("{}: {found} commits were found, {named} were synced", database.display());
+            let text = format!("{}: found {found} commits, but {named} were synced", database.display());
             return Err(QuorumStorageError::Lost(text));
         }
         let commit = witnessed.last_commit();
@@ -224,7 +224,7 @@ impl QuorumStorage for QuorumLog {
         while let Some(key) = at.key() {
             let index = index_of(key)?;
             if expected.is_some_and(|expected| expected != index) {
-                return Err(QuorumStorageError::Corrupt(format!("a hole before entry {index}")));
+                return Err(QuorumStorageError::Corrupt(format!("a gap before entry {index}")));
             }
             saved.log = Some((saved.log.map_or(index, |(first, _)| first), index));
             expected = index.checked_add(1);

@@ -72,7 +72,7 @@ pub enum RebuildError {
     OnlyVoter(NodeId),
     /// The remaining voter cannot commit the membership change alone.
     #[error(
-        "node {0} is one of two voters, and the other is no majority, so it could never add node {0} again: \
+        "node {0} is one of two voters, and the other alone is not a majority, so it could never add node {0} again: \
          repair the disk, or restore both voters from backups"
     )]
     NoMajority(NodeId),

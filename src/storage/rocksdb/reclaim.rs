@@ -138,7 +138,7 @@ impl Reclaimer {
         }
         let next = pass.run().or_else(|error| {
             pass.go_on()?;
-            tracing::warn!(%error, "space of deleted records stays used for now");
+            tracing::warn!(%error, "cannot reclaim the space of deleted records yet");
             pass.checkpoint().map(|()| Some(AGE_MIN))
         })?;
         self.due.lock().at = next.map(|wait| Instant::now() + wait);
@@ -229,7 +229,7 @@ impl<'a> Pass<'a> {
                 hard_linked_bytes = linked,
                 damaged_table_bytes = pinned,
                 deferred_bytes = deferred,
-                "the disk is short of space, but some deleted records cannot be freed"
+                "the disk is low on space, but some deleted records cannot be freed"
             );
         }
         if walked > Duration::from_secs(1) && next != Some(Duration::ZERO) {
@@ -246,7 +246,7 @@ impl<'a> Pass<'a> {
         let seal = move |writer: &mut Writer| Ok((writer.seal_above(above)?, writer.end().segment));
         let (sealed, active) = self.reclaimer.queue.run(seal)?;
         if let Some(Err(error)) = sealed.map(|end| self.engine.segments.trim(end.segment, end.offset)) {
-            tracing::warn!(%error, "the unused end of a segment stays, as garbage");
+            tracing::warn!(%error, "failed to trim the unused end of a segment");
         }
         Ok(active)
     }

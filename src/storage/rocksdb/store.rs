@@ -76,7 +76,7 @@ pub enum OpenError {
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// It was never bound to a cluster.
-    #[error("{0} belongs to no cluster yet")]
+    #[error("{0} does not belong to a cluster yet")]
     NoCluster(PathBuf),
     /// RocksDB refuses.
     #[error("{path}: {reason}")]
@@ -192,11 +192,11 @@ impl RocksDbStore {
         if !what.contains(".sst") || !self.damaged.lock().insert(family.to_owned()) {
             return;
         }
-        tracing::error!(family, %what, "a table of the store is damaged: its column family is compacted no more");
+        tracing::error!(family, %what, "a RocksDB table is damaged; compaction of its column family is disabled");
         if let Some(handle) = db.cf_handle(family)
             && let Err(error) = db.set_options_cf(&handle, &[("disable_auto_compactions", "true")])
         {
-            tracing::warn!(family, %error, "compaction was not switched off");
+            tracing::warn!(family, %error, "failed to disable compaction");
         }
         self.write_down_damage();
     }
@@ -214,7 +214,7 @@ impl RocksDbStore {
     fn write_down_damage(&self) {
         let names: Vec<String> = self.damaged.lock().iter().cloned().collect();
         if let Err(error) = write_durably(&self.damaged_file(), names.join("\n").as_bytes()) {
-            tracing::warn!(%error, "which tables are damaged was not written down");
+            tracing::warn!(%error, "failed to persist the list of damaged tables");
         }
     }
 
@@ -235,7 +235,7 @@ impl RocksDbStore {
             Some(file) => drop(self.damaged.lock().insert(file.column_family_name.clone())),
             None => self.damaged.lock().extend(family_names().map(str::to_owned)),
         }
-        tracing::error!(%what, families = ?*self.damaged.lock(), "a table of the store is damaged: its column family is compacted no more");
+        tracing::error!(%what, families = ?*self.damaged.lock(), "a RocksDB table is damaged; compaction of its column family is disabled");
         self.write_down_damage();
     }
 

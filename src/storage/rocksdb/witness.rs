@@ -96,7 +96,8 @@ impl<'a> Evidence<'a> {
         }
         (reach < self.synced).then(|| {
             format!(
-                "{}: {reach} commits were found, {} were synced: a write-ahead log (*.log) is missing, cut or damaged",
+                "{}: found {reach} commits, but {} were synced: a write-ahead log (*.log) is missing, truncated or \
+                 damaged",
                 self.database.display(),
                 self.synced
             )
@@ -142,11 +143,11 @@ fn leave_what_can_be_replayed(wal: &Wal, flushed: Flushed) -> Result<(), Storage
     // These first: once a file is cut, nothing may show the hole behind it.
     let removed: Vec<&Path> = wal.behind_a_hole(flushed).collect();
     for path in &removed {
-        tracing::warn!(path = %path.display(), "what comes before this write-ahead log is missing: it is removed");
+        tracing::warn!(path = %path.display(), "removing this write-ahead log, because the data before it is missing");
         fs::remove_file(path).and_then(|()| sync_parent(path)).map_err(io_error)?;
     }
     for (path, length) in wal.damaged().filter(|(path, _)| !removed.contains(path)) {
-        tracing::warn!(path = %path.display(), length, "this write-ahead log is torn or damaged: it is cut there");
+        tracing::warn!(path = %path.display(), length, "this write-ahead log is torn or damaged; truncating it at the damage");
         File::options().write(true).open(path).and_then(|file| file.set_len(length)).map_err(io_error)?;
     }
     Ok(())

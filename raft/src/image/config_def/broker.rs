@@ -14,29 +14,31 @@ const ANY_INT: ConfigType = Int(i32::MIN, INT);
 const ANY_LONG: ConfigType = Long(i64::MIN, LONG);
 const ANY_DOUBLE: ConfigType = Double(f64::MIN, f64::MAX);
 
-pub(super) const ACLS: &str = "there are no ACLs yet, whoever connects may do everything";
-pub(super) const COMPACTION: &str = "there is no compaction yet, every record is kept";
-pub(super) const CONSUMER_GROUPS: &str = "there is only the classic group protocol yet";
-const JVM: &str = "there is no JVM that could load classes; metrics are at /metrics";
+pub(super) const ACLS: &str = "there are no ACLs yet; every client has full access";
+pub(super) const COMPACTION: &str = "there is no compaction yet; every record is kept";
+pub(super) const CONSUMER_GROUPS: &str = "only the classic group protocol is supported";
+const JVM: &str = "there is no JVM to load plugin classes; metrics are at /metrics";
 const ONE_DIRECTORY: &str = "a node has one data directory";
-const PEERS: &str = "nodes speak to each other on peer.listener, with time-outs of their own";
-const PURGATORY: &str = "requests that are done leave at once";
-const QUORUM: &str = "the metadata quorum has settings of its own, quorum.*";
+const PEERS: &str = "nodes communicate over peer.listener, which has its own timeouts";
+const PURGATORY: &str = "completed requests leave the purgatory immediately";
+const QUORUM: &str = "the metadata quorum uses the quorum.* settings";
 const QUOTAS: &str = "there are no client quotas yet";
 const SASL: &str = "clients are not authenticated yet";
-pub(super) const SEGMENTS: &str = "logs lie in one journal with RocksDB as its index, not in files of their own";
+pub(super) const SEGMENTS: &str =
+    "there are no per-partition segment files; all partitions share one journal, indexed by RocksDB";
 pub(super) const SHARE_GROUPS: &str = "there are no share groups yet";
-const SOCKETS: &str = "the system sizes the buffers of sockets";
+const SOCKETS: &str = "the operating system sizes socket buffers";
 pub(super) const STREAMS_GROUPS: &str = "there are no streams groups yet";
 pub(super) const SYNCED: &str =
-    "records are synced before they are acknowledged, or within a second after, as `durability` says";
-pub(super) const TELEMETRY: &str = "clients are not asked for their metrics yet";
-const THREADS: &str = "tasks share the machine's cores, there are no pools of threads";
-pub(super) const THROTTLE: &str = "replication is throttled where it arrives, by the follower's configs";
+    "`durability` decides whether records are synced before the acknowledgement or within a second after it";
+pub(super) const TELEMETRY: &str = "client metrics are not collected yet";
+const THREADS: &str = "there are no separate thread pools to size; tasks share all cores";
+pub(super) const THROTTLE: &str =
+    "replication is throttled only on the follower, by the follower.replication.throttled.* configs";
 pub(super) const TIERED: &str = "there is no tiered storage";
 const TLS: &str = "there is no TLS yet";
 const TRANSACTIONS: &str = "there are no transactions yet";
-const UNENFORCED: &str = "not enforced, so any value but the default stops the start";
+const UNENFORCED: &str = "not enforced, so the node refuses to start with any value but the default";
 
 const fn fixed(name: &'static str, kind: ConfigType, default: &'static str, effect: Effect) -> ConfigDef {
     ConfigDef { name, broker_name: "", kind, default, is_dynamic: false, effect }
@@ -51,24 +53,24 @@ const fn live(name: &'static str, kind: ConfigType, default: &'static str, effec
 pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("add.partitions.to.txn.retry.backoff.max.ms", Int(0, INT), "100", Nothing(TRANSACTIONS)),
     fixed("add.partitions.to.txn.retry.backoff.ms", Int(1, INT), "20", Nothing(TRANSACTIONS)),
-    fixed("advertised.listeners", List, "", Does("what clients are told to connect to, by listener name; by default `listeners`")),
+    fixed("advertised.listeners", List, "", Does("addresses that clients use to connect, by listener name; defaults to `listeners`")),
     fixed("alter.config.policy.class.name", Class, "", Nothing(UNENFORCED)),
     fixed("alter.log.dirs.replication.quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
     fixed("alter.log.dirs.replication.quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
     fixed("authorizer.class.name", Text, "", Nothing(UNENFORCED)),
-    fixed("auto.create.topics.enable", Boolean, "true", Does("create a topic when a client asks for one that does not exist")),
-    fixed("auto.leader.rebalance.enable", Boolean, "true", Does("move leadership back to the first replica of a partition once it is in sync; the active controller's setting counts")),
+    fixed("auto.create.topics.enable", Boolean, "true", Does("create a topic automatically when a client requests one that does not exist")),
+    fixed("auto.leader.rebalance.enable", Boolean, "true", Does("move leadership back to the preferred replica once it is in sync; the active controller's value applies")),
     live("background.threads", Int(1, INT), "10", Nothing(THREADS)),
-    fixed("broker.heartbeat.interval.ms", ANY_INT, "100", Does("how often a broker tells the controller that it lives, in milliseconds")),
-    fixed("broker.id", Int(-1, INT), "", Does("node.id by its older name")),
+    fixed("broker.heartbeat.interval.ms", ANY_INT, "100", Does("interval between a broker's heartbeats to the controller, in milliseconds")),
+    fixed("broker.id", Int(-1, INT), "", Does("alias of node.id")),
     fixed("broker.rack", Text, "", Does("rack or zone of this broker, for replica placement")),
-    fixed("broker.session.timeout.ms", Int(1, INT), "3000", Does("after how long without heartbeat a broker is fenced, in milliseconds")),
+    fixed("broker.session.timeout.ms", Int(1, INT), "3000", Does("time without a heartbeat after which a broker is fenced, in milliseconds")),
     fixed("client.quota.callback.class", Class, "", Nothing(QUOTAS)),
     fixed("config.providers", List, "", Does("names of the providers for `${provider:key}` in settings: environment, file or directory")),
     fixed("connection.failed.authentication.delay.ms", Int(0, INT), "100", Nothing(SASL)),
-    fixed("connections.max.idle.ms", ANY_LONG, "600000", Does("after how long without a request a client connection is closed, in milliseconds; -1 never")),
+    fixed("connections.max.idle.ms", ANY_LONG, "600000", Does("idle time after which a client connection is closed, in milliseconds; -1 disables the timeout")),
     fixed("connections.max.reauth.ms", ANY_LONG, "0", Nothing(SASL)),
-    fixed("controlled.shutdown.enable", Boolean, "true", Nothing("a node that is told to stop always hands its leaderships over")),
+    fixed("controlled.shutdown.enable", Boolean, "true", Nothing("controlled shutdown is always enabled")),
     fixed("controller.listener.names", List, "", Does("names of `listeners` that are not for clients; the first is a controller's peer port")),
     fixed("controller.quorum.append.linger.ms", Int(0, INT), "25", Nothing(QUORUM)),
     fixed("controller.quorum.auto.join.enable", Boolean, "false", Nothing(QUORUM)),
@@ -80,13 +82,13 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("controller.quorum.fetch.timeout.ms", Int(0, INT), "2000", Nothing(QUORUM)),
     fixed("controller.quorum.request.timeout.ms", Int(0, INT), "2000", Nothing(QUORUM)),
     fixed("controller.quorum.retry.backoff.ms", Int(0, INT), "20", Nothing(QUORUM)),
-    fixed("controller.quorum.voters", List, "", Does("ID@HOST:PORT of every initial voter (peer addresses); empty: this node alone")),
+    fixed("controller.quorum.voters", List, "", Does("ID@HOST:PORT of every initial voter (peer addresses); if empty, this node is the only voter")),
     fixed("controller.quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
     fixed("controller.quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
     fixed("controller.socket.timeout.ms", ANY_INT, "30000", Nothing(PEERS)),
-    live(CORDONED_LOG_DIRS, List, "", Does("if it is not empty, this broker gets no new partitions; `*` by custom, as a node has one data directory. Only what is set while the cluster runs counts")),
+    live(CORDONED_LOG_DIRS, List, "", Does("if not empty (usually `*`, as a node has one data directory), no new partitions are placed on this broker; takes effect only as a dynamic config")),
     fixed("create.topic.policy.class.name", Class, "", Nothing(UNENFORCED)),
-    fixed("default.replication.factor", Int(1, SHORT as i32), "3", Does("replicas of a topic created without a count; a cluster with fewer brokers uses their number")),
+    fixed("default.replication.factor", Int(1, SHORT as i32), "3", Does("default replication factor of new topics, capped at the number of brokers")),
     fixed("delegation.token.expiry.check.interval.ms", Long(1, LONG), "3600000", Nothing(SASL)),
     fixed("delegation.token.expiry.time.ms", Long(1, LONG), "86400000", Nothing(SASL)),
     fixed("delegation.token.max.lifetime.ms", Long(1, LONG), "604800000", Nothing(SASL)),
@@ -96,10 +98,10 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("early.start.listeners", List, "", Nothing(PEERS)),
     live("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", Nothing(SHARE_GROUPS)),
     live("errors.deadletterqueue.topic.name.prefix", Text, "dlq.", Nothing(SHARE_GROUPS)),
-    fixed("fetch.max.bytes", Int(1024, INT), "57671680", Does("bytes of one fetch response, whatever the client asks for")),
+    fixed("fetch.max.bytes", Int(1024, INT), "57671680", Does("maximum size of a fetch response, in bytes, even if the client requests more")),
     fixed("fetch.purgatory.purge.interval.requests", ANY_INT, "1000", Nothing(PURGATORY)),
     live("follower.fetch.last.tiered.offset.enable", Boolean, "false", Nothing(TIERED)),
-    live(FOLLOWER_THROTTLED_RATE, Long(0, LONG), "9223372036854775807", Does("bytes per second at which this broker copies all replicas that their topics want throttled")),
+    live(FOLLOWER_THROTTLED_RATE, Long(0, LONG), "9223372036854775807", Does("maximum total rate at which this broker fetches throttled replicas, in bytes per second")),
     live("group.consumer.assignment.interval.ms", Int(0, INT), "1000", Nothing(CONSUMER_GROUPS)),
     fixed("group.consumer.assignors", List, "uniform,range", Nothing(CONSUMER_GROUPS)),
     fixed("group.consumer.heartbeat.interval.ms", Int(1, INT), "5000", Nothing(CONSUMER_GROUPS)),
@@ -112,15 +114,15 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("group.consumer.min.heartbeat.interval.ms", Int(1, INT), "5000", Nothing(CONSUMER_GROUPS)),
     fixed("group.consumer.min.session.timeout.ms", Int(1, INT), "45000", Nothing(CONSUMER_GROUPS)),
     fixed("group.consumer.session.timeout.ms", Int(1, INT), "45000", Nothing(CONSUMER_GROUPS)),
-    fixed("group.coordinator.append.linger.ms", Int(-1, INT), "-1", Nothing("what a coordinator writes is gathered by the commit thread")),
+    fixed("group.coordinator.append.linger.ms", Int(-1, INT), "-1", Nothing("the storage engine already batches coordinator writes")),
     fixed("group.coordinator.background.threads", Int(1, INT), "2", Nothing(THREADS)),
     live("group.coordinator.cached.buffer.max.bytes", Int(524288, INT), "1048588", Nothing("a coordinator keeps no write buffers")),
     fixed("group.coordinator.rebalance.protocols", ListOf(&["consumer", "classic", "share", "streams"]), "classic,consumer,streams", Nothing(CONSUMER_GROUPS)),
     fixed("group.coordinator.threads", Int(1, INT), "4", Nothing(THREADS)),
     fixed("group.initial.rebalance.delay.ms", ANY_INT, "3000", Does("how long a new group waits for more members, in milliseconds")),
-    fixed("group.max.session.timeout.ms", Int(1, INT), "1800000", Does("longest session time-out a member may ask for, in milliseconds")),
-    fixed("group.max.size", Int(1, INT), "2147483647", Does("members a group may have")),
-    fixed("group.min.session.timeout.ms", ANY_INT, "6000", Does("shortest session time-out a member may ask for, in milliseconds")),
+    fixed("group.max.session.timeout.ms", Int(1, INT), "1800000", Does("maximum session timeout of a group member, in milliseconds")),
+    fixed("group.max.size", Int(1, INT), "2147483647", Does("maximum number of members in a group")),
+    fixed("group.min.session.timeout.ms", ANY_INT, "6000", Does("minimum session timeout of a group member, in milliseconds")),
     live("group.share.assignment.interval.ms", Int(0, INT), "1000", Nothing(SHARE_GROUPS)),
     fixed("group.share.assignors", List, "simple", Nothing(SHARE_GROUPS)),
     fixed("group.share.delivery.count.limit", Int(2, 10), "5", Nothing(SHARE_GROUPS)),
@@ -159,13 +161,13 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("group.streams.session.timeout.ms", Int(1, INT), "45000", Nothing(STREAMS_GROUPS)),
     fixed("group.streams.topology.description.plugin.class", Class, "", Nothing(STREAMS_GROUPS)),
     fixed("initial.broker.registration.timeout.ms", ANY_INT, "60000", Nothing(PEERS)),
-    fixed("inter.broker.listener.name", Text, "", Does("the listener by which the HTTP API reaches this broker; its host is the default for a broker's peer port")),
+    fixed("inter.broker.listener.name", Text, "", Does("listener that the HTTP API uses to reach this broker; its host is the default host of a broker's peer listener")),
     fixed("kafka.metrics.polling.interval.secs", Int(1, INT), "10", Nothing(JVM)),
     fixed("kafka.metrics.reporters", List, "", Nothing(JVM)),
-    fixed("leader.imbalance.check.interval.seconds", Long(1, LONG), "5", Does("how often leadership is moved back, in seconds; each time at most 100 leaderships move")),
+    fixed("leader.imbalance.check.interval.seconds", Long(1, LONG), "5", Does("interval between preferred leader checks, in seconds; each check moves at most 100 leaders")),
     live("leader.replication.throttled.rate", Long(0, LONG), "9223372036854775807", Nothing(THROTTLE)),
-    fixed("listener.security.protocol.map", Text, "PLAINTEXT:PLAINTEXT", Does("security protocol of each listener name; changed with a restart, which in Kafka it need not be")),
-    fixed("listeners", List, "PLAINTEXT://127.0.0.1:9092", Does("where Kafka clients connect: NAME://HOST:PORT, comma-separated; changed with a restart, which in Kafka it need not be")),
+    fixed("listener.security.protocol.map", Text, "PLAINTEXT:PLAINTEXT", Does("security protocol of each listener name; unlike in Kafka, a change requires a restart")),
+    fixed("listeners", List, "PLAINTEXT://127.0.0.1:9092", Does("addresses to listen on for Kafka clients: NAME://HOST:PORT, comma-separated; unlike in Kafka, a change requires a restart")),
     live("log.cleaner.backoff.ms", Long(0, LONG), "15000", Nothing(COMPACTION)),
     live("log.cleaner.dedupe.buffer.size", ANY_LONG, "134217728", Nothing(COMPACTION)),
     fixed("log.cleaner.enable", Boolean, "true", Nothing(COMPACTION)),
@@ -173,23 +175,23 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     live("log.cleaner.io.buffer.size", Int(0, INT), "524288", Nothing(COMPACTION)),
     live("log.cleaner.io.max.bytes.per.second", ANY_DOUBLE, "1.7976931348623157E308", Nothing(COMPACTION)),
     live("log.cleaner.threads", Int(0, INT), "1", Nothing(THREADS)),
-    fixed("log.dir", List, "", Does("log.dirs by its other name, where that is not set")),
-    fixed("log.dir.failure.timeout.ms", Long(1, LONG), "30000", Nothing("a directory that fails is reported at once")),
-    fixed("log.dirs", List, "rookery-data", Does("the data directory (one); made if it does not exist")),
+    fixed("log.dir", List, "", Does("the data directory, if log.dirs is not set")),
+    fixed("log.dir.failure.timeout.ms", Long(1, LONG), "30000", Nothing("a failed data directory is reported immediately")),
+    fixed("log.dirs", List, "rookery-data", Does("the data directory (only one); created if it does not exist")),
     fixed("log.flush.offset.checkpoint.interval.ms", Int(0, INT), "60000", Nothing(SYNCED)),
     fixed("log.flush.scheduler.interval.ms", ANY_LONG, "9223372036854775807", Nothing(SYNCED)),
     fixed("log.flush.start.offset.checkpoint.interval.ms", Int(0, INT), "60000", Nothing(SYNCED)),
-    fixed("log.retention.check.interval.ms", Long(1, LONG), "10000", Does("how often retention looks, in milliseconds")),
+    fixed("log.retention.check.interval.ms", Long(1, LONG), "10000", Does("interval between retention checks, in milliseconds")),
     fixed("log.retention.hours", ANY_INT, "", Does("how long records are kept, in hours, unless log.retention.minutes or log.retention.ms is set")),
     fixed("log.retention.minutes", ANY_INT, "", Does("how long records are kept, in minutes, unless log.retention.ms is set")),
     fixed("log.roll.hours", Int(1, INT), "168", Nothing(SEGMENTS)),
     fixed("log.roll.jitter.hours", Int(0, INT), "0", Nothing(SEGMENTS)),
-    live("max.connection.creation.rate", Int(0, INT), "2147483647", Does("client connections that this node takes in a second")),
-    live("max.connections", Int(1, INT), "6826", Does("client connections of this node; further ones wait (by default as many as `memory.budget` has room for, 10000 at most)")),
-    live("max.connections.per.ip", Int(0, INT), "2147483647", Does("client connections of this node from one address")),
-    live("max.connections.per.ip.overrides", AddressCounts, "", Does("ADDRESS:COUNT, comma-separated: other bounds than max.connections.per.ip; host names only in a node's settings")),
-    fixed("max.incremental.fetch.session.cache.slots", Int(0, INT), "1000", Does("incremental fetch sessions of consumers (KIP-227)")),
-    fixed("max.request.partition.size.limit", Int(1, INT), "2000", Does("partitions in one answer to DescribeTopicPartitions")),
+    live("max.connection.creation.rate", Int(0, INT), "2147483647", Does("maximum number of new client connections per second on this node")),
+    live("max.connections", Int(1, INT), "6826", Does("maximum number of client connections on this node; further clients wait (the default depends on `memory.budget` and is at most 10000)")),
+    live("max.connections.per.ip", Int(0, INT), "2147483647", Does("maximum number of client connections to this node from one IP address")),
+    live("max.connections.per.ip.overrides", AddressCounts, "", Does("per-address overrides of max.connections.per.ip: ADDRESS:COUNT, comma-separated; host names are allowed only in the static configuration")),
+    fixed("max.incremental.fetch.session.cache.slots", Int(0, INT), "1000", Does("maximum number of incremental fetch sessions for consumers (KIP-227)")),
+    fixed("max.request.partition.size.limit", Int(1, INT), "2000", Does("maximum number of partitions in a DescribeTopicPartitions response")),
     fixed("metadata.log.dir", Text, "", Nothing(QUORUM)),
     fixed("metadata.log.max.record.bytes.between.snapshots", Long(1, LONG), "20971520", Nothing(QUORUM)),
     fixed("metadata.log.max.snapshot.interval.ms", Long(0, LONG), "3600000", Nothing(QUORUM)),
@@ -202,28 +204,28 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("metrics.num.samples", Int(1, INT), "2", Nothing(JVM)),
     fixed("metrics.recording.level", Text, "INFO", Nothing(JVM)),
     fixed("metrics.sample.window.ms", Long(1, LONG), "30000", Nothing(JVM)),
-    fixed("node.id", Int(0, INT), "1", Does("this node's number, different for every node of a cluster")),
+    fixed("node.id", Int(0, INT), "1", Does("id of this node; must be unique in the cluster")),
     live("num.io.threads", Int(1, INT), "8", Nothing(THREADS)),
     live("num.network.threads", Int(1, INT), "3", Nothing(THREADS)),
-    fixed("num.partitions", Int(1, 100_000), "1", Does("partitions of a topic created without a count")),
-    live("num.recovery.threads.per.data.dir", Int(1, INT), "2", Nothing("a start has no segments to recover")),
+    fixed("num.partitions", Int(1, 100_000), "1", Does("default number of partitions of new topics")),
+    live("num.recovery.threads.per.data.dir", Int(1, INT), "2", Nothing("there are no per-partition segments to recover at startup")),
     fixed("num.replica.alter.log.dirs.threads", ANY_INT, "", Nothing(ONE_DIRECTORY)),
-    live("num.replica.fetchers", Int(1, INT), "1", Nothing("one fetcher for each source broker")),
-    fixed("offset.metadata.max.bytes", ANY_INT, "4096", Does("largest metadata string of a committed offset, in bytes")),
-    fixed("offsets.commit.timeout.ms", Int(1, INT), "5000", Does("how long committed offsets, or an assignment, may take to be replicated, in milliseconds")),
+    live("num.replica.fetchers", Int(1, INT), "1", Nothing("there is always one fetcher per source broker")),
+    fixed("offset.metadata.max.bytes", ANY_INT, "4096", Does("maximum size of a committed offset's metadata, in bytes")),
+    fixed("offsets.commit.timeout.ms", Int(1, INT), "5000", Does("timeout for replicating an offset commit or a group assignment, in milliseconds")),
     fixed("offsets.load.buffer.size", Int(1, INT), "5242880", Nothing(SEGMENTS)),
-    fixed("offsets.retention.check.interval.ms", Long(1, LONG), "600000", Does("how often offsets that have expired are looked for, in milliseconds")),
+    fixed("offsets.retention.check.interval.ms", Long(1, LONG), "600000", Does("interval between checks for expired offsets, in milliseconds")),
     fixed("offsets.retention.minutes", Int(1, INT), "10080", Does("how long offsets of an empty group are kept, in minutes")),
     fixed("offsets.topic.compression.codec", ANY_INT, "0", Nothing("committed offsets are not compressed")),
-    fixed("offsets.topic.num.partitions", Int(1, 10_000), "50", Does("partitions of __consumer_offsets; fixed once it exists")),
-    fixed("offsets.topic.replication.factor", Short(1, SHORT), "3", Does("replicas of __consumer_offsets; the topic grows to this number as brokers join")),
+    fixed("offsets.topic.num.partitions", Int(1, 10_000), "50", Does("number of partitions of __consumer_offsets; cannot change once the topic exists")),
+    fixed("offsets.topic.replication.factor", Short(1, SHORT), "3", Does("replication factor of __consumer_offsets; the topic grows to it as brokers join")),
     fixed("offsets.topic.segment.bytes", Int(1, INT), "104857600", Nothing(SEGMENTS)),
     fixed("principal.builder.class", Class, "", Nothing(SASL)),
-    fixed("process.roles", List, "broker,controller", Does("what this node is: `broker`, `controller`, or both")),
-    live("producer.id.expiration.ms", Int(1, INT), "86400000", Does("after how long without a record a producer id is forgotten, in milliseconds")),
+    fixed("process.roles", List, "broker,controller", Does("roles of this node: `broker`, `controller`, or both")),
+    live("producer.id.expiration.ms", Int(1, INT), "86400000", Does("time without a write after which a producer id expires, in milliseconds")),
     fixed("producer.purgatory.purge.interval.requests", ANY_INT, "1000", Nothing(PURGATORY)),
-    fixed("queued.max.request.bytes", ANY_LONG, "234881024", Does("bytes of requests being read or worked on in this node, half of them for requests of up to 1 MiB and half for larger ones; beyond it sockets are not read (by default its part of `memory.budget`)")),
-    fixed("queued.max.requests", Int(1, INT), "500", Nothing("requests are bounded by their bytes, with queued.max.request.bytes")),
+    fixed("queued.max.request.bytes", ANY_LONG, "234881024", Does("memory for requests being read or processed, in bytes: half for requests up to 1 MiB, half for larger ones; at the limit the node stops reading from sockets (the default is a share of `memory.budget`)")),
+    fixed("queued.max.requests", Int(1, INT), "500", Nothing("queued requests are limited by size, with queued.max.request.bytes")),
     fixed("quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
     fixed("quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
     live("remote.fetch.max.wait.ms", Int(1, INT), "500", Nothing(TIERED)),
@@ -252,14 +254,14 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("remote.log.storage.manager.impl.prefix", Text, "rsm.config.", Nothing(TIERED)),
     fixed("remote.log.storage.system.enable", Boolean, "false", Nothing(TIERED)),
     live("replica.alter.log.dirs.io.max.bytes.per.second", Long(0, LONG), "9223372036854775807", Nothing(ONE_DIRECTORY)),
-    fixed("replica.fetch.backoff.ms", Int(0, INT), "1000", Nothing("a fetcher finds its own pause")),
-    fixed("replica.fetch.max.bytes", Int(0, INT), "1048576", Does("bytes of one partition in one replication fetch")),
-    fixed("replica.fetch.min.bytes", ANY_INT, "1", Nothing("followers are told of every batch at once")),
-    fixed("replica.fetch.response.max.bytes", Int(0, INT), "10485760", Does("bytes of one replication fetch; at most 104857600, and less where `memory.budget` is shared among many brokers")),
-    fixed("replica.fetch.wait.max.ms", ANY_INT, "500", Does("how long a replication fetch waits for news, in milliseconds")),
+    fixed("replica.fetch.backoff.ms", Int(0, INT), "1000", Nothing("replica fetchers choose their own backoff")),
+    fixed("replica.fetch.max.bytes", Int(0, INT), "1048576", Does("maximum bytes per partition in a replica fetch")),
+    fixed("replica.fetch.min.bytes", ANY_INT, "1", Nothing("the leader sends each batch to its followers immediately")),
+    fixed("replica.fetch.response.max.bytes", Int(0, INT), "10485760", Does("maximum size of a replica fetch response, in bytes; capped at 104857600, or lower if `memory.budget` must cover many source brokers")),
+    fixed("replica.fetch.wait.max.ms", ANY_INT, "500", Does("maximum time that a replica fetch waits for new records, in milliseconds")),
     fixed("replica.high.watermark.checkpoint.interval.ms", ANY_LONG, "5000", Nothing(SYNCED)),
     fixed("replica.lag.time.max.ms", Long(0, LONG), "10000", Does("how long a replica may lag before it leaves the ISR, in milliseconds")),
-    fixed("replica.selector.class", Text, "", Nothing("consumers read from leaders only, so far")),
+    fixed("replica.selector.class", Text, "", Nothing("fetching from followers is not supported yet")),
     fixed("replica.socket.receive.buffer.bytes", ANY_INT, "65536", Nothing(SOCKETS)),
     fixed("replica.socket.timeout.ms", ANY_INT, "30000", Nothing(PEERS)),
     fixed("replication.quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
@@ -332,9 +334,9 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("share.fetch.purgatory.purge.interval.requests", ANY_INT, "1000", Nothing(SHARE_GROUPS)),
     fixed("socket.connection.setup.timeout.max.ms", ANY_LONG, "30000", Nothing(PEERS)),
     fixed("socket.connection.setup.timeout.ms", ANY_LONG, "10000", Nothing(PEERS)),
-    fixed("socket.listen.backlog.size", Int(1, INT), "50", Nothing("always 1024")),
+    fixed("socket.listen.backlog.size", Int(1, INT), "50", Nothing("the listen backlog is always 1024")),
     fixed("socket.receive.buffer.bytes", ANY_INT, "102400", Nothing(SOCKETS)),
-    fixed("socket.request.max.bytes", Int(1, INT), "104857600", Does("largest request, in bytes; never more than half of what there is for all of them (`memory.budget`)")),
+    fixed("socket.request.max.bytes", Int(1, INT), "104857600", Does("maximum size of a request, in bytes; capped at half of the memory for requests (`memory.budget`)")),
     fixed("socket.send.buffer.bytes", ANY_INT, "102400", Nothing(SOCKETS)),
     fixed("ssl.allow.dn.changes", Boolean, "false", Nothing(TLS)),
     fixed("ssl.allow.san.changes", Boolean, "false", Nothing(TLS)),
@@ -429,7 +431,7 @@ pub(super) const PREFIXES: &[(&str, &str)] = &[
     ("allow.everyone.if.no.acl.found", ACLS),
     ("config.providers.", JVM),
     ("listener.name.", TLS),
-    ("password.encoder.", "Kafka 4.0 has taken it away"),
+    ("password.encoder.", "removed in Kafka 4.0"),
     ("rlmm.config.", TIERED),
     ("rsm.config.", TIERED),
     ("super.users", ACLS),

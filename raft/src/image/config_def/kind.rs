@@ -67,7 +67,7 @@ impl ConfigType {
             Self::OneOf(valid) => in_range(valid.contains(&value), &|| format!("must be one of {}", valid.join(", "))),
             Self::ListOf(valid) => {
                 let known = value.split(',').map(str::trim).all(|item| item.is_empty() || valid.contains(&item));
-                in_range(known, &|| format!("must be a list out of {}", valid.join(", ")))
+                in_range(known, &|| format!("must be a list of values from {}", valid.join(", ")))
             }
             Self::ThrottledReplicas => in_range(is_throttle_list(trimmed), &|| {
                 "must be the literal '*' or a list of replicas: [partitionId]:[brokerId],...".into()
@@ -77,7 +77,7 @@ impl ConfigType {
                 None => Ok(()),
             },
             Self::AddressCounts => match address_counts(trimmed).find(Option::is_none) {
-                Some(_) => Err("must be a list of addresses, each with a number: 10.0.0.1:100,...".to_owned()),
+                Some(_) => Err("must be a list of ADDRESS:COUNT pairs, such as 10.0.0.1:100".to_owned()),
                 None => Ok(()),
             },
             Self::List | Self::Text | Self::Password | Self::Class => Ok(()),

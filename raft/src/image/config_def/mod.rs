@@ -146,10 +146,10 @@ pub fn broker_configs() -> impl Iterator<Item = &'static ConfigDef> {
 /// Kafka has given it up. `None` for a name that Kafka never had.
 pub fn why_not_a_config(name: &str) -> Option<&'static str> {
     if broker::INTERNAL.contains(&name) {
-        return Some("it belongs to Kafka's own insides");
+        return Some("it is an internal Kafka config");
     }
     if broker::REMOVED.contains(&name) {
-        return Some("Kafka 4.0 has taken it away");
+        return Some("removed in Kafka 4.0");
     }
     broker::PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, why)| *why)
 }
@@ -225,7 +225,7 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
 pub fn validate_together(set: impl Fn(&str) -> Option<String>) -> Result<(), ConfigRefusal> {
     let is_set = |name: &str| set(name).filter(|value| !value.trim().is_empty());
     if is_set(MAX_CONNECTIONS_PER_IP).is_some_and(|most| most.trim() == "0") && is_set(PER_IP_OVERRIDES).is_none() {
-        let why = format!("{MAX_CONNECTIONS_PER_IP} can be zero only where {PER_IP_OVERRIDES} lets somebody in");
+        let why = format!("{MAX_CONNECTIONS_PER_IP} can be zero only if {PER_IP_OVERRIDES} is not empty");
         return Err(ConfigRefusal::Config(why));
     }
     Ok(())

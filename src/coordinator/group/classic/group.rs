@@ -296,7 +296,7 @@ impl ClassicGroup {
     }
 
     pub fn transition(&mut self, state: GroupState, unix_ms: i64) {
-        tracing::info!(group = &*self.group_id, generation = self.generation, from = %self.state, to = %state, members = self.members.len(), "group changed its state");
+        tracing::info!(group = &*self.group_id, generation = self.generation, from = %self.state, to = %state, members = self.members.len(), "group state changed");
         self.state = state;
         self.state_unix_ms = Some(unix_ms);
     }

@@ -290,7 +290,11 @@ impl ClassicGroup {
         let absent = |m: &&Member| m.awaiting_join.is_none() && m.group_instance_id.is_none();
         let absent: Vec<_> = self.members().filter(absent).map(|m| m.member_id.clone()).collect();
         for id in absent {
-            tracing::info!(group = &*self.group_id, member = &*id, "removed: did not join the rebalance in time");
+            tracing::info!(
+                group = &*self.group_id,
+                member = &*id,
+                "member removed: did not join the rebalance in time"
+            );
             cx.timers.cancel(&self.session_key(&id));
             self.remove(&id);
         }
@@ -467,7 +471,7 @@ impl ClassicGroup {
             return;
         }
         for id in std::mem::take(&mut self.pending_sync) {
-            tracing::info!(group = &*self.group_id, member = &*id, "removed: did not sync in time");
+            tracing::info!(group = &*self.group_id, member = &*id, "member removed: did not send SyncGroup in time");
             cx.timers.cancel(&self.session_key(&id));
             self.remove(&id);
         }
@@ -553,7 +557,7 @@ impl ClassicGroup {
             return self.complete_join_if_all_joined(cx);
         }
         if self.member(id).is_some_and(|member| !member.has_satisfied_heartbeat()) {
-            tracing::info!(group = &*self.group_id, member = id, "removed: session timed out");
+            tracing::info!(group = &*self.group_id, member = id, "member removed: session timed out");
             self.expel(cx, id);
             self.members_left(cx);
         }

@@ -76,7 +76,9 @@ impl Pass<'_> {
                     db.put_opt(key, value, &options).map_err(store_error)
                 })?;
             }
-            Err(error) => tracing::warn!(table, %error, "cannot read which segments a damaged table pins: all stay"),
+            Err(error) => {
+                tracing::warn!(table, %error, "cannot determine which segments a damaged table references; keeping all of them")
+            }
         }
         Ok(segments)
     }

@@ -36,7 +36,7 @@ impl Pass<'_> {
             return Ok(false);
         }
         if self.pressure.is_short {
-            tracing::info!(segments = portion.segments.len(), "the disk is short of space: relocating live records");
+            tracing::info!(segments = portion.segments.len(), "the disk is low on space: relocating live records");
         }
         for (class, mut moves) in moves {
             for file in up_to(SEGMENT_BYTES, &mut moves) {

@@ -249,6 +249,6 @@ impl Pass<'_> {
         }
         let rewritten = compact_tables(&self.engine.db, &self.family(family), run.level, &run.numbers, drop_key);
         // Either RocksDB's own compaction has the tables, or the store goes offline and logs why.
-        Ok(rewritten.inspect_err(|error| tracing::debug!(family, %error, "tables were not rewritten")).is_ok())
+        Ok(rewritten.inspect_err(|error| tracing::debug!(family, %error, "failed to rewrite index tables")).is_ok())
     }
 }
