@@ -140,7 +140,7 @@ fn the_documented_undo_is_safe_at_every_step_and_keeps_committed_metadata() {
     fs::write(&properties, renewed).unwrap();
 
     let steps: Vec<_> =
-        include_str!("../../docs/reliability.md").lines().filter(|line| line.starts_with("mv -T quorum")).collect();
+        include_str!("../../docs/operations.md").lines().filter(|line| line.starts_with("mv -T quorum")).collect();
     assert_eq!(steps.len(), 3);
     for (done, step) in steps.iter().enumerate() {
         if done > 0 {

@@ -1,5 +1,5 @@
 //! What was measured: kept as JSON lines in `figures.jsonl` of the run's directory, shown as a table in the format of
-//! `docs/reliability.md`. The table is made of the lines alone, so that it can be made again, also of several runs.
+//! Markdown. The table depends only on those lines, so it can be rebuilt, also from several runs.
 
 use crate::report::say;
 use anyhow::{Context, Result};
