@@ -90,9 +90,10 @@ impl ConsumeArguments {
     /// Inspecting a position with an application's properties file must not move its offsets.
     fn group(&self) -> Option<&str> {
         let mut from_file = self.cluster.properties.group.as_deref();
-        let inspects = !self.partition.is_empty() || self.offset.is_some() || self.last.is_some();
+        let inspects =
+            !self.partition.is_empty() || self.offset.is_some() || self.last.is_some() || self.until.is_some();
         if inspects && self.group.is_none() && from_file.take().is_some() {
-            say("ignoring group.id because of --partition, --offset or --last");
+            say("ignoring group.id because of --partition, --offset, --last or --until");
         }
         self.group.as_deref().or(from_file)
     }

@@ -54,6 +54,8 @@ pub struct Selection {
 
 struct Cursor {
     leader: i32,
+    /// Where the selection starts.
+    start: i64,
     /// The next offset to fetch.
     offset: i64,
     end: i64,
@@ -115,17 +117,32 @@ impl Consumer {
 
     async fn assign(&mut self, assignment: Assignment) -> Result<()> {
         self.cursors.values_mut().for_each(|cursor| cursor.is_assigned = false);
+        let mut past_the_end = Vec::new();
         for (id, committed) in assignment {
             if committed.is_none() && self.selection.start == Start::Committed {
                 bail!("{id} has no committed offset, and auto.offset.reset is none");
             }
             // All records of a partition that was added since the start are new.
             let end = if self.selection.end.is_some() { 0 } else { i64::MAX };
-            let cursor = self.cursors.entry(id).or_insert(Cursor { leader: -1, offset: 0, end, is_assigned: true });
+            let added = Cursor { leader: -1, start: 0, offset: 0, end, is_assigned: true };
+            let cursor = self.cursors.entry(id.clone()).or_insert(added);
             cursor.is_assigned = true;
             cursor.offset = committed.unwrap_or(cursor.offset);
+            match committed {
+                // Otherwise the next run would skip what an idle partition receives in between.
+                None => drop(self.uncommitted.insert(id, cursor.start)),
+                Some(offset) if offset > cursor.end => past_the_end.push((id, offset)),
+                Some(_) => {}
+            }
         }
         self.refresh_leaders().await;
+        // These partitions are never fetched, so no broker reports a log that has become shorter.
+        for (id, offset) in past_the_end {
+            let leader = self.cursors[&id].leader;
+            if offset > offset_at(&mut self.client, &id, leader, Place::Time(LATEST)).await? {
+                self.reset(id, leader, offset).await?;
+            }
+        }
         Ok(())
     }
 
@@ -219,13 +236,23 @@ impl Consumer {
             self.writing = Some(PendingWrite { task: spawn_blocking(write), offsets });
         }
         for (id, old) in out_of_range {
-            let from_beginning = self.selection.start == Start::At(Place::Time(EARLIEST));
-            let place = if from_beginning { Place::Time(EARLIEST) } else { Place::Offset(old) };
-            let new = offset_at(&mut self.client, &id, leader, place).await?;
-            say(format_args!("warning: offset {old} of {id} is out of range; continuing at {new}"));
-            self.cursors.entry(id).and_modify(|cursor| cursor.offset = new);
+            self.reset(id, leader, old).await?;
         }
         result
+    }
+
+    /// Replaces a group's offset that is out of range.
+    async fn reset(&mut self, id: TopicPartition, leader: i32, old: i64) -> Result<()> {
+        let place = match self.selection.start {
+            Start::Committed => bail!("offset {old} of {id} is out of range, and auto.offset.reset is none"),
+            Start::At(Place::Time(EARLIEST)) => Place::Time(EARLIEST),
+            _ => Place::Offset(old),
+        };
+        let new = offset_at(&mut self.client, &id, leader, place).await?;
+        say(format_args!("warning: offset {old} of {id} is out of range; continuing at {new}"));
+        self.uncommitted.insert(id.clone(), new);
+        self.cursors.entry(id).and_modify(|cursor| cursor.offset = new);
+        Ok(())
     }
 
     async fn fetch(&self, leader: i32) -> Result<FetchResponse> {
@@ -278,7 +305,7 @@ async fn cursors(client: &mut KafkaClient, selection: &Selection) -> Result<BTre
                 Some(place) => at(place).await?,
                 None => i64::MAX,
             };
-            cursors.insert(id, Cursor { leader, offset, end, is_assigned: true });
+            cursors.insert(id, Cursor { leader, start: offset, offset, end, is_assigned: true });
         }
     }
     Ok(cursors)

@@ -178,6 +178,21 @@ fn members_share_partitions_and_hand_them_over_on_sigint() {
 }
 
 #[test]
+fn a_group_resumes_where_a_run_without_records_ended() {
+    let cluster = start();
+    run(&cluster, "produce t -p 0", "old");
+    assert_eq!(run(&cluster, "consume t -g g -e", ""), "");
+    run(&cluster, "produce t -p 0", "new");
+    assert_eq!(run(&cluster, "consume t -g g -e", ""), "new\n");
+
+    // As after an unclean election, the committed offset is beyond the end of the log.
+    assert_eq!(cluster.commit_offset(0, "t", 99), "NONE");
+    assert_eq!(run(&cluster, "consume t -g g -e", ""), "");
+    run(&cluster, "produce t -p 0", "newer");
+    assert_eq!(run(&cluster, "consume t -g g -e", ""), "newer\n");
+}
+
+#[test]
 fn a_group_commits_only_printed_records() {
     let cluster = start();
     run(&cluster, "produce t -p 0", "a\nb\nc");
