@@ -20,6 +20,7 @@
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
 //! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
+//! | `manual` | the commands of the README and of getting started |
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
 //! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
@@ -69,6 +70,8 @@ mod kafka_requests;
 mod kafka_settings;
 #[cfg(feature = "rocksdb")]
 mod listeners;
+#[cfg(feature = "rocksdb")]
+mod manual;
 #[cfg(feature = "rocksdb")]
 mod memory;
 #[cfg(feature = "rocksdb")]

@@ -1,0 +1,78 @@
+//! The commands of the README and of getting started work as written.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// The pages use the default ports, so they get their own network. Processes end with the shell.
+const NAMESPACES: [&str; 6] = ["--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+
+/// Does what the prose tells the reader to do, and replaces builds with the binary under test.
+const PRELUDE: &str = r#"
+set -euo pipefail
+ip link set lo up
+server=
+rookery() {
+  [ "$1" = server ] || { command rookery "$@"; return; }
+  env rookery "$@" &
+  server=$!
+  until command rookery health &>/dev/null; do kill -0 $server; sleep 0.1; done
+}
+make() {
+  if [ -n "$server" ]; then kill $server; wait $server; server=; fi
+  case $1 in
+  cluster*) command make --assume-old=build "$@" ;;
+  *) command make --dry-run "$@" >/dev/null ;;
+  esac
+}
+trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+"#;
+
+/// Runs the `sh` blocks of `page` in one shell. Each must succeed, and each of `expected` must
+/// begin a line of their output.
+fn follow(page: &str, expected: &[&str]) {
+    if !Command::new("unshare").args(NAMESPACES).arg("true").status().unwrap().success() {
+        eprintln!("skipped: needs user namespaces");
+        return;
+    }
+    let text = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
+    let commands: String = text.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
+    assert!(!commands.contains("sudo "), "commands that change the host belong in docs/install.md");
+
+    let clone = tempfile::tempdir().unwrap();
+    for directory in ["scripts", "target/release"] {
+        fs::create_dir_all(clone.path().join(directory)).unwrap();
+    }
+    for file in ["Makefile", "scripts/cluster"] {
+        symlink(Path::new(ROOT).join(file), clone.path().join(file)).unwrap();
+    }
+    symlink(env!("CARGO_BIN_EXE_rookery"), clone.path().join("target/release/rookery")).unwrap();
+
+    let output = Command::new("timeout")
+        .args(["--signal=KILL", "300", "unshare"])
+        .args(NAMESPACES)
+        .args(["bash", "-c", &format!("{PRELUDE}{commands}")])
+        .current_dir(clone.path())
+        .env_clear()
+        .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{page}: {printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    for start in expected {
+        assert!(printed.lines().any(|line| line.starts_with(start)), "{page}: no {start:?} in:\n{printed}");
+    }
+}
+
+#[test]
+fn the_commands_of_the_readme_work() {
+    follow("README.md", &["bootstrap: 127.0.0.1:9092,", "hello"]);
+}
+
+#[test]
+fn the_commands_of_getting_started_work() {
+    follow("docs/getting-started.md", &["book", "lamp", "broker 3"]);
+}
