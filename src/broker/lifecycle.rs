@@ -57,6 +57,8 @@ pub enum BrokerState {
 
 impl BrokerState {
     /// For people.
+    ///
+    /// These are the values of `state` in `/admin/v1/cluster`, so they never change.
     pub fn describe(self) -> &'static str {
         match self {
             BrokerState::Starting => "waiting for the cluster to form",
@@ -64,9 +66,9 @@ impl BrokerState {
             BrokerState::Fenced => "fenced: catching up with the metadata log",
             BrokerState::Running => "running",
             BrokerState::Unheard => {
-                "no controller responds to heartbeats: this broker is fenced, or the metadata quorum has no majority"
+                "no controller answers heartbeats: it is fenced by now, or the metadata quorum has no majority"
             }
-            BrokerState::Leaving => "shutting down: transferring partition leadership",
+            BrokerState::Leaving => "handing leadership over",
             BrokerState::Left => "left the cluster",
         }
     }

@@ -78,7 +78,7 @@ fn brokers_serve_on_without_controllers_until_one_of_them_is_missing_too() {
         cluster.kill(*i);
     }
     for i in BROKERS {
-        cluster.wait_for_reason(i, "no controller responds to heartbeats");
+        cluster.wait_for_reason(i, "no controller answers heartbeats");
     }
     assert_eq!(create_topic(&cluster, leader, "u"), "REQUEST_TIMED_OUT");
     whoever_creates_a_topic_is_told_why_it_waits(&cluster);

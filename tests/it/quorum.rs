@@ -67,7 +67,7 @@ fn a_wiped_voter_has_no_vote_until_it_is_replaced_and_then_counts_again() {
     cluster.kill(controller);
     let term = |cluster: &Cluster| cluster.view(left).unwrap()["quorum"]["term"].clone();
     let before = term(&cluster);
-    cluster.wait_for_reason(left, "no controller responds");
+    cluster.wait_for_reason(left, "no controller answers");
     assert_eq!(
         (term(&cluster), cluster.controller(left)),
         (before, None),

@@ -566,7 +566,7 @@ impl Producer {
             let answer = answers.get(place).filter(|a| a.index == index);
             let answer = answer.or_else(|| answers.iter().find(|a| a.index == index));
             let Some(answer) = answer else {
-                self.came_back(at, sent, "the response omits a partition", now);
+                self.came_back(at, sent, "no answer for a partition", now);
                 continue;
             };
             match self.partitions[at].answered(sent, answer.error_code, answer.base_offset, now) {
@@ -649,7 +649,7 @@ impl Producer {
             // The leader may take the whole time-out; its answer needs a moment more.
             let late = |request: &Request| now.saturating_sub(request.sent) > timeout + timeout / 2;
             if self.links[at].in_flight.front().is_some_and(late) {
-                self.close_link(at, "request timed out", now);
+                self.close_link(at, "no answer in time", now);
             }
         }
         self.reconnect(now);
