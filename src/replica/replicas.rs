@@ -4,12 +4,10 @@
 use super::follower::throttle::Throttle;
 use super::partition::Partition;
 use super::table::PartitionTable;
-use parking_lot::Mutex;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS, is_listed_replica};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,8 +33,6 @@ pub(super) struct LocalReplicas {
     /// Memory for all replication responses, in both directions.
     memory_bytes: usize,
     throttle: Throttle,
-    /// The local replicas that their topic lists in `follower.replication.throttled.replicas`.
-    listed: Mutex<BTreeSet<TopicIdPartition>>,
 }
 
 impl LocalReplicas {
@@ -46,32 +42,27 @@ impl LocalReplicas {
         broker_configs: Arc<BrokerConfigs>,
         memory_bytes: usize,
     ) -> Self {
-        Self { node, table, broker_configs, memory_bytes, throttle: Throttle::default(), listed: Mutex::default() }
+        Self { node, table, broker_configs, memory_bytes, throttle: Throttle::default() }
     }
 
-    /// Reads the throttle's rate and all replica lists after a config change.
+    /// Reads the throttle's rate after a config change.
     pub fn refresh_throttle(&self, image: &MetadataImage) {
-        self.table.load().keys().for_each(|id| self.refresh_listed(image, *id));
         let rate = self.broker_configs.number(image, FOLLOWER_THROTTLED_RATE);
         self.throttle.set_rate(u64::try_from(rate).unwrap_or_default());
     }
 
-    /// Reads the topic's replica list for a replica that was added, changed or removed.
-    pub fn refresh_listed(&self, image: &MetadataImage, id: TopicIdPartition) {
-        let is_local = image.partition(id).is_some_and(|partition| partition.replicas.contains(&self.node));
-        let topic = image.topics.by_id(id.topic_id);
-        let list = topic.and_then(|topic| image.configs.topic(&topic.name, FOLLOWER_THROTTLED_REPLICAS));
-        if is_local && list.is_some_and(|list| is_listed_replica(list, id.partition, self.node)) {
-            self.listed.lock().insert(id);
-        } else {
-            self.listed.lock().remove(&id);
-        }
-    }
-
-    /// A replica in the ISR is never throttled, because producers wait for it.
+    /// A replica in the ISR is never throttled, because producers wait for it. So the topic's list
+    /// is parsed only for a replica that is catching up, and never while metadata is applied.
     fn is_throttled(&self, id: TopicIdPartition) -> bool {
-        let is_listed = self.listed.lock().contains(&id);
-        is_listed && self.table.image.load().partition(id).is_some_and(|partition| !partition.isr.contains(&self.node))
+        let image = self.table.image.load();
+        let (Some(topic), Some(partition)) = (image.topics.by_id(id.topic_id), image.partition(id)) else {
+            return false;
+        };
+        if !partition.replicas.contains(&self.node) || partition.isr.contains(&self.node) {
+            return false;
+        }
+        let list = image.configs.topic(&topic.name, FOLLOWER_THROTTLED_REPLICAS);
+        list.is_some_and(|list| is_listed_replica(list, id.partition, self.node))
     }
 }
 

@@ -253,7 +253,6 @@ impl Reconciler {
         for id in changes.deleted.keys() {
             if let Some(partition) = table.remove(id) {
                 self.streams.unfollow(*id, None);
-                self.replicas.refresh_listed(image, *id);
                 partition.store_failed(); // fails the requests that wait on it
                 self.logs.request_reclaim();
                 if let Err(error) = self.logs.directory().delete(id) {
@@ -350,7 +349,6 @@ impl Reconciler {
     /// Gives one replica the role that its registration names.
     fn apply(&self, image: &MetadataImage, id: TopicIdPartition, registration: &PartitionRegistration) {
         let Some(partition) = self.table.get(id) else { return };
-        self.replicas.refresh_listed(image, id);
         let state = partition_state(image, id, registration);
         match partition.apply(&state, &broker_views(image, &state)) {
             Ok(Applied::BecameLeader) => {
