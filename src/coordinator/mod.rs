@@ -2,7 +2,7 @@
 //!
 //! The leader of partition `p` of `__consumer_offsets` coordinates the groups that hash to `p`.
 //! Their state is the replay of `p`, plus soft state (waiting requests, session deadlines) that a
-//! failover may lose, because clients then rejoin. Only [`group`] is specific to groups.
+//! failover may lose, because clients then rejoin. The runtime serves any kind of coordinator.
 //!
 //! | part | job |
 //! |---|---|
@@ -25,13 +25,14 @@
 //!
 //! 1. **Shard.** In a new folder beside `group/`, implement [`CoordinatorShard`]: the requests, the
 //!    records and their replay. Respond to a write with [`Output::answer_written`], and keep
-//!    deadlines in [`Timers`]. See `group/shard.rs`.
+//!    deadlines in [`Timers`]. See `group/shard.rs`. All coordinators share `error.rs`.
 //! 2. **Coordinator.** Write a type that owns a [`CoordinatorRuntime`], whose [`RuntimeConfig`]
 //!    names the topic, and implement [`Coordinator`] for it. Its methods hash a key over
 //!    [`CoordinatorRuntime::partition_count`] and call [`CoordinatorRuntime::request`]. See
 //!    `group/group_coordinator.rs`.
 //! 3. **Topic.** Add a constructor to `InternalTopic` in `broker/topics.rs`. The name must satisfy
-//!    [`rookery_protocol::topics::is_internal`].
+//!    [`rookery_protocol::topics::is_internal`]. `handlers/{metadata,create_topics}.rs` and
+//!    `compatibility.rs` list the internal topics that a request can create.
 //! 4. **Wiring.** In `BrokerRole::start` (`server/broker_role.rs`), build the coordinator, pass it
 //!    to `start_coordinator`, and add the result to the publishers. This covers elections and
 //!    shutdown, in the server and in the cluster simulation. Spawn `grow_internal_topic` if the
@@ -42,7 +43,9 @@
 //!    APIs. Add its key type to `handlers/find_coordinator.rs`, and create the topic there on first
 //!    use with `Broker::ensure_internal_topic`. If an older broker cannot read what it writes,
 //!    require a finalized feature level first.
-//! 6. **Tests.** Test the shard on a [`MemoryLog`], and failover in the cluster simulation. See
+//! 6. **Memory.** Each runtime has its own pools, so divide the coordinators' share of memory
+//!    (`config/memory.rs`) in `server/settings.rs`. Limit the stored state in `state_budget.rs`.
+//! 7. **Tests.** Test the shard on a [`MemoryLog`], and failover in the cluster simulation. See
 //!    `simulation/cluster/offsets.rs`.
 //!
 //! # When a write takes effect
