@@ -41,7 +41,7 @@ fn a_cluster_keeps_every_promise_under_faults() {
     let mut total = Seen::default();
     let seeds = seeds(8, 1);
     let are_many = seeds.end - seeds.start >= MANY;
-    for seen in every_seed(seeds, |seed| run(seed)) {
+    for seen in every_seed(seeds, run) {
         seen.0.into_iter().for_each(|(what, count)| total.add_some(what, count));
     }
     println!("{total:?}");
