@@ -212,7 +212,8 @@ fn a_node_id_that_is_used_twice() {
     assert_eq!(epochs(), before, "nobody registered anew, nobody was fenced");
     for i in 0..3 {
         let log = std::fs::read_to_string(cluster.log(i)).unwrap();
-        let heard = log.lines().filter_map(|l| l.split_once("gossip node=4 incarnation=")?.1.split(' ').next());
+        let heard =
+            log.lines().filter_map(|l| l.split_once("gossip state changed node=4 incarnation=")?.1.split(' ').next());
         assert_eq!(heard.collect::<BTreeSet<_>>().len(), 1, "node {} heard of the second process: {log}", i + 1);
     }
     let noticed = std::fs::read_to_string(cluster.log(3)).unwrap();
