@@ -12,6 +12,7 @@
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -43,6 +44,11 @@ pub struct Held {
     /// Lists `pool` once while `bytes` is not zero, if the task that took them is tracked.
     listed_in: Option<Holdings>,
 }
+
+// Part of the released API. No caller's code runs under these locks, so none can panic there.
+impl RefUnwindSafe for Shared {}
+impl RefUnwindSafe for Held {}
+impl UnwindSafe for Held {}
 
 /// The pool of each non-empty [`Held`] that one task has taken.
 type Holdings = Arc<Mutex<Vec<Pool>>>;

@@ -100,6 +100,9 @@ struct Shared {
     totals: Mutex<Totals>,
 }
 
+// Keeps `GroupShard` unwind safe, as released. The lock guards only counters.
+impl std::panic::RefUnwindSafe for Shared {}
+
 #[derive(Debug, Default)]
 struct Totals {
     usage: StateUsage,

@@ -79,3 +79,7 @@ macro_rules! implement {
 }
 
 include!("../../fixtures/rust_api.rs");
+
+// The released types are unwind safe, which a `parking_lot` lock in a private field would end.
+fn unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+compiles!([] unwind_safe::<(Pool, Held, GroupShard, EventLoop<GroupShard>, RuntimeConfig, ReplicaManagerConfig)>(););
