@@ -42,9 +42,11 @@ mod upgrade;
 mod why;
 
 use address::ClusterAddress;
+use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
@@ -98,6 +100,15 @@ The shell completes commands and flags with them.
         /// The shell
         shell: Shell,
     },
+    /// Write man pages for all commands
+    #[command(after_help = "\
+Writes one page per command, such as rookery-topic-create.1.
+
+  rookery man-pages ~/.local/share/man/man1")]
+    ManPages {
+        /// Where to write the pages; created if it does not exist
+        directory: PathBuf,
+    },
     Quorum(cluster::QuorumArguments),
     Events(events::EventsArguments),
     Why(why::WhyArguments),
@@ -133,6 +144,7 @@ fn execute() -> u8 {
         Command::Health(arguments) => health::show(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Completions { shell } => completions(shell),
+        Command::ManPages { directory } => man_pages(&directory),
         Command::Quorum(arguments) => cluster::quorum(&arguments),
         Command::Events(arguments) => events::show(&arguments),
         Command::Why(arguments) => why::show(&arguments),
@@ -154,6 +166,12 @@ fn completions(shell: Shell) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn man_pages(directory: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(Arguments::command(), directory))
+        .with_context(|| format!("cannot write man pages to {}", directory.display()))
+}
+
 /// A client's work needs no more than this thread.
 fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -166,6 +184,14 @@ fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nested_commands_have_man_pages() {
+        let directory = tempfile::tempdir().unwrap();
+        man_pages(&directory.path().join("man1")).unwrap();
+        let page = std::fs::read_to_string(directory.path().join("man1/rookery-topic-create.1")).unwrap();
+        assert!(page.contains(r"\-\-partitions"), "{page}");
+    }
 
     #[test]
     fn every_size_and_duration_flag_takes_a_unit() {
@@ -206,7 +232,8 @@ mod tests {
 
     #[test]
     fn programs_were_not_told_what_half_of_the_commands_had_done() {
-        let is_for_people = |command: &&clap::Command| ["server", "completions", "help"].contains(&command.get_name());
+        let is_for_people =
+            |command: &&clap::Command| ["server", "completions", "man-pages", "help"].contains(&command.get_name());
         let mut rookery = Arguments::command();
         rookery.build(); // with what commands have from those above them
         let mut commands = vec![&rookery];
