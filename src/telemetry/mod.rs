@@ -52,7 +52,8 @@ static LOG: OnceLock<LogFilter> = OnceLock::new();
 
 /// Send the process's log to standard error.
 pub fn init_log(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
-    let builder = fmt().with_env_filter(parsed(filter)?).with_writer(std::io::stderr);
+    // Reporting a failed write on stderr would panic, for example after the terminal has closed.
+    let builder = fmt().with_env_filter(parsed(filter)?).with_writer(std::io::stderr).log_internal_errors(false);
     let (replace, result) = match format {
         LogFormat::Json => {
             let builder = builder.json().flatten_event(true).map_event_format(EscapedLine).with_filter_reloading();
