@@ -8,6 +8,7 @@ use crate::storage::open_files;
 use crate::telemetry::{self, LogFormat};
 use clap::Args;
 use rookery_raft::image::config_def::Effect;
+use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
@@ -87,6 +88,7 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     // First, because reading the settings may wait for a name server.
     let stop = {
         let _entered = runtime.enter();
+        ignore_hangups()?;
         told_to_stop()
     };
     let mut settings = Settings::default();
@@ -129,12 +131,32 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     let control =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("control").enable_all().build()?;
     runtime.spawn(telemetry::keep_metrics(prometheus.clone()));
-    let ended = runtime.block_on(async { Node::run(config, control.handle().clone(), prometheus, stop).await });
+    // Waiting for the quorum would make `systemctl start` time out on the first node of a cluster.
+    let on_bound = || notify_systemd(NotifyState::Ready);
+    let ended = runtime.block_on(Node::run_with(config, control.handle().clone(), prometheus, stop, on_bound));
     // A commit that hangs in the kernel must not hold the process.
     for runtime in [control, runtime] {
         runtime.shutdown_timeout(Duration::from_secs(1));
     }
     Ok(ended?)
+}
+
+/// Does nothing unless `NOTIFY_SOCKET` is set.
+fn notify_systemd(state: NotifyState) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify systemd");
+    }
+}
+
+/// Keeps SIGHUP, which log rotation and closing terminals send, from killing the process.
+fn ignore_hangups() -> std::io::Result<()> {
+    let mut hangups = signal(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("ignoring SIGHUP: changes to the config file take effect after a restart");
+        }
+    });
+    Ok(())
 }
 
 /// Resolves at the first SIGTERM or Ctrl-C. Asked twice, the process ends at once, also when it stops for a reason of its own.
@@ -159,6 +181,7 @@ fn told_to_stop() -> impl Future<Output = ()> {
     });
     async {
         let _ = first.await;
+        notify_systemd(NotifyState::Stopping);
     }
 }
 

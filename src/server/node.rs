@@ -42,10 +42,22 @@ impl Node {
     /// Clients and replication use the caller's runtime. `control` is a second runtime, for gossip,
     /// heartbeats and the metadata quorum.
     pub async fn run(
+        config: ServerConfig,
+        control: Handle,
+        prometheus: PrometheusHandle,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), StartError> {
+        Self::run_with(config, control, prometheus, stop, || ()).await
+    }
+
+    /// Like [`Node::run`]. Calls `on_bound` once the node holds its ports and its data directory,
+    /// before it waits for any other node.
+    pub(crate) async fn run_with(
         mut config: ServerConfig,
         control: Handle,
         prometheus: PrometheusHandle,
         stop: impl Future<Output = ()>,
+        on_bound: impl FnOnce(),
     ) -> Result<(), StartError> {
         tokio::pin!(stop);
         let (ports, sockets) = tokio::select! {
@@ -54,7 +66,7 @@ impl Node {
         };
         let mut directory = open_directory(&config).await?;
         let mut node = tokio::select! {
-            started = Node::start(config, ports, control, &mut directory, prometheus) => started?,
+            started = Node::start(config, ports, control, &mut directory, prometheus, on_bound) => started?,
             // It may wait for disk space, or for the bootstrap servers.
             () = &mut stop => return Ok(()),
         };
@@ -79,6 +91,7 @@ impl Node {
         control: Handle,
         directory: &mut DataDirectory,
         prometheus: PrometheusHandle,
+        on_bound: impl FnOnce(),
     ) -> Result<Node, StartError> {
         let me = directory.voter_id();
         let identity = PeerIdentity {
@@ -97,6 +110,7 @@ impl Node {
         let disk = Disk::monitor(&context).await?;
         let view = Arc::new(View::new(&context, &disk, directory, prometheus));
         let http = HttpApi::serve(&context, ports.http, &view);
+        on_bound();
         let metadata = MetadataRole::start(&mut context, &disk, directory, connections).await?;
         let watch = view.controller_watch.clone();
         context.tasks.spawn(watch.run(context.metadata.clone(), context.controller_channel(), view.admin.clone()));

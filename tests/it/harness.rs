@@ -269,7 +269,7 @@ impl Cluster {
         self.signal(i, "CONT");
     }
 
-    fn signal(&self, i: usize, signal: &str) {
+    pub fn signal(&self, i: usize, signal: &str) {
         let process = self.nodes[i].process.as_ref().unwrap();
         let told = Command::new("kill").args(["-s", signal, &process.0.id().to_string()]).status().unwrap();
         assert!(told.success());

@@ -14,6 +14,7 @@
 //! | `kafka_requests` | large groups, text that is not UTF-8, misrouted connections, broker loggers |
 //! | `kafka_settings` | starts from Kafka's settings: bootstrap servers, IPv6, late names, SIGTERM |
 //! | `listeners` | several named listeners, and what they advertise |
+//! | `service` | systemd notifications, SIGHUP, readiness for rolling restarts |
 //! | `settings` | settings of nodes that are defaults of topics' configs, and changes of configs while the cluster runs |
 //! | `shutdown` | SIGTERM hands over what the node leads; a rolling restart |
 //! | `refusals` | starts that are refused in one line, and change nothing |
@@ -102,6 +103,8 @@ mod roles;
 mod scaling;
 #[cfg(feature = "rocksdb")]
 mod scrub;
+#[cfg(feature = "rocksdb")]
+mod service;
 #[cfg(feature = "rocksdb")]
 mod settings;
 #[cfg(feature = "rocksdb")]
