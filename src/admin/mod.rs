@@ -114,6 +114,11 @@ pub trait NodeView: Send + Sync + 'static {
     fn voter_features(&self) -> BoxFuture<'_, VoterFeatures> {
         Box::pin(async { VoterFeatures::default() })
     }
+    /// [`NodeView::not_ready`] or, on a ready node, that its replicas have not rejoined their ISRs
+    /// since it started.
+    fn not_in_sync(&self) -> Vec<String> {
+        self.not_ready()
+    }
     /// The voters that are known not to keep up with the active controller's log.
     fn lagging_voters(&self) -> Vec<NodeId> {
         Vec::new()

@@ -33,6 +33,7 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(live))
         .routes(routes!(ready))
+        .routes(routes!(in_sync))
         .routes(routes!(metrics))
         .routes(routes!(cluster))
         .routes(routes!(brokers))
@@ -83,7 +84,20 @@ async fn live() -> Json<Health> {
     responses((status = 200, body = Health), (status = 503, body = Health, description = "Not yet, or not any more"))
 )]
 async fn ready(caller: Caller) -> Response {
-    let (reasons, warnings) = (caller.view().not_ready(), caller.view().warnings());
+    readiness(caller.view().not_ready(), caller.view().warnings())
+}
+
+/// Check that the node is ready and that its replicas have rejoined their ISRs since it started
+#[utoipa::path(
+    get,
+    path = "/health/in-sync",
+    responses((status = 200, body = Health), (status = 503, body = Health, description = "Not ready, or catching up"))
+)]
+async fn in_sync(caller: Caller) -> Response {
+    readiness(caller.view().not_in_sync(), caller.view().warnings())
+}
+
+fn readiness(reasons: Vec<String>, warnings: Vec<String>) -> Response {
     if reasons.is_empty() {
         Json(Health { status: "ready", reasons, warnings }).into_response()
     } else {

@@ -15,9 +15,13 @@ Exits with 0 if the check passes, 1 if it fails, and 4 if the node does not resp
   rookery health
   rookery health --http n2:8090 --output json
   until rookery health 2>/dev/null; do sleep 1; done    wait until a node serves
+  rookery health --in-sync                              the check for rolling restarts
   rookery health --cluster                              fails if a node is down or a replica is out of sync
   rookery health --cluster --fail-on at-risk            also if something would not survive the loss of a node")]
 pub struct HealthArguments {
+    /// Also require that the node's replicas have rejoined their ISRs since it started
+    #[arg(long, conflicts_with = "cluster")]
+    in_sync: bool,
     /// Check the quorum, all brokers and all partitions
     #[arg(long)]
     cluster: bool,
@@ -45,7 +49,8 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
     if arguments.cluster {
         return show_cluster(arguments);
     }
-    let (is_ready, health) = arguments.address.status("/health/ready")?;
+    let path = if arguments.in_sync { "/health/in-sync" } else { "/health/ready" };
+    let (is_ready, health) = arguments.address.status(path)?;
     arguments.output.show(&health, || text(&health["status"]))?;
     rows(&health["warnings"]).for_each(|warning| say(format_args!("{}", text(warning))));
     if !is_ready {

@@ -14,7 +14,7 @@
 //! | `drain` | hands leaderships over before a shutdown | yes |
 //! | `disk` | opens the data directory and its stores | no |
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
-//! | `view` | the node's state for the HTTP API | no |
+//! | `view`, `isr_rejoin` | the node's state for the HTTP API | no |
 //!
 //! Start a new broker component in `broker_role`, so that the simulation runs it too.
 //!
@@ -84,6 +84,8 @@ mod disk;
 mod endpoints;
 #[cfg(feature = "rocksdb")]
 mod identity_check;
+#[cfg(feature = "rocksdb")]
+mod isr_rejoin;
 #[cfg(feature = "rocksdb")]
 mod node;
 #[cfg(feature = "rocksdb")]

@@ -4,6 +4,7 @@ use super::broker_role::BrokerRole;
 use super::context::NodeContext;
 use super::controller_watch::ControllerWatch;
 use super::disk::Disk;
+use super::isr_rejoin::IsrRejoin;
 use super::node_metrics;
 use super::quorum_membership::waiting_to_rejoin;
 use super::room::Room;
@@ -49,6 +50,7 @@ pub struct View {
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
     pub controller_watch: ControllerWatch,
+    pub isr_rejoin: IsrRejoin,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
     /// Whether the Kafka listeners accept connections. The broker can be unfenced before they do.
     pub is_listening: AtomicBool,
@@ -73,6 +75,7 @@ impl View {
             metadata: node.metadata.clone(),
             admin: node.quorum_admin.clone(),
             controller_watch: Default::default(),
+            isr_rejoin: Default::default(),
             broker: OnceLock::new(),
             is_listening: AtomicBool::new(false),
             replicas: OnceLock::new(),
@@ -226,6 +229,18 @@ impl NodeView for View {
             }
         }
         reasons
+    }
+
+    fn not_in_sync(&self) -> Vec<String> {
+        let reasons = self.not_ready();
+        if !reasons.is_empty() || !self.is_broker {
+            return reasons;
+        }
+        // A ready broker is unfenced, so it has applied its own registration.
+        match self.isr_rejoin.pending(self.node, &self.metadata.image()) {
+            0 => Vec::new(),
+            pending => vec![format!("replicas on this node that have not rejoined their ISRs: {pending}")],
+        }
     }
 
     fn warnings(&self) -> Vec<String> {

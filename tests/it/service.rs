@@ -1,8 +1,21 @@
 //! What a service manager relies on: notifications, SIGHUP, and readiness for rolling restarts.
 
-use crate::harness::{Cluster, PATIENCE, Role, expected};
+use crate::harness::{Cluster, PATIENCE, Role, expected, rookery};
 use std::os::unix::net::UnixDatagram;
-use std::process::Command;
+use std::process::{Command, Output};
+
+fn check_in_sync(cluster: &Cluster, i: usize) -> Output {
+    rookery(&["health", "--in-sync", "--http", &format!("127.0.0.1:{}", cluster.nodes[i].http)], "")
+}
+
+fn wait_for_check(cluster: &Cluster, i: usize) {
+    cluster.until("`health --in-sync` passes", || check_in_sync(cluster, i).status.success().then_some(()));
+}
+
+/// Writes more than one replica fetch returns, so that a throttled follower stays behind.
+fn fill(cluster: &Cluster, topic: &str) {
+    cluster.rookery(&["produce", topic], &format!("{}\n", "x".repeat(999)).repeat(8000));
+}
 
 #[test]
 fn systemd_is_notified_before_the_quorum_forms_and_at_shutdown() {
@@ -19,6 +32,7 @@ fn systemd_is_notified_before_the_quorum_forms_and_at_shutdown() {
     cluster.launch_in(0, &[], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
     assert_eq!(receive(), "READY=1\n");
     assert!(cluster.get(0, "/health/live").is_some());
+    assert_eq!(check_in_sync(&cluster, 0).status.code(), Some(1));
     assert!(cluster.terminate(0).success());
     assert_eq!(receive(), "STOPPING=1\n");
 }
@@ -44,4 +58,49 @@ fn a_node_survives_failing_log_writes() {
     cluster.launch_by(0, &[], command);
     cluster.wait_ready(0);
     assert!(cluster.terminate(0).success());
+}
+
+#[test]
+fn a_restarted_node_is_ready_before_it_is_in_sync() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "t", "--config", "follower.replication.throttled.replicas=*"], "");
+    cluster.rookery(&["config", "set", "broker", "3", "follower.replication.throttled.rate=1"], "");
+    cluster.kill(2);
+    fill(&cluster, "t");
+    cluster.launch(2);
+    cluster.until("only the ISR is missing", || {
+        let check = check_in_sync(&cluster, 2);
+        assert!(!check.status.success(), "the check passed while the replica was behind");
+        String::from_utf8_lossy(&check.stderr).contains("not rejoined their ISRs: 1").then_some(())
+    });
+    cluster.wait_ready(2);
+
+    cluster.rookery(&["config", "unset", "topic", "t", "follower.replication.throttled.replicas"], "");
+    wait_for_check(&cluster, 2);
+    assert_eq!(cluster.view(2).unwrap()["partitions"]["under_replicated"], 0);
+}
+
+#[test]
+fn a_whole_cluster_restart_waits_neither_for_a_later_node_nor_for_a_reassignment() {
+    let mut cluster = Cluster::start(3);
+    for (topic, replicas) in [("moving", "1"), ("leaderless", "3,2")] {
+        cluster.rookery(&["topic", "create", topic, "--config", "min.insync.replicas=1"], "");
+        cluster.admin_well(&["reassign", "move", &format!("{topic}:0"), "--to", replicas]);
+    }
+    fill(&cluster, "moving");
+    cluster.admin_well(&["reassign", "move", "moving:0", "--to", "1,2", "--throttle", "1", "--no-wait"]);
+    // Node 2 leaves the ISR first, so only node 3 can lead "leaderless".
+    assert!(cluster.terminate(1).success());
+    cluster.produce("leaderless", 0..10);
+    cluster.kill(0);
+    cluster.kill(2);
+
+    cluster.launch(0);
+    cluster.launch(1);
+    (0..2).for_each(|i| wait_for_check(&cluster, i));
+    assert_eq!(cluster.view(1).unwrap()["partitions"]["offline"], 1);
+    cluster.launch(2);
+    (0..3).for_each(|i| wait_for_check(&cluster, i));
+    assert!(cluster.admin_well(&["reassign", "status"]).contains("moving-0"));
+    assert_eq!(cluster.consume("leaderless"), expected(10));
 }
