@@ -1,6 +1,6 @@
 # `make help` lists the targets. Their logic lives in scripts/.
 .DEFAULT_GOAL := help
-.PHONY: help root setup build cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
+.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -9,6 +9,10 @@ setup: ## Install system packages, build RocksDB once and configure cargo to use
 	@scripts/setup
 build: setup ## Build the release binary
 	@cargo build --release --locked
+package: ## Build the tarball, the .deb and the container image into target/dist
+	@scripts/packages package && scripts/packaging/build
+test-package: root package ## Test the packages, the compose file and the Helm chart; needs root
+	@scripts/packages test-package && tests/packaging/run
 cluster: build ## Start a three-node cluster on loopback and check that it works (KAFKA_PORT= HTTP_PORT= CLUSTER_DIR=)
 	@scripts/cluster start
 cluster-stop: ## Stop the cluster and keep its data
@@ -31,7 +35,7 @@ test-upgrade: setup ## Upgrade three nodes from the released commit, roll back, 
 test-clients: build ## Test a cluster with every supported Kafka client
 	@scripts/setup clients && tests/clients/run
 root:
-	@[ "$$(id -u)" = 0 ] || { echo "The fault tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
+	@[ "$$(id -u)" = 0 ] || { echo "These tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
 faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= SEED= FAULTS= CLIENTS= RATE= RECORD_BYTES= CONFIGS=)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/run run
 faults-gaps: root build ## Measure the write outage when a node is killed, paused or isolated; needs root (TIMES= ACTIONS= VICTIMS= BROKERS=rookery,kafka)

@@ -1,0 +1,45 @@
+# The bootstrap address and the admin API.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "rookery.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "rookery.selector" . | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: http, port: 8090}
+---
+# The pods' DNS names. Nodes must find each other before they can be ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-nodes
+  labels: {{- include "rookery.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "rookery.selector" . | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: peer, port: 9192}
+{{- if .Values.external.enabled }}
+{{- range until (int .Values.replicas) }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $.Release.Name }}-{{ . }}
+  labels: {{- include "rookery.labels" $ | nindent 4 }}
+  annotations: {{ toJson $.Values.external.annotations }}
+spec:
+  type: LoadBalancer
+  loadBalancerSourceRanges: {{ toJson $.Values.external.sourceRanges }}
+  # A node leads some partitions while it still catches up on others.
+  publishNotReadyAddresses: true
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ . }}
+  ports:
+    - {name: kafka, port: 9094}
+{{- end }}
+{{- end }}

@@ -1,0 +1,111 @@
+{{- $host := printf "$(POD_NAME).%s" (include "rookery.domain" .) }}
+{{- $repository := required "set image.repository to where you pushed the image" .Values.image.repository }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "rookery.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ .Release.Name }}-nodes
+  # No node is ready before the voters have formed the quorum, so all must start together.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "rookery.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "rookery.labels" . | nindent 8 }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      # A Service named rookery would inject ROOKERY_* variables, which the node reads as settings.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- if .Values.affinity }}
+      affinity: {{ toJson .Values.affinity }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: {{ . }}
+                labelSelector:
+                  matchLabels: {{- include "rookery.selector" $ | nindent 20 }}
+            {{- end }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: rookery
+          image: {{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          args:
+            - server
+            - --config=/etc/rookery/rookery.toml
+            - --node-id=$(POD_INDEX)
+            - --voters={{ include "rookery.voters" . }}
+            - --peer=:9192
+            - --set=advertised.peer.listener={{ $host }}:9192
+            {{- if .Values.external.enabled }}
+            {{- $domain := required "external.enabled needs external.domain" .Values.external.domain }}
+            - --listen=INTERNAL://:9092,EXTERNAL://:9094
+            - --advertise=INTERNAL://{{ $host }}:9092,EXTERNAL://$(POD_NAME).{{ $domain }}:9094
+            {{- else }}
+            - --listen=INTERNAL://:9092
+            - --advertise=INTERNAL://{{ $host }}:9092
+            {{- end }}
+            {{- $service := printf "%s.%s" .Release.Name .Release.Namespace }}
+            {{- $names := list .Release.Name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
+            {{- range $name, $value := merge (dict) .Values.settings (dict "http.allowed.hosts" (join "," $names)) }}
+            {{- /* toJson keeps large numbers out of scientific notation. */}}
+            - {{ printf "--set=%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_INDEX
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+          envFrom: {{ toJson .Values.envFrom }}
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: http, containerPort: 8090}
+            - {name: peer, containerPort: 9192}
+            - {name: gossip, containerPort: 9192, protocol: UDP}
+          # Liveness does not depend on the quorum: restarts would prolong its outage.
+          startupProbe:
+            httpGet: {path: /health/live, port: http}
+            periodSeconds: 2
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: {path: /health/live, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # A rolling update continues only when this node's replicas are back in their ISRs.
+          readinessProbe:
+            httpGet: {path: /health/in-sync, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/rookery}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}

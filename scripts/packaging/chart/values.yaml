@@ -1,0 +1,46 @@
+image:
+  # Required: where you pushed the image that `make package` builds.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullSecrets: []
+
+# Number of nodes. A node's id is its pod's ordinal. Before lowering this, run
+# `rookery broker drain` for the nodes with the highest ids.
+replicas: 3
+# The first nodes form the metadata quorum. Do not change this after the installation.
+voters: 3
+
+# Settings for all nodes, such as `num.partitions: 6`. See `rookery server --help-settings`.
+settings: {}
+# Existing Secrets or ConfigMaps with ROOKERY_* variables, such as `- secretRef: {name: rookery}`.
+envFrom: []
+
+# One volume per node. Volumes outlive both scaling down and `helm uninstall`.
+storage:
+  size: 100Gi
+  # Defaults to the cluster's default storage class.
+  className: ""
+
+# Access from outside Kubernetes, through one LoadBalancer Service per pod. There is neither
+# authentication nor encryption: use the annotations or source ranges to keep it private.
+external:
+  enabled: false
+  # Each node advertises POD.DOMAIN:9094. Point those names at the load balancers.
+  domain: ""
+  annotations: {}
+  sourceRanges: []
+
+# memory.budget defaults to half of the memory limit, and to at most 1280 MiB.
+resources:
+  requests: {cpu: "1", memory: 3Gi}
+  limits: {memory: 3Gi}
+
+# Keep this well above controlled.shutdown.timeout.ms.
+terminationGracePeriodSeconds: 60
+clusterDomain: cluster.local
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# By default the pods prefer different machines and zones.
+affinity: {}

@@ -1,0 +1,147 @@
+"""The Helm chart, installed on a real API server and rolled out by the real StatefulSet controller.
+
+The test stands in for the kubelet and for DNS: it runs each pod as a `Container` and reports the
+result of its readiness probe.
+"""
+
+import json
+import os
+import re
+import secrets
+
+from container import Container, image
+from harness import PACKAGING, PackageTest, run, scratch, succeeds
+
+CHART = PACKAGING / "chart"
+VALUES = "--set=image.repository=localhost/rookery,external.enabled=true,external.domain=outside.test"
+
+
+def get(*what):
+    return json.loads(run("kubectl", "get", *what, "--output=json"))
+
+
+class Chart(PackageTest):
+    def test_refuses_incomplete_values(self):
+        run("helm", "lint", "--strict", CHART, VALUES)
+        run("helm", "template", CHART, VALUES, "--set=external.enabled=false")
+        for value, error in [
+            ("image.repository=", "set image.repository"),
+            ("replicas=2", "voters must be"),
+            ("external.domain=", "needs external.domain"),
+        ]:
+            with self.assertRaisesRegex(AssertionError, error):
+                run("helm", "template", CHART, VALUES, f"--set={value}")
+
+    def test_installs_scales_and_rolls(self):
+        self.pods, self.volumes, self.restarted = {}, {}, []
+        self.start_control_plane()
+        run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
+        self.deploy()
+        self.produce(self.client(), replicas=3)
+
+        self.deploy("--set=replicas=4")
+        self.assertEqual(self.restarted, [])
+        self.assertEqual(len(json.loads(run(*self.client(), "cluster", "--output=json"))["brokers"]), 4)
+
+        self.deploy("--set=replicas=4", '--set-json=settings={"log.retention.ms": 123000000}')
+        self.assertEqual(self.restarted, ["rookery-3", "rookery-2", "rookery-1", "rookery-0"])
+        self.assertIn("123000000", run(*self.client(), "config", "get", "topic", "orders", "--all"))
+        self.assert_consumes(self.client())
+        self.assert_consumes(self.client(), "--bootstrap=rookery-1.outside.test:9094")
+        run(*self.client(), "cluster", "--http=rookery.default.svc:8090")
+
+    def client(self):
+        return self.pods["rookery-0"].container.rookery
+
+    def start_control_plane(self):
+        work, token = scratch(), secrets.token_hex()
+        (work / "tokens").write_text(f"{token},test,1,system:masters\n")
+        run("openssl", "genrsa", "-out", work / "key")
+        self.spawn("etcd", f"--data-dir={work}/etcd")
+        self.spawn(
+            "kube-apiserver",
+            "--etcd-servers=http://127.0.0.1:2379",
+            "--advertise-address=10.99.0.1",
+            f"--cert-dir={work}",
+            f"--token-auth-file={work}/tokens",
+            "--service-account-issuer=test",
+            f"--service-account-key-file={work}/key",
+            f"--service-account-signing-key-file={work}/key",
+        )
+        os.environ.update(KUBECONFIG=f"{work}/config", KUBECACHEDIR=f"{work}/cache")
+        authority = f"--certificate-authority={work}/apiserver.crt"
+        self.until("the API server has a certificate", (work / "apiserver.crt").exists)
+        run("kubectl", "config", "set-cluster", "test", "--server=https://10.99.0.1:6443", authority)
+        run("kubectl", "config", "set-credentials", "test", f"--token={token}")
+        run("kubectl", "config", "set-context", "test", "--cluster=test", "--user=test")
+        run("kubectl", "config", "use-context", "test")
+        self.until("the API server is up", lambda: succeeds("kubectl", "get", "namespace", "default"))
+        controllers = "--controllers=statefulset,serviceaccount"
+        self.spawn("kube-controller-manager", f"--kubeconfig={work}/config", "--leader-elect=false", controllers)
+
+    def deploy(self, *values):
+        run("helm", "upgrade", "--install", "rookery", CHART, VALUES, *values)
+        self.until("the rollout is complete", self.reconcile)
+
+    def reconcile(self):
+        """Does one round of the kubelet's work, and returns whether the rollout is complete."""
+        for manifest in get("pods")["items"]:
+            name = manifest["metadata"]["name"]
+            if name in self.pods and self.pods[name].uid != manifest["metadata"]["uid"]:
+                self.assertTrue(all(pod.is_ready for pod in self.pods.values()), "two nodes would be down")
+                self.pods.pop(name).container.stop()
+                self.restarted.append(name)
+            if name not in self.pods:
+                self.pods[name] = Pod(self, manifest)
+            self.pods[name].report_readiness()
+        nodes = get("statefulset", "rookery")
+        status, replicas = nodes["status"], nodes["spec"]["replicas"]
+        is_current = status.get("observedGeneration") == nodes["metadata"]["generation"]
+        return is_current and status.get("updatedReplicas") == status.get("readyReplicas") == replicas
+
+    def volume(self, claim, group):
+        """Like a new ext4 volume, to which the kubelet has applied fsGroup."""
+        if claim not in self.volumes:
+            self.volumes[claim] = path = scratch()
+            run("install", "-d", "-m2775", f"-g{group}", path, path / "lost+found")
+        return self.volumes[claim]
+
+
+class Pod:
+    def __init__(self, test, manifest):
+        metadata, spec = manifest["metadata"], manifest["spec"]
+        self.name, self.uid, self.is_ready = metadata["name"], metadata["uid"], False
+        (self.spec,) = spec["containers"]
+        test.assertIn(self.spec["image"], image().tags)
+
+        fields = {f"metadata.labels['{key}']": value for key, value in metadata["labels"].items()}
+        fields["metadata.name"] = self.name
+        environment = {item["name"]: fields[item["valueFrom"]["fieldRef"]["fieldPath"]] for item in self.spec["env"]}
+        arguments = [re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], text) for text in self.spec["args"]]
+
+        claims = {volume["name"]: volume["persistentVolumeClaim"]["claimName"] for volume in spec["volumes"]}
+        group = spec["securityContext"]["fsGroup"]
+        volumes = {item["mountPath"]: test.volume(claims[item["name"]], group) for item in self.spec["volumeMounts"]}
+        self.container = Container(test, list(dns_names(manifest)), volumes, environment, arguments)
+
+    def passes(self, probe):
+        request = self.spec[probe]["httpGet"]
+        port = next(port["containerPort"] for port in self.spec["ports"] if port["name"] == request["port"])
+        return succeeds("curl", "--fail", "--noproxy", "*", f"http://{self.container.address}:{port}{request['path']}")
+
+    def report_readiness(self):
+        if not self.is_ready and all(map(self.passes, ["startupProbe", "livenessProbe", "readinessProbe"])):
+            self.is_ready = True
+            patch = {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}
+            run("kubectl", "patch", "pod", self.name, "--subresource=status", "--patch", json.dumps(patch))
+
+
+def dns_names(pod):
+    """Yields the names that lead to a pod through the Services that select it."""
+    for service in get("services", "--selector=app.kubernetes.io/name=rookery")["items"]:
+        name, spec = service["metadata"]["name"], service["spec"]
+        if not spec["selector"].items() <= pod["metadata"]["labels"].items():
+            continue
+        yield f"{name}.outside.test" if spec["type"] == "LoadBalancer" else f"{name}.default.svc"
+        if name == pod["spec"]["subdomain"] and spec.get("publishNotReadyAddresses"):
+            yield f"{pod['spec']['hostname']}.{name}.default.svc.cluster.local"
