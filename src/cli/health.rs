@@ -1,5 +1,6 @@
 //! `rookery health`: the readiness of a node, or the health of the whole cluster.
 
+use super::exit::WrongUsage;
 use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, say, table};
 use crate::admin::{ClusterHealth, HealthStatus};
@@ -48,6 +49,10 @@ enum FailOn {
 pub fn show(arguments: &HealthArguments) -> Result<()> {
     if arguments.cluster {
         return show_cluster(arguments);
+    }
+    // Falling back to the next address would report another node as ready while this one is down.
+    if matches!(&arguments.address, HttpAddress::Bootstrap(cluster, _) if cluster.bootstrap.addresses().len() > 1) {
+        bail!(WrongUsage("health checks one node: pass one --bootstrap address, --http or --cluster".to_owned()));
     }
     let path = if arguments.in_sync { "/health/in-sync" } else { "/health/ready" };
     let (is_ready, health) = arguments.address.status(path)?;

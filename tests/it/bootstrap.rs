@@ -32,10 +32,12 @@ fn rewriting_proxy(kafka: u16, from: u16, to: u16) -> String {
 fn admin_commands_find_the_bootstrap_broker_and_no_other_node() {
     let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
     cluster.launch_all();
-    for command in ["health", "cluster", "broker list", "quorum status", "group list", "events"] {
+    for command in ["health --cluster", "cluster", "broker list", "quorum status", "group list", "events"] {
         cluster.rookery(&command.split(' ').collect::<Vec<_>>(), "");
     }
     let [first, second] = &cluster.nodes[..] else { unreachable!() };
+    assert_eq!(cluster.rookery_fallible(&["health"], "").status.code(), Some(2), "two addresses name no one node");
+    assert!(rookery(&["health", "-b", &format!("127.0.0.1:{}", second.kafka)], "").status.success());
     let [closed] = free_ports();
     let bootstrap = format!("127.0.0.1:{closed},127.0.0.1:{}", second.kafka);
     let http = format!("127.0.0.1:{}", first.http);
