@@ -137,11 +137,11 @@ class Pod:
 
 
 def dns_names(pod):
-    """Yields the names that lead to a pod through the Services that select it."""
+    """Yields the names that lead to an unready pod through the Services that select it."""
     for service in get("services", "--selector=app.kubernetes.io/name=rookery")["items"]:
         name, spec = service["metadata"]["name"], service["spec"]
-        if not spec["selector"].items() <= pod["metadata"]["labels"].items():
+        if not spec.get("publishNotReadyAddresses") or not spec["selector"].items() <= pod["metadata"]["labels"].items():
             continue
         yield f"{name}.outside.test" if spec["type"] == "LoadBalancer" else f"{name}.default.svc"
-        if name == pod["spec"]["subdomain"] and spec.get("publishNotReadyAddresses"):
+        if name == pod["spec"]["subdomain"]:
             yield f"{pod['spec']['hostname']}.{name}.default.svc.cluster.local"

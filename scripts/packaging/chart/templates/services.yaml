@@ -5,6 +5,9 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "rookery.labels" . | nindent 4 }}
 spec:
+  # Without a controller, or with full disks, all pods are unready. They still serve reads, and the
+  # operator needs the admin API.
+  publishNotReadyAddresses: true
   selector: {{- include "rookery.selector" . | nindent 4 }}
   ports:
     - {name: kafka, port: 9092}
