@@ -188,7 +188,7 @@ fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions:
     Router::from(openapi::routes())
         .fallback(|| async { Problem::not_found("no such resource: see /openapi.json") })
         .method_not_allowed_fallback(|| async {
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the resource does not know this method")
+            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "this resource does not support the method: see /openapi.json")
         })
         .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))

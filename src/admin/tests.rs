@@ -128,7 +128,7 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
     let path = "/admin/v1/quorum/remove";
     for (request, status, part) in [
         (get_of("/nothing"), 404, "no such resource"),
-        (get_of(path), 405, "does not know this method"),
+        (get_of(path), 405, "does not support the method"),
         (post_of(path, "", "{\"node_id\":2}"), 415, "application/json"),
         (post_of(path, "content-type: text/plain\r\n", "{\"node_id\":2}"), 415, "application/json"),
         (post_of(path, &format!("{JSON}origin: http://evil\r\n"), "{\"node_id\":2}"), 403, "Origin"),
@@ -145,8 +145,8 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
         (get_of("/admin/v1/why/brokers/4"), 404, "broker 4 is not registered"),
         (get_of("/admin/v1/why/groups/a%2Fb"), 404, "there is no group `a/b`"),
         (get_of("/admin/v1/cluster").replace("host: n", "host: evil.example:8090"), 403, "http.allowed.hosts"),
-        (get_of("/admin/v1/log/level"), 404, "no log"),
-        (post_of("/admin/v1/log/level", JSON, "{}"), 405, "does not know this method"),
+        (get_of("/admin/v1/log/level"), 404, "logging is not initialized"),
+        (post_of("/admin/v1/log/level", JSON, "{}"), 405, "does not support the method"),
         (
             post_of("/admin/v1/log/level", JSON, "{\"level\":\"rookery=loud\"}").replace("POST", "PUT"),
             400,

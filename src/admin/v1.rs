@@ -53,14 +53,14 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(upgrade::routes())
 }
 
-/// How something is, or what was done about it.
+/// The result of a health check or an action.
 #[derive(Serialize, ToSchema)]
 struct Health {
     status: &'static str,
-    /// Why it is not as it should be.
+    /// Why the check failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reasons: Vec<String>,
-    /// What an operator should look at nevertheless.
+    /// Problems that need attention but do not fail the check.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -71,17 +71,17 @@ impl Health {
     }
 }
 
-/// Whether the process answers
+/// Check that the process is alive
 #[utoipa::path(get, path = "/health/live", responses((status = 200, body = Health)))]
 async fn live() -> Json<Health> {
     Json(Health::of("live"))
 }
 
-/// Whether clients can be served, and if not, why
+/// Check that the node is ready to serve clients
 #[utoipa::path(
     get,
     path = "/health/ready",
-    responses((status = 200, body = Health), (status = 503, body = Health, description = "Not yet, or not any more"))
+    responses((status = 200, body = Health), (status = 503, body = Health, description = "Not ready"))
 )]
 async fn ready(caller: Caller) -> Response {
     readiness(caller.view().not_ready(), caller.view().warnings())
@@ -105,7 +105,7 @@ fn readiness(reasons: Vec<String>, warnings: Vec<String>) -> Response {
     }
 }
 
-/// Get metrics, as Prometheus reads them
+/// Get metrics in the Prometheus text format
 #[utoipa::path(
     get,
     path = "/metrics",
@@ -118,42 +118,43 @@ async fn metrics(caller: Caller, query: Result<Query<MetricsQuery>, QueryRejecti
     Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 
-/// How much is told.
+/// Selects optional metrics.
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 struct MetricsQuery {
-    /// Also a line for each partition that this broker leads, and for each offset of the groups that it coordinates.
+    /// Include series for each partition that this broker leads and for each committed offset of
+    /// the groups that it coordinates.
     partitions: bool,
 }
 
-/// Get the cluster as this node sees it: nodes, controller, gossip, partitions in trouble
+/// Get this node's view of the cluster: nodes, controller, gossip and unhealthy partitions
 #[utoipa::path(get, path = "/admin/v1/cluster", responses((status = 200, body = ClusterStatus)))]
 async fn cluster(caller: Caller) -> Json<ClusterStatus> {
     Json(caller.view().cluster_status().await)
 }
 
-/// A broker, and what is wrong with it.
+/// A broker and its problems.
 #[derive(Serialize, ToSchema)]
 struct BrokerState {
     #[serde(flatten)]
     broker: BrokerSummary,
-    /// Whether it does not respond; without a controller such a broker is not fenced.
+    /// Whether the broker is unreachable; without a controller such a broker is not fenced.
     unreachable: bool,
-    /// Each in a clause; none while it serves. `/admin/v1/why/brokers/{id}` says how it came to that.
+    /// The broker's problems; empty if it is healthy. `/admin/v1/why/brokers/{id}` has the causes.
     troubles: Vec<String>,
 }
 
 /// A page of the registered brokers.
 #[derive(Serialize, ToSchema)]
 struct BrokerPage {
-    /// The brokers, in the order of their node ids.
+    /// The brokers, sorted by node id.
     brokers: Vec<BrokerState>,
-    /// `after=` of the next page; null at the end.
+    /// The `after` value for the next page; null on the last page.
     next: Option<String>,
 }
 
-/// List the registered brokers, with their epochs, whether they are fenced, and why
+/// List the registered brokers with their epochs, states and problems
 #[utoipa::path(
     get,
     path = "/admin/v1/brokers",
@@ -171,7 +172,7 @@ async fn brokers(caller: Caller, query: Result<Query<PageQuery>, QueryRejection>
     Ok(Json(BrokerPage { brokers: page.into_iter().map(state).collect(), next }))
 }
 
-/// Get what happened lately, and why
+/// List recent cluster events and their causes
 #[utoipa::path(get, path = "/admin/v1/events", params(EventQuery), responses((status = 200, body = EventPage)))]
 async fn event_page(
     caller: Caller,
@@ -181,7 +182,7 @@ async fn event_page(
     events::page(&caller.image().events, &query).map(Json)
 }
 
-/// Tell why a partition is as it is
+/// Explain the state of a partition
 #[utoipa::path(get, path = "/admin/v1/why/partitions/{topic}/{partition}", responses((status = 200, body = Why)))]
 async fn why_partition(
     caller: Caller,
@@ -192,14 +193,14 @@ async fn why_partition(
     why::partition(&caller.view().scene().await, &topic, partition).map(Json)
 }
 
-/// Tell why a broker is as it is
+/// Explain the state of a broker
 #[utoipa::path(get, path = "/admin/v1/why/brokers/{broker}", responses((status = 200, body = Why)))]
 async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let id = NodeId(number("broker", &id?)?);
     why::broker(&caller.view().scene().await, id).map(Json)
 }
 
-/// Tell why a group is as it is
+/// Explain the state of a consumer group
 #[utoipa::path(get, path = "/admin/v1/why/groups/{group}", responses((status = 200, body = Why)))]
 async fn why_group(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let Path(id) = id?;
@@ -220,11 +221,13 @@ async fn group_state(caller: &Caller, id: &str) -> Result<(GroupState, Backlog),
 }
 
 async fn soon<T>(asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
-    let silent = |_| Err(ClientError::Interrupted(format!("nothing came within {} s", ANSWER_MAX.as_secs())));
+    let silent = |_| Err(ClientError::Interrupted(format!("no response within {} s", ANSWER_MAX.as_secs())));
     timeout(ANSWER_MAX, asked).await.unwrap_or_else(silent)
 }
 
-/// Make a node a voter of the metadata quorum, also one that was a voter before its disk was wiped: it catches up first
+/// Add a voter to the metadata quorum
+///
+/// The node first catches up with the metadata log. Also restores a voter whose disk was replaced.
 #[utoipa::path(
     post,
     path = "/admin/v1/quorum/add",
@@ -236,7 +239,9 @@ async fn add_voter(caller: Caller, body: Result<Json<VoterToAdd>, JsonRejection>
     change_voters(&caller, VoterChange::Add(whichever_directory(node_id), peer_address), "added").await
 }
 
-/// Take a node's vote in the metadata quorum: it follows as an observer, if it is still there
+/// Remove a voter from the metadata quorum
+///
+/// If the node is running, it becomes an observer.
 #[utoipa::path(
     post,
     path = "/admin/v1/quorum/remove",
@@ -266,35 +271,41 @@ async fn transfer_controller(caller: Caller) -> Result<Json<ControllerSummary>, 
     Ok(Json(ControllerSummary { node_id: caller.actions().transfer_controller().await? }))
 }
 
-/// Get how far the search for damaged records is on this node
+/// Get the progress of this node's scrub, which scans the logs for corrupt records
 #[utoipa::path(get, path = "/admin/v1/scrub", responses((status = 200, body = serde_json::Value)))]
 async fn scrub(caller: Caller) -> Result<Json<serde_json::Value>, Problem> {
-    caller.view().scrub().map(Json).ok_or_else(|| Problem::not_found("this node has no partition logs (yet)"))
+    caller
+        .view()
+        .scrub()
+        .map(Json)
+        .ok_or_else(|| Problem::not_found("this node has no partition logs: it is starting, or is not a broker"))
 }
 
-/// Begin the search for damaged records now
+/// Start a scrub on this node
 #[utoipa::path(post, path = "/admin/v1/scrub", responses((status = 200, body = Health)))]
 async fn scrub_now(caller: Caller) -> Result<Json<Health>, Problem> {
     let begins = caller.actions().scrub_now()?;
     Ok(Json(Health::of(if begins { "begun" } else { "under way" })))
 }
 
-/// What goes into the log of this node's process.
+/// The log filter of this node.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct LogLevel {
-    /// As the setting `log.level`: `info`, or `info,rookery::replica=debug`.
+    /// A value of the `log.level` setting, such as `info` or `info,rookery::replica=debug`.
     level: String,
 }
 
-/// Get the level of this node's log
+/// Get this node's log level
 #[utoipa::path(get, path = "/admin/v1/log/level", responses((status = 200, body = LogLevel)))]
 async fn log_level(caller: Caller) -> Result<Json<LogLevel>, Problem> {
     let level = caller.log_level();
-    level.map(|level| Json(LogLevel { level })).ok_or_else(|| Problem::not_found("this process has no log of its own"))
+    level
+        .map(|level| Json(LogLevel { level }))
+        .ok_or_else(|| Problem::not_found("logging is not initialized in this process"))
 }
 
-/// Change the level of this node's log, until the process ends
+/// Change this node's log level until it restarts
 #[utoipa::path(
     put,
     path = "/admin/v1/log/level",

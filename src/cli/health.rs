@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 /// Check whether a node is ready or, with --cluster, whether the cluster is healthy
 #[derive(Args)]
 #[command(after_help = "\
-Exits with 0 if the check passes, 1 if it fails, and 4 if the node does not respond. A node's warnings are no failure.
+Exits with 0 if the check passes, 1 if it fails, and 4 if the node does not respond. Warnings do not fail the check.
 
   rookery health
   rookery health --http n2:8090 --output json

@@ -50,13 +50,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
-`rookery help COMMAND` has more of each. With --output json they tell programs what they found or did.
+Run `rookery help COMMAND` for details and examples. Use --output json for machine-readable results.
 
-  rookery server                             a complete one-node cluster on the default ports
+  rookery server                             run a single-node cluster on the default ports
   rookery topic create orders --partitions 12
   rookery produce orders < lines.txt
   rookery consume orders --from-beginning
-  rookery cluster                            how it is; `rookery why` tells how it came to that";
+  rookery cluster                            show cluster status; `rookery why` explains problems";
 
 /// A Kafka-compatible broker: one binary, no ZooKeeper, no JVM.
 #[derive(Parser)]
@@ -69,17 +69,17 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a node; without arguments a complete one-node cluster on the default ports
+    /// Run a node; without arguments, a single-node cluster on the default ports
     Server(server::ServerArguments),
     Topic(topic::TopicArguments),
     Produce(produce::ProduceArguments),
     Consume(consume::ConsumeArguments),
     #[command(after_help = "\
-It knows any Kafka cluster by --bootstrap alone. Records that are missing, came twice or are damaged make it a failure.
+Needs only --bootstrap. A run fails if records are missing, duplicated or corrupt.
 
-  rookery bench produce --records 1000000 --partitions 12    as fast as it goes
-  rookery bench produce --rate 1000 --duration 60s           latencies count from when a record was due
-  rookery bench consume --verify                             reads it all: offsets in a row, checksums right
+  rookery bench produce --records 1000000 --partitions 12    measure maximum throughput
+  rookery bench produce --rate 1000 --duration 60s           measure latency at a fixed rate
+  rookery bench consume --verify                             verify offsets and checksums
   rookery bench end-to-end --rate 1000 --output json
   rookery bench fan-out --consumers 10")]
     Bench(Box<bench::BenchArguments>),
@@ -92,12 +92,12 @@ It knows any Kafka cluster by --bootstrap alone. Records that are missing, came 
     Doctor(Box<doctor::DoctorArguments>),
     /// Print completions for a shell
     #[command(after_help = "\
-The shell completes commands and flags with them.
+Load the script in your shell to complete commands and flags.
 
   source <(rookery completions bash)
   rookery completions fish > ~/.config/fish/completions/rookery.fish")]
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         shell: Shell,
     },
     /// Write man pages for all commands

@@ -16,36 +16,37 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// Where every setting can come from: a flag, `--set NAME=VALUE`, ROOKERY_NAME in the environment, the file, the default.
+/// Settings come from flags, `--set NAME=VALUE`, environment variables, the config file or
+/// defaults.
 #[derive(Args)]
 #[command(after_help = "\
 Precedence: flags, ROOKERY_* variables (ROOKERY_NODE_ID is node.id), KAFKA_* variables, the file.
 `rookery doctor` takes the same arguments and checks this machine against them.
 
-  rookery server                                           a complete one-node cluster on the default ports
-  rookery server --config /etc/rookery/server.properties   the file of a Kafka broker will do
+  rookery server                                           run a single-node cluster
+  rookery server --config /etc/rookery/server.properties   use a Kafka broker's config file
   rookery server --node-id 1 --data-dir /data --listen n1:9092 --voters 1@n1:9192,2@n2:9192,3@n3:9192
-  rookery server --help-settings                           everything that can be set")]
+  rookery server --help-settings                           list all settings")]
 pub struct ServerArguments {
-    /// File of settings, such as `node.id = 1`: TOML, or Kafka's server.properties
+    /// Config file: TOML, or Kafka's server.properties
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// This node's number [node.id]
+    /// Unique id of this node [node.id]
     #[arg(long, value_name = "N")]
     node_id: Option<String>,
     /// Data directory [log.dirs]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Where Kafka clients connect: HOST:PORT, or NAME://HOST:PORT,... [listeners]
+    /// Listen address for Kafka clients: HOST:PORT, or NAME://HOST:PORT,... [listeners]
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<String>,
-    /// What clients are told to connect to, if that differs [advertised.listeners]
+    /// Address advertised to clients, if it differs from --listen [advertised.listeners]
     #[arg(long, value_name = "ADDRESS")]
     advertise: Option<String>,
-    /// Where other nodes connect [peer.listener]; by default what --voters says of this node
+    /// Listen address for other nodes; defaults to this node's entry in --voters [peer.listener]
     #[arg(long, value_name = "HOST:PORT")]
     peer: Option<String>,
-    /// HTTP admin API [http.listener]
+    /// Listen address of the HTTP admin API [http.listener]
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
     /// The initial voters of the metadata quorum, by their peer addresses: 1@HOST:PORT,2@... [controller.quorum.voters]
@@ -57,10 +58,10 @@ pub struct ServerArguments {
     /// Rack or zone of this broker [broker.rack]
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
-    /// Any setting by its name, any number of times
+    /// Set any setting by name (repeatable)
     #[arg(long = "set", value_name = "NAME=VALUE")]
     set: Vec<String>,
-    /// Print every setting with its default and meaning, and end
+    /// Print every setting with its default and description, then exit
     #[arg(long)]
     help_settings: bool,
 }
@@ -101,7 +102,7 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     };
     telemetry::init_log(format, config.settings.text("log.level"))?;
     if let Some(told) = config.settings.without_effect() {
-        tracing::warn!("settings of a Kafka broker that have no effect here: {told}");
+        tracing::warn!("these Kafka broker settings have no effect in Rookery: {told}");
     }
     for warning in config.settings.warnings() {
         tracing::warn!("{warning}");
@@ -112,20 +113,20 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         Some(there) => tracing::warn!(
             mib = budget >> 20,
             there = there >> 20,
-            "memory.budget is more than there is: under load this node may be killed"
+            "memory.budget exceeds the available memory: lower it, or this node may be killed under load"
         ),
     }
     if let Err(error) = open_files::allow_most() {
-        tracing::warn!(%error, "this process may open few files only");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
     for address in config.unreachable_addresses() {
         tracing::warn!(
-            "{address} is this machine alone, and other nodes of the cluster are elsewhere: set --listen and --peer"
+            "{address} is reachable only from this machine, but the cluster has remote nodes: set --listen and --peer"
         );
     }
     let prometheus = telemetry::init_metrics()?;
     for variable in strange {
-        tracing::warn!(variable, "this environment variable begins like a setting and is none");
+        tracing::warn!(variable, "ignoring an environment variable that matches no setting");
     }
     // Two, so that gossip goes on while a large change of the metadata is applied.
     let control =
@@ -173,7 +174,7 @@ fn told_to_stop() -> impl Future<Output = ()> {
             match told.take() {
                 Some(told) => drop(told.send(())),
                 None => {
-                    tracing::warn!("told to stop again: this process ends at once, without leaving in order");
+                    tracing::warn!("received a second stop signal: exiting immediately without a controlled shutdown");
                     crate::storage::exit_process(1);
                 }
             }
@@ -228,9 +229,6 @@ fn print_settings() -> anyhow::Result<()> {
             writeln!(out, "{}\n    {what}{} [{default}]", d.name, definitions::remark(d.name))?;
         }
     }
-    writeln!(
-        out,
-        "\nAll others of Kafka's broker configs may be set, too, and do nothing: docs/compatibility.md says why."
-    )?;
+    writeln!(out, "\nAll other Kafka broker configs are accepted but have no effect; see docs/compatibility.md.")?;
     Ok(())
 }
