@@ -234,7 +234,7 @@ impl Scrub {
         let hindrance = || {
             let oldest = self.logs.directory().store().oldest_unfinished_commit_age();
             match () {
-                () if self.context.disk_space() != DiskSpace::Ample => Some("the disk is low on space"),
+                () if self.context.disk_space() != DiskSpace::Ample => Some("the disk is short of space"),
                 () if oldest.is_some_and(|age| age > BUSY) => Some("the disk is busy"),
                 () => None,
             }
