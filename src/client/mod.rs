@@ -15,6 +15,7 @@
 //!
 //! The client never prints and never retries; the caller decides both.
 
+#[cfg(feature = "rocksdb")]
 mod assignor;
 mod cluster;
 pub mod configs;
@@ -28,6 +29,7 @@ mod partition;
 mod partitioner;
 mod stream;
 
+#[cfg(feature = "rocksdb")]
 pub(crate) use assignor::Assignor;
 pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};

@@ -37,6 +37,7 @@ pub mod sources;
 mod tests;
 pub mod text;
 
+#[cfg(feature = "rocksdb")]
 pub(crate) use file::read_text;
 pub use listeners::Listener;
 pub use server::{ServerConfig, Voter};
