@@ -73,7 +73,14 @@ pub(super) fn copy(from: &Path, to: &Path) {
         if entry.file_type().unwrap().is_dir() {
             copy(&entry.path(), &target);
         } else if target.extension().is_none_or(|ending| ending != "deleted") {
-            fs::copy(entry.path(), target).unwrap();
+            match fs::copy(entry.path(), target) {
+                // RocksDB deletes obsolete files in the background, so the listing is out of date.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                    fs::remove_dir_all(to).unwrap();
+                    return copy(from, to);
+                }
+                copied => drop(copied.unwrap()),
+            }
         }
     }
 }
