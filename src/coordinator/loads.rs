@@ -82,6 +82,8 @@ mod tests {
         let lines = Lines::default();
         let writer = lines.clone();
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
+        // With a single subscriber, `tracing` lets another test's thread disable a call site.
+        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::subscriber::with_default(subscriber, || {
             let loads = Loads::new("t");
             let round: Vec<Loading> = (0..3).map(|_| loads.begin()).collect();

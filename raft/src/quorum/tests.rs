@@ -1216,6 +1216,8 @@ fn an_isolated_leader_took_its_office_again_and_again() {
         let term = cluster.voter(old).status().leadership.term;
         cluster.cut_off(old);
         let warnings = Arc::new(AtomicUsize::new(0));
+        // With a single subscriber, `tracing` lets another test's thread disable a call site.
+        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         let counting = tracing::subscriber::set_default(Warnings(warnings.clone()));
         let new = cluster.next_active(old, term).await;
         cluster.watch(30).await;
