@@ -18,13 +18,15 @@ pub(super) fn complete(brokers: QuorumDescription, status: &QuorumStatus) -> Quo
             known => known.copied().unwrap_or(MetadataOffset(-1)),
         };
         let heard = if leads { Some(Duration::ZERO) } else { status.answered.get(&voter.id).copied() };
+        // A broker with a new disk fetches the log, although the voter that it replaces is gone.
+        let as_broker = broker.and_then(|broker| Some(broker.caught_up?.max(heard?)));
         LogProgress {
             id: voter.id.node_id,
             directory: voter.id.directory_id,
             address: address(&voter.node.address),
             log_end,
             heard,
-            caught_up: if log_end >= status.log_end { heard } else { broker.and_then(|broker| broker.caught_up) },
+            caught_up: if log_end >= status.log_end { heard } else { as_broker },
         }
     });
     let votes = |broker: &LogProgress| leadership.voters.iter().any(|voter| voter.id.node_id == broker.id);
@@ -58,7 +60,7 @@ mod tests {
         let hint =
             |id: &QuorumNodeId| LeaderHint { id: *id, node: QuorumNode { address: format!("[::1]:{}", id.node_id) } };
         let second = Duration::from_secs(1);
-        let status = QuorumStatus {
+        let mut status = QuorumStatus {
             me: voters[0],
             cluster_id: None,
             formation: FormationStatus {
@@ -85,7 +87,7 @@ mod tests {
             caught_up: Some(second * 3),
         };
         let brokers = QuorumDescription { observers: vec![broker(3), broker(4)], ..Default::default() };
-        let told = complete(brokers, &status);
+        let told = complete(brokers.clone(), &status);
         assert_eq!((told.leader, told.term, told.committed), (NodeId(1), 7, MetadataOffset(8)));
         let shown = |p: &LogProgress| (p.id.0, p.log_end.0, p.caught_up.map(|age| age.as_secs()));
         assert_eq!(
@@ -94,5 +96,9 @@ mod tests {
         );
         assert_eq!(told.voters[1].address.as_ref().map(|a| (a.host.as_str(), a.port)), Some(("::1", 2)));
         assert_eq!(told.observers.iter().map(shown).collect::<Vec<_>>(), [(4, 4, Some(3))]);
+
+        status.answered.insert(voters[2], second * 60);
+        let wiped = complete(brokers, &status).voters.remove(2);
+        assert_eq!(wiped.caught_up, Some(second * 60), "not after the voter's last response");
     }
 }
