@@ -238,7 +238,7 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
     if throttle.is_some() {
         super::reassign::remove_throttle(http)?;
     }
-    say(format_args!("broker {id} has no replicas: stop it, then `rookery broker remove {id}`"));
+    say(format_args!("broker {id} has no replicas left: stop it if it is running, then `rookery broker remove {id}`"));
     tell_of_vote(http, id);
     Ok(0)
 }

@@ -1,6 +1,6 @@
 //! `rookery health`: the readiness of a node, or the health of the whole cluster.
 
-use super::exit::WrongUsage;
+use super::exit::{Failure, WrongUsage};
 use super::http::{HttpAddress, rows, text};
 use super::output::{OutputArgument, say, table};
 use crate::admin::{ClusterHealth, HealthStatus};
@@ -55,7 +55,7 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
         bail!(WrongUsage("health checks one node: pass one --bootstrap address, --http or --cluster".to_owned()));
     }
     let path = if arguments.in_sync { "/health/in-sync" } else { "/health/ready" };
-    let (is_ready, health) = arguments.address.status(path)?;
+    let (is_ready, health) = arguments.address.status(path).map_err(explain_missing_route)?;
     arguments.output.show(&health, || text(&health["status"]))?;
     rows(&health["warnings"]).for_each(|warning| say(format_args!("{}", text(warning))));
     if !is_ready {
@@ -70,8 +70,15 @@ pub fn cluster_health(http: &HttpAddress) -> Result<ClusterHealth> {
     serde_json::from_value(health).with_context(|| format!("{http} sent an invalid health report"))
 }
 
+fn explain_missing_route(error: anyhow::Error) -> anyhow::Error {
+    match Failure::of(&error) {
+        Failure::Unknown => error.context("the node lacks this check; it may run an older version"),
+        _ => error,
+    }
+}
+
 fn show_cluster(arguments: &HealthArguments) -> Result<()> {
-    let health = cluster_health(&arguments.address)?;
+    let health = cluster_health(&arguments.address).map_err(explain_missing_route)?;
     // A closed pipe (`| head -1`) must not turn a failed check into success.
     let shown = arguments.output.show(&health, || report(&health));
     let threshold = match arguments.fail_on {

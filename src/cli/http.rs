@@ -122,6 +122,9 @@ impl HttpAddress {
     /// `GET` of a path that answers with an error where something is not well, and what is not; whether all is.
     pub fn status(&self, path: &str) -> Result<(bool, Value)> {
         let (status, body) = self.answer(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
+        if status == StatusCode::NOT_FOUND {
+            succeeded(status, &body)?;
+        }
         Ok((status.is_success(), body))
     }
 

@@ -42,6 +42,9 @@ fn quorum_size(scene: &Scene) -> HealthCheck {
     if count >= SAFE_COUNT {
         let voting = scene.voters.values().filter(|state| **state == VoterState::Votes).count();
         return match voting.saturating_sub(count / 2 + 1) {
+            0 if voting <= count / 2 => {
+                HealthCheck::new(NAME, AtRisk, format!("{voting} of {count} voters are up; not a majority"))
+            }
             0 => HealthCheck::new(NAME, AtRisk, format!("{voting} of {count} voters are up; none can be lost")),
             spare => HealthCheck::new(NAME, Healthy, format!("{voting} of {count} voters are up; {spare} can be lost")),
         };
