@@ -121,6 +121,7 @@ mod storage_kill;
 mod terminal;
 #[cfg(feature = "rocksdb")]
 mod unclean;
+#[cfg(feature = "rocksdb")]
 mod upgrade;
 #[cfg(feature = "rocksdb")]
 mod without_gossip;
