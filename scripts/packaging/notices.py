@@ -16,7 +16,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 APACHE = (ROOT / "LICENSE").read_text()
 NOTICE_FILE = re.compile(r"licen[cs]e|copying|copyright|notice", re.IGNORECASE)
-# C and C++ code inside crates. RocksDB and Zstandard also offer the GPL, which Rookery does not use.
+# C and C++ code inside crates. RocksDB and Zstandard also offer the GPL; Rookery does not use it.
 BUNDLED = {
     "librocksdb-sys": {
         "RocksDB, Copyright (c) Facebook, Inc. and its affiliates": "rocksdb/LICENSE.Apache",
