@@ -247,9 +247,9 @@ impl NodeView for View {
         let mut warnings: Vec<String> = self.admin.outdated_settings().into_iter().collect();
         warnings.extend(self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning));
         let Some(damage) = self.replicas.get().map(|replicas| replicas.damage()) else { return warnings };
-        let mending = damage.batches - damage.nowhere_sound;
-        if mending > 0 {
-            warnings.push(format!("{mending} stored batches are damaged and being repaired from other replicas"));
+        let repairing = damage.batches - damage.nowhere_sound;
+        if repairing > 0 {
+            warnings.push(format!("{repairing} stored batches are damaged and being repaired from other replicas"));
         }
         if let Some(example) = damage.example {
             warnings.push(format!(

@@ -52,10 +52,12 @@ class Deb(PackageTest):
         shutil.copy(Path(__file__).with_name("deb-lifecycle"), root)
         run("mkfs.ext4", "-q", "-d", root, disk, "4G")
         console = run(
-            *("qemu-system-x86_64", "-cpu", "Nehalem", "-m", "2G", "-nic", "none", "-nographic", "-no-reboot"),
+            *("qemu-system-x86_64", "-cpu", "Nehalem", "-m", "2G"),
+            *("-nic", "none", "-nographic", "-no-reboot"),
             *("-kernel", root / "vmlinuz", "-initrd", root / "initrd.img"),
             *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"),
-            *("-append", "root=/dev/vda rw console=ttyS0 quiet panic=-1 systemd.run=/deb-lifecycle"),
+            "-append",
+            "root=/dev/vda rw console=ttyS0 quiet panic=-1 systemd.run=/deb-lifecycle",
             timeout=900,
         )
         self.assertTrue("lifecycle passed" in console, console)

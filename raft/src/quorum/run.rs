@@ -224,9 +224,10 @@ async fn vote_after<Rt: AsyncRuntime>(lease: Duration, peers: Arc<Peers>) -> Res
     Ok(())
 }
 
-/// Until the disk under a leader hangs. Others can do what needs a disk only when the leader lets go: a leader with a disk that
-/// hangs still commits what a majority of the others has written, but it could not even give its vote to a successor. A follower's disk
-/// holds no other voter up (its own broker follows the others meanwhile: `MetadataQuorum::disk_stall`), and the only voter has no successor.
+/// Returns when the leader's disk stalls. Such a leader still commits what a majority of the others
+/// has written, but cannot even vote for a successor, so it must step down. A follower's disk
+/// delays no other voter (its broker fetches from the others: `MetadataQuorum::disk_stall`), and a
+/// single voter has no successor.
 async fn watch_disk<Rt: AsyncRuntime>(
     storage: StorageThread,
     raft: Raft<Rt>,

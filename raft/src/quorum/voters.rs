@@ -1,15 +1,18 @@
 //! The voters: as metadata, and how an operator changes them.
 //!
-//! Raft keeps its members in entries of its own. Who reads the log as records (the image, and so every broker) is told of each as
-//! `MetadataRecord::Voters`, made of the entry itself: one log, one truth, and nothing that could fall behind.
+//! Raft stores its membership in its own log entries. The image, and so every broker, receives each
+//! as a `MetadataRecord::Voters` derived from that entry, so the two cannot disagree.
 //!
 //! # A change
 //!
-//! By joint consensus, on the active controller, one at a time (`Changing`). A new voter first follows the log as a learner until it has written what there is: one that writes
-//! nothing would hold up everything from the change on. One joint change then takes it in, and an earlier identity of the same node, whose disk is gone, out.
+//! The active controller changes voters by joint consensus, one change at a time (`Changing`). A
+//! new voter first catches up as a learner, because one that cannot write would block later
+//! commits. One joint change then adds it and removes the identity of that node's lost disk, if
+//! any.
 //!
-//! The two steps of a change are Raft entries, and whoever asks for the second one may be gone by then: with the leader, or with a time-out. Between them both sets have to
-//! agree to everything, so whoever is the active controller brings what it finds half done to its end (`joint_consensus`).
+//! A change takes two Raft entries, and a leader failure or a timeout can come between them. Until
+//! the second, every decision needs both voter sets, so the active controller completes any
+//! unfinished change that it finds (`joint_consensus`).
 //!
 //! Refused is what would leave the cluster without a majority that answers: the last voter's removal, and a set of which too many are silent.
 //! A leader that is to go hands over first; its successor removes it.

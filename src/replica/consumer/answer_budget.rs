@@ -19,7 +19,7 @@
 //! A response always has its first batch (KIP-74). If that is larger than the reservation, the
 //! fetch releases everything, reserves the batch's size and reads again. No fetch waits while it
 //! holds bytes, and every wait ends, because a slow client is disconnected when its pool has a
-//! waiter. [Read-ahead](crate::replica::consumer::read_ahead) uses only spare capacity, for a few seconds.
+//! waiter. [Read-ahead](super::read_ahead) uses only spare capacity, for a few seconds.
 
 use crate::memory::{Held, Pool};
 use futures_util::future::select_all;

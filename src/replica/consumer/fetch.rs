@@ -1,7 +1,7 @@
-//! Fetches of consumers: they wait for records, and for the memory to hold them ([`answer_budget`](super::answer_budget)).
+//! Consumer fetches, which wait for records and for memory to hold them ([`super::answer_budget`]).
 //!
-//! Each round reads the partitions that may have something to say ([`fetch_session`](super::fetch_session)). If that is not enough,
-//! what was read is let go of, and the next round comes with the first news of a partition, or when the time is up.
+//! Each round reads the partitions that may have changed ([`super::fetch_session`]). If that yields
+//! too few bytes, the fetch releases them and waits for a partition to change or for its timeout.
 //!
 //! A fetch waits for `fetch.min.bytes` only if it has read all its partitions to the end. When a
 //! size limit leaves records behind, the consumer has a backlog, and waiting would only slow it.

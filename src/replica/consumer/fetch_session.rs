@@ -10,13 +10,15 @@
 //! | full | any, 0 | a named session is closed, a new one opened if there is room |
 //! | incremental | id, next epoch | the session's partitions, after additions and removals |
 //!
-//! Room: a slot is free, or some session was not used for `idle_min`, or a smaller one is older than that (Kafka's rule,
-//! less its privileged kind: followers have sessions of their own in [`crate::replica::leader::replica_session`]).
+//! A new session needs a free slot, or evicts one that was unused for `idle_min`, or a smaller one
+//! older than that. This is Kafka's rule without privileged sessions: followers have their own, in
+//! [`crate::replica::leader::replica_session`].
 //!
 //! # Which partitions a fetch reads
 //!
-//! Those in its session's **queue**. A partition enters it when the client mentions it, and when it has news ([`crate::replica::consumer::readers`]); it leaves
-//! it by an answer that left nothing to say of it, if it is watched from then on. So of these one holds at any time:
+//! Those in its session's **queue**. A partition enters it when the client lists it or it changes
+//! ([`super::readers`]). It leaves when a response has reported everything about it and it is being
+//! watched. So one of these always holds:
 //!
 //! * it is in the queue, or marked, which puts it there before the next read;
 //! * the client knows its high watermark, reads at its end, and was told of no error last; and it is watched.
@@ -28,7 +30,8 @@
 //! One fetch of a session counts at a time: the latest ([`FetchContext`] has its turn). One that was overtaken, on a connection that is gone,
 //! changes nothing any more.
 //!
-//! Locks: the cache's (the caller's) → a session's partitions → what [`crate::replica::consumer::readers`] has; each held for map operations.
+//! Lock order: the cache (held by the caller) → a session's partitions → [`super::readers`]. Each
+//! lock is held only for map operations.
 //!
 //! # Bounds
 //!

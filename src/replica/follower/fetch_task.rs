@@ -3,9 +3,9 @@
 //! The fetcher's lock is held for arithmetic only. The task owns the connection to the leader: one fetch in flight, and
 //! progress messages beside it. Answers are applied in the task, one partition after the other; what reads the disk
 //! (truncation, a moved log start) runs on a blocking thread and the task waits for it, and for a log start to be written, which is rare. It also
-//! waits for what it has copied of partitions that are catching up ([`crate::replica::leader::replica_service`] says why). A
-//! stream that is dropped meanwhile ends without it: that work is done when it is done, beside the next stream (`follower_ops` says why
-//! it does no harm).
+//! waits until the batches of partitions that are catching up are on disk (see
+//! [`crate::replica::leader::replica_service`]). If the stream is dropped meanwhile, that work
+//! completes while the next stream runs; `follower_ops` explains why that is safe.
 //!
 //! **One message for two.** After records have come, the leader has to hear two things: that they are synced, and what is wanted next. Where the disk is quick the next fetch
 //! waits for it ([`SYNC_WAIT`] at most) and says both, which saves a progress message and its answer, and a tenth of the CPU under a load of single records.

@@ -6,9 +6,10 @@
 //!
 //! # Copies leave room
 //!
-//! Producers wait for followers that are in sync, and nobody for one that is catching up. So partitions of the first kind come first in an answer, and
-//! those of the second get [`COPY_BYTES`] of it together, in turn. The follower asks for more when that is on its disk
-//! ([`crate::replica::follower::fetch_task`]): otherwise a queue of copies would stand in front of all its commits.
+//! Producers wait only for in-sync followers. So in-sync partitions come first in a response, and
+//! those that are catching up share [`COPY_BYTES`] of it in turn. The follower fetches more only
+//! when those bytes are on its disk ([`crate::replica::follower::fetch_task`]); otherwise they
+//! would queue ahead of all its commits.
 
 use super::replica_session::ReplicaSession;
 use super::state::FollowerFetch;

@@ -26,8 +26,8 @@ use rookery_raft::ids::LeaderEpoch;
 use std::time::Duration;
 
 impl Partition {
-    /// Queues the leader's batches behind the log end and takes over its high watermark. Does not block; the synced end
-    /// follows by [`PartitionEvents::follower_synced`](crate::replica::partition::PartitionEvents::follower_synced).
+    /// Queues the leader's batches at the log end and adopts its high watermark. Does not block;
+    /// [`super::PartitionEvents::follower_synced`] reports the synced end later.
     ///
     /// The log must still end where it was `asked` for. A log takes batches that begin above its end (compaction leaves
     /// such gaps), so nothing but this comparison keeps an answer to an earlier position from leaving a hole where an

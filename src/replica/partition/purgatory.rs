@@ -2,8 +2,9 @@
 //!
 //! Kafka keeps one purgatory for the broker, keyed by partition, with a timer wheel and watchers that re-check. Here
 //! every partition owns one ordered map, under a lock of its own that is held for a few map operations: moving
-//! the high watermark takes exactly the waiters at or below it, and costs nothing when nobody waits. Time-outs are not the
-//! purgatory's: whoever waits owns a timer, and a waiter that is dropped takes its entry with it. Fetches wait at [`crate::replica::consumer::readers`].
+//! the high watermark completes exactly the waiters at or below it, and costs nothing if there are
+//! none. Each waiter owns its timer, and removes its entry when dropped. Fetches wait in
+//! [`crate::replica::consumer::readers`].
 //!
 //! Bound: every waiter holds a permit of one semaphore for the broker ([`PurgatoryLimit`]); without one a fetch is
 //! answered at once with what there is, and a produce is refused before it is appended.

@@ -28,7 +28,8 @@
 //! | leader, follower | given up | see above ([`Partition::give_up`]): offline, resigned, its log takes and tells nothing any more |
 //! | given up | replaced | the metadata have a **newer leader epoch** than the last one in which it took part, in which another leads and this replica is in neither ISR nor ELR: the log is deleted, and an empty one follows |
 //!
-//! Meanwhile the controller is told ([`LogNews`]) until the metadata say so. It takes the replica out of ISR and ELR, and out of its directory:
+//! The broker reports the damage to the controller ([`LogNews`]) until the metadata shows it. The
+//! controller removes the replica from the ISR, the ELR and its directory:
 //! that is [`DirectoryId::LOST`] then, in which no election takes it, not even an unclean one, and no ISR. And it
 //! gives the partition a new leader epoch also where the leader stays. So whatever the leader had heard of the old log, and
 //! every proposal built on it, is of an older epoch and counts no more; in the new one this replica speaks only with its empty log. That it has

@@ -185,7 +185,7 @@ async fn a_replica_follows_the_metadata_from_its_first_registration_to_its_end()
 
     log.tell(&manager, &[change_of(2, ME)]);
     assert_eq!(role(), Some((Role::Leader, LeaderEpoch(2))));
-    assert!(manager.reconciler.streams.lock().is_empty(), "it fetches from nobody");
+    assert!(manager.reconciler.streams.lock().is_empty(), "no follower stream is left");
     assert_eq!(append(&manager, P, 2), Ok(1), "behind what it had");
     assert_eq!(append(&manager, P, 1), Err(ReplicaError::FencedLeaderEpoch));
 
