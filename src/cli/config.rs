@@ -160,7 +160,7 @@ async fn tell_of_no_effect(client: &mut KafkaClient, owner: &Owner, names: &[Smo
 
 fn shown(configs: &[Config], owner: &str) -> String {
     if configs.is_empty() {
-        return format!("no configs are set for {}: --all shows the defaults", escape(owner));
+        return format!("no configs are set for `{}`; --all shows the defaults", escape(owner));
     }
     let mut table = table(["config", "value", "description"]);
     for config in configs {

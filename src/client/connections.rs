@@ -98,7 +98,7 @@ impl Connections {
             }
         }
         match failures.len() {
-            0 => Err(ClientError::Unreachable("no broker is known".to_owned())),
+            0 => Err(ClientError::Unreachable("no broker is known; the cluster may still be starting".to_owned())),
             1 => Err(failures.remove(0)),
             _ => Err(ClientError::All(failures)),
         }
