@@ -40,9 +40,27 @@ impl FeatureLevel {
     pub const METADATA_1: Self = Self { name: METADATA_VERSION_FEATURE, level: 1, requires: &[] };
     /// Every node enforces the upgrade gate, and metadata snapshots have version 2.
     pub const METADATA_2: Self = Self { name: METADATA_VERSION_FEATURE, level: 2, requires: &[] };
+    /// Log compaction, and the formats for transactions and for consumer and streams groups.
+    pub const METADATA_3: Self = Self { name: METADATA_VERSION_FEATURE, level: 3, requires: &[] };
+    /// Transactions (KIP-98). Unlike in Kafka, level 0 refuses them.
+    pub const TRANSACTION_1: Self = Self { name: "transaction.version", level: 1, requires: &[Self::METADATA_3] };
+    /// Producers may use the transaction protocol of KIP-890.
+    pub const TRANSACTION_2: Self = Self { level: 2, ..Self::TRANSACTION_1 };
+    /// Consumer groups (KIP-848).
+    pub const GROUP_1: Self = Self { name: "group.version", level: 1, requires: &[Self::METADATA_3] };
+    /// Streams groups (KIP-1071).
+    pub const STREAMS_1: Self = Self { name: "streams.version", level: 1, requires: &[Self::METADATA_3] };
 
     /// Every level that this build supports, each after its lower levels and those it requires.
-    pub const ALL: &[Self] = &[Self::METADATA_1, Self::METADATA_2];
+    pub const ALL: &[Self] = &[
+        Self::METADATA_1,
+        Self::METADATA_2,
+        Self::METADATA_3,
+        Self::TRANSACTION_1,
+        Self::TRANSACTION_2,
+        Self::GROUP_1,
+        Self::STREAMS_1,
+    ];
 
     /// The highest supported level of each feature.
     pub fn latest() -> impl Iterator<Item = Self> {
