@@ -561,7 +561,7 @@ public final class Checks {
         });
     }
 
-    private static void command(String template, int node) throws Exception {
+    static void command(String template, int node) throws Exception {
         Process p = new ProcessBuilder("sh", "-c", System.getenv(template).replace("{}", "" + node))
             .redirectOutput(ProcessBuilder.Redirect.DISCARD).redirectError(ProcessBuilder.Redirect.INHERIT).start();
         expect(p.waitFor() == 0, template + " " + node + ": exit status " + p.exitValue());
