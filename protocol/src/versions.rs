@@ -17,10 +17,6 @@
 //! - **ListOffsets** 8, 9 and 11 know offsets of tiered storage: without it the earliest local offset is the earliest
 //!   one, the latest tiered and the earliest pending upload are unknown (-1). 10 adds a timeout that only tiered reads
 //!   use.
-//! - **Produce** 12 lets a transactional producer skip AddPartitionsToTxn, but clients do so only once
-//!   `transaction.version` 2 is finalised.
-//! - **OffsetCommit** and **OffsetFetch** 9 carry the member epoch of KIP-848 groups, which is the generation in a
-//!   classic one; 10 names topics by id.
 //! - **Fetch** 15 and up carry replica state, which only followers fill in.
 
 use std::ops::RangeInclusive;
@@ -64,6 +60,11 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::DeleteRecords, 0, 2),
     row(ApiKey::InitProducerId, 0, 5),
     row(ApiKey::OffsetForLeaderEpoch, 2, 4),
+    row(ApiKey::AddPartitionsToTxn, 0, 5),
+    row(ApiKey::AddOffsetsToTxn, 0, 4),
+    row(ApiKey::EndTxn, 0, 5),
+    row(ApiKey::WriteTxnMarkers, 1, 2),
+    row(ApiKey::TxnOffsetCommit, 0, 6),
     row(ApiKey::DescribeConfigs, 1, 4),
     row(ApiKey::AlterConfigs, 0, 2),
     row(ApiKey::AlterReplicaLogDirs, 1, 2),
@@ -80,10 +81,16 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::DescribeCluster, 0, 2),
     row(ApiKey::DescribeProducers, 0, 0),
     row(ApiKey::UnregisterBroker, 0, 0),
+    row(ApiKey::DescribeTransactions, 0, 0),
+    row(ApiKey::ListTransactions, 0, 2),
+    row(ApiKey::ConsumerGroupHeartbeat, 0, 1),
+    row(ApiKey::ConsumerGroupDescribe, 0, 1),
     row(ApiKey::ListConfigResources, 0, 1),
     row(ApiKey::DescribeTopicPartitions, 0, 0),
     row(ApiKey::AddRaftVoter, 0, 1),
     row(ApiKey::RemoveRaftVoter, 0, 0),
+    row(ApiKey::StreamsGroupHeartbeat, 0, 1),
+    row(ApiKey::StreamsGroupDescribe, 0, 1),
 ];
 
 /// The row of `key`, None if the broker does not offer it.

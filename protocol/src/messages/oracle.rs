@@ -7,10 +7,7 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 
-use super::data::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupMetadataKey, GroupMetadataValue, OffsetCommitKey,
-    OffsetCommitValue,
-};
+use super::data::*;
 use super::sample::Dice;
 use super::{ApiKey, Message, RequestKind, ResponseKind};
 use crate::batch::RecordBatchBuilder;
@@ -129,6 +126,19 @@ fn write_samples() {
     data! {
         ConsumerProtocolSubscription ConsumerProtocolAssignment
         OffsetCommitKey OffsetCommitValue GroupMetadataKey GroupMetadataValue
+        ConsumerGroupCurrentMemberAssignmentKey ConsumerGroupCurrentMemberAssignmentValue
+        ConsumerGroupMemberMetadataKey ConsumerGroupMemberMetadataValue
+        ConsumerGroupMetadataKey ConsumerGroupMetadataValue
+        ConsumerGroupRegularExpressionKey ConsumerGroupRegularExpressionValue
+        ConsumerGroupTargetAssignmentMemberKey ConsumerGroupTargetAssignmentMemberValue
+        ConsumerGroupTargetAssignmentMetadataKey ConsumerGroupTargetAssignmentMetadataValue
+        StreamsGroupCurrentMemberAssignmentKey StreamsGroupCurrentMemberAssignmentValue
+        StreamsGroupMemberMetadataKey StreamsGroupMemberMetadataValue
+        StreamsGroupMetadataKey StreamsGroupMetadataValue
+        StreamsGroupTargetAssignmentMemberKey StreamsGroupTargetAssignmentMemberValue
+        StreamsGroupTargetAssignmentMetadataKey StreamsGroupTargetAssignmentMetadataValue
+        StreamsGroupTopologyKey StreamsGroupTopologyValue
+        TransactionLogKey TransactionLogValue
     }
     for codec in Compression::ALL {
         let mut batch = RecordBatchBuilder::new().compression(codec).place(70, 1);

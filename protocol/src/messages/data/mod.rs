@@ -4,12 +4,38 @@
 //! do not say. In `__consumer_offsets` the number in front of a **key** is the type of the record, in front of a
 //! **value** its version.
 
+mod consumer_group_current_member_assignment_key;
+pub mod consumer_group_current_member_assignment_value;
+mod consumer_group_member_metadata_key;
+pub mod consumer_group_member_metadata_value;
+mod consumer_group_metadata_key;
+pub mod consumer_group_metadata_value;
+mod consumer_group_regular_expression_key;
+pub mod consumer_group_regular_expression_value;
+mod consumer_group_target_assignment_member_key;
+pub mod consumer_group_target_assignment_member_value;
+mod consumer_group_target_assignment_metadata_key;
+pub mod consumer_group_target_assignment_metadata_value;
 mod consumer_protocol_assignment;
 mod consumer_protocol_subscription;
 mod group_metadata_key;
 mod group_metadata_value;
 mod offset_commit_key;
 mod offset_commit_value;
+mod streams_group_current_member_assignment_key;
+pub mod streams_group_current_member_assignment_value;
+mod streams_group_member_metadata_key;
+pub mod streams_group_member_metadata_value;
+mod streams_group_metadata_key;
+pub mod streams_group_metadata_value;
+mod streams_group_target_assignment_member_key;
+pub mod streams_group_target_assignment_member_value;
+mod streams_group_target_assignment_metadata_key;
+pub mod streams_group_target_assignment_metadata_value;
+mod streams_group_topology_key;
+pub mod streams_group_topology_value;
+mod transaction_log_key;
+pub mod transaction_log_value;
 
 use bytes::Bytes;
 
@@ -21,12 +47,38 @@ pub mod assignment {
 pub mod subscription {
     pub use super::consumer_protocol_subscription::*;
 }
+pub use consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey;
+pub use consumer_group_current_member_assignment_value::ConsumerGroupCurrentMemberAssignmentValue;
+pub use consumer_group_member_metadata_key::ConsumerGroupMemberMetadataKey;
+pub use consumer_group_member_metadata_value::ConsumerGroupMemberMetadataValue;
+pub use consumer_group_metadata_key::ConsumerGroupMetadataKey;
+pub use consumer_group_metadata_value::ConsumerGroupMetadataValue;
+pub use consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey;
+pub use consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue;
+pub use consumer_group_target_assignment_member_key::ConsumerGroupTargetAssignmentMemberKey;
+pub use consumer_group_target_assignment_member_value::ConsumerGroupTargetAssignmentMemberValue;
+pub use consumer_group_target_assignment_metadata_key::ConsumerGroupTargetAssignmentMetadataKey;
+pub use consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue;
 pub use consumer_protocol_assignment::ConsumerProtocolAssignment;
 pub use consumer_protocol_subscription::ConsumerProtocolSubscription;
 pub use group_metadata_key::GroupMetadataKey;
 pub use group_metadata_value::{GroupMetadataValue, MemberMetadata};
 pub use offset_commit_key::OffsetCommitKey;
 pub use offset_commit_value::OffsetCommitValue;
+pub use streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey;
+pub use streams_group_current_member_assignment_value::StreamsGroupCurrentMemberAssignmentValue;
+pub use streams_group_member_metadata_key::StreamsGroupMemberMetadataKey;
+pub use streams_group_member_metadata_value::StreamsGroupMemberMetadataValue;
+pub use streams_group_metadata_key::StreamsGroupMetadataKey;
+pub use streams_group_metadata_value::StreamsGroupMetadataValue;
+pub use streams_group_target_assignment_member_key::StreamsGroupTargetAssignmentMemberKey;
+pub use streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue;
+pub use streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey;
+pub use streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue;
+pub use streams_group_topology_key::StreamsGroupTopologyKey;
+pub use streams_group_topology_value::StreamsGroupTopologyValue;
+pub use transaction_log_key::TransactionLogKey;
+pub use transaction_log_value::TransactionLogValue;
 
 use super::Message;
 use crate::codec::{DecodeError, Decoder, EncodeError, Encoder};
@@ -51,6 +103,19 @@ pub trait Versioned: Message {
 
 impl Versioned for OffsetCommitValue {}
 impl Versioned for GroupMetadataValue {}
+impl Versioned for ConsumerGroupCurrentMemberAssignmentValue {}
+impl Versioned for ConsumerGroupMemberMetadataValue {}
+impl Versioned for ConsumerGroupMetadataValue {}
+impl Versioned for ConsumerGroupRegularExpressionValue {}
+impl Versioned for ConsumerGroupTargetAssignmentMemberValue {}
+impl Versioned for ConsumerGroupTargetAssignmentMetadataValue {}
+impl Versioned for StreamsGroupCurrentMemberAssignmentValue {}
+impl Versioned for StreamsGroupMemberMetadataValue {}
+impl Versioned for StreamsGroupMetadataValue {}
+impl Versioned for StreamsGroupTargetAssignmentMemberValue {}
+impl Versioned for StreamsGroupTargetAssignmentMetadataValue {}
+impl Versioned for StreamsGroupTopologyValue {}
+impl Versioned for TransactionLogValue {}
 
 macro_rules! consumer_protocol {
     ($($name:ident),*) => {$(

@@ -1,0 +1,12 @@
+//! `ConsumerGroupCurrentMemberAssignmentKey`.
+
+use smol_str::SmolStr;
+
+data! {
+    versions 0..=0, flexible never;
+
+    value ConsumerGroupCurrentMemberAssignmentKey {
+        group_id: SmolStr,
+        member_id: SmolStr,
+    }
+}

@@ -1,0 +1,12 @@
+//! `ConsumerGroupMemberMetadataKey`.
+
+use smol_str::SmolStr;
+
+data! {
+    versions 0..=0, flexible never;
+
+    value ConsumerGroupMemberMetadataKey {
+        group_id: SmolStr,
+        member_id: SmolStr,
+    }
+}

@@ -1,0 +1,12 @@
+//! `ConsumerGroupTargetAssignmentMemberKey`.
+
+use smol_str::SmolStr;
+
+data! {
+    versions 0..=0, flexible never;
+
+    value ConsumerGroupTargetAssignmentMemberKey {
+        group_id: SmolStr,
+        member_id: SmolStr,
+    }
+}

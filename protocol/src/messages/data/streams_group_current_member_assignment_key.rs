@@ -1,0 +1,12 @@
+//! `StreamsGroupCurrentMemberAssignmentKey`.
+
+use smol_str::SmolStr;
+
+data! {
+    versions 0..=0, flexible never;
+
+    value StreamsGroupCurrentMemberAssignmentKey {
+        group_id: SmolStr,
+        member_id: SmolStr,
+    }
+}

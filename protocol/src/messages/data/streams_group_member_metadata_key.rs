@@ -1,0 +1,12 @@
+//! `StreamsGroupMemberMetadataKey`.
+
+use smol_str::SmolStr;
+
+data! {
+    versions 0..=0, flexible never;
+
+    value StreamsGroupMemberMetadataKey {
+        group_id: SmolStr,
+        member_id: SmolStr,
+    }
+}
