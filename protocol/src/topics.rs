@@ -3,12 +3,15 @@
 /// Holds committed offsets and group metadata.
 pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
 
+/// Holds the state of transactional ids.
+pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+
 /// By this name clients ask about the metadata log. It is no topic.
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Whether a topic is one of the cluster's own.
 pub fn is_internal(topic: &str) -> bool {
-    matches!(topic, GROUP_METADATA_TOPIC | "__transaction_state" | "__share_group_state")
+    matches!(topic, GROUP_METADATA_TOPIC | TRANSACTION_STATE_TOPIC | "__share_group_state")
 }
 
 /// Whether the name belongs to an internal topic or to the metadata log.

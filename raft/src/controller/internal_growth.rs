@@ -29,9 +29,6 @@ use crate::image::{MetadataImage, PartitionRegistration, TopicImage};
 use crate::record::{Cause, ConfigResource, MetadataRecord};
 use std::num::NonZeroUsize;
 
-/// The only internal topic that brokers create.
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
 /// Present among a topic's configs while its growth is suspended. It has no config definition, so
 /// clients can neither describe nor set it.
 pub(super) const SUSPENDED: &str = "replication.growth.suspended";
@@ -82,13 +79,14 @@ impl PartitionControl<'_> {
     }
 }
 
-/// The record that suspends or resumes growth because of an operator's `accepted` reassignments.
-/// `image` does not contain them yet.
+/// The record that suspends or resumes growth of the topic `name` because of an operator's
+/// `accepted` reassignments. `image` does not contain them yet.
 pub(super) fn suspension_change<'r>(
     image: &MetadataImage,
+    name: &str,
     accepted: impl Iterator<Item = &'r PartitionReassignment>,
 ) -> Option<MetadataRecord> {
-    let topic = image.topics.by_name(OFFSETS_TOPIC)?;
+    let topic = image.topics.by_name(name)?;
     let mut lowers = false;
     let mut raises = false;
     for reassignment in accepted.filter(|reassignment| reassignment.partition.topic == topic.name) {
@@ -103,10 +101,10 @@ pub(super) fn suspension_change<'r>(
             None => lowers |= old.adding.len() > old.removing.len(),
         }
     }
-    let was_suspended = is_suspended(image, OFFSETS_TOPIC);
+    let was_suspended = is_suspended(image, name);
     let suspended = lowers || (was_suspended && !raises);
     (suspended != was_suspended).then(|| MetadataRecord::Config {
-        resource: ConfigResource::topic(OFFSETS_TOPIC),
+        resource: ConfigResource::topic(name),
         name: SUSPENDED.to_owned(),
         value: suspended.then(|| "true".to_owned()),
     })

@@ -34,7 +34,9 @@ impl PartitionControl<'_> {
         };
         let results: Vec<_> = request.partitions.iter().map(&mut reassign).collect();
         let accepted = request.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok());
-        changes.extend(suspension_change(&image, accepted.map(|(reassignment, _)| reassignment)));
+        for topic in crate::image::COORDINATOR_TOPICS {
+            changes.extend(suspension_change(&image, topic, accepted.clone().map(|(reassignment, _)| reassignment)));
+        }
         batch.push(Cause::ReassignmentRequested, changes)?;
         Ok(ControllerResponse::AlterPartitionReassignments(results))
     }

@@ -29,8 +29,12 @@ pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};
 pub use topics::{TopicImage, TopicsImage};
 
 use crate::ids::{MetadataOffset, NodeId, TopicIdPartition};
-use crate::record::ConfigResource;
+use crate::record::{ConfigResource, FeatureLevel};
 use std::sync::Arc;
+
+pub(crate) const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
+/// The internal topics that brokers create.
+pub(crate) const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", TRANSACTION_STATE_TOPIC];
 
 /// Everything the metadata log says up to [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq)]
@@ -96,8 +100,12 @@ impl MetadataImage {
             .or(Some(definition.default))
     }
 
-    /// The topic's [`DURABILITY`](config_def::DURABILITY).
+    /// The topic's [`DURABILITY`](config_def::DURABILITY). Once transactions are enabled, internal
+    /// topics are always fsynced, or a power loss could drop a committed transaction's offsets.
     pub fn durability(&self, topic: &str) -> &'static str {
+        if COORDINATOR_TOPICS.contains(&topic) && self.features.is_finalized(FeatureLevel::TRANSACTION_1) {
+            return config_def::DURABILITY_FSYNC;
+        }
         match self.topic_config(topic, config_def::DURABILITY) {
             Some(config_def::DURABILITY_OS) => config_def::DURABILITY_OS,
             _ => config_def::DURABILITY_FSYNC,

@@ -237,7 +237,7 @@ impl Reconciler {
         if !delta.cluster.is_empty() || !delta.configs.is_empty() {
             self.refresh_leaders(image);
         }
-        if !delta.configs.is_empty() {
+        if !delta.configs.is_empty() || delta.changed_features().next().is_some() {
             self.refresh_logs(image);
             self.replicas.refresh_throttle(image);
             // A replica that is still throttled pauses again after its next response.

@@ -1,17 +1,18 @@
-//! The offsets topic gains replicas as brokers join.
+//! Internal topics gain replicas as brokers join.
 
 use super::*;
 
 pub(super) const OFFSETS: &str = "__consumer_offsets";
+const TRANSACTIONS: &str = "__transaction_state";
 
 /// Sends a broker's request for a topic of two partitions, and returns them.
 pub(super) fn ensure(cluster: &mut Cluster, replication_factor: i16) -> [TopicIdPartition; 2] {
-    let request = EnsureInternalTopicRequest {
-        name: OFFSETS.into(),
-        partitions: 2,
-        replication_factor,
-        configs: BTreeMap::new(),
-    };
+    ensure_named(cluster, OFFSETS, replication_factor)
+}
+
+fn ensure_named(cluster: &mut Cluster, name: &str, replication_factor: i16) -> [TopicIdPartition; 2] {
+    let request =
+        EnsureInternalTopicRequest { name: name.into(), partitions: 2, replication_factor, configs: BTreeMap::new() };
     let response = cluster.ask(ControllerRequest::EnsureInternalTopic(request));
     let Ok(ControllerResponse::InternalTopic { id }) = response else { panic!("{response:?}") };
     [0, 1].map(|partition| TopicIdPartition { topic_id: id, partition })
@@ -127,4 +128,18 @@ fn replacing_all_configs_of_the_topic_keeps_growth_suspended() {
     let names: Vec<_> = cluster.image.configs.of(&topic).expect("it has configs").keys().collect();
     assert_eq!(names, ["cleanup.policy", "replication.growth.suspended"]);
     assert_eq!(grow(&mut cluster, 3), [1; 2]);
+}
+
+#[test]
+fn growth_is_suspended_for_each_internal_topic_separately() {
+    let mut cluster = Cluster::with_brokers(1);
+    ensure(&mut cluster, 3);
+    ensure_named(&mut cluster, TRANSACTIONS, 3);
+    (2..=3).for_each(|id| cluster.start(id));
+    for id in ensure_named(&mut cluster, TRANSACTIONS, 3) {
+        cluster.move_to(id, None).expect("it cancels the growth");
+    }
+    let ids = ensure_named(&mut cluster, TRANSACTIONS, 3);
+    assert_eq!(ids.map(|id| cluster.partition(id).target().len()), [1; 2]);
+    assert_eq!(grow(&mut cluster, 3), [3; 2]);
 }

@@ -19,6 +19,7 @@ pub(super) const COMPACTION: &str = "there is no compaction yet; every record is
 pub(super) const CONSUMER_GROUPS: &str = "only the classic group protocol is supported";
 const JVM: &str = "there is no JVM to load plugin classes; metrics are at /metrics";
 const ONE_DIRECTORY: &str = "a node has one data directory";
+const PARKED: &str = "a request waits in the coordinator until the previous transaction is complete";
 const PEERS: &str = "nodes communicate over peer.listener, which has its own timeouts";
 const PURGATORY: &str = "completed requests leave the purgatory immediately";
 const QUORUM: &str = "the metadata quorum uses the quorum.* settings";
@@ -37,7 +38,7 @@ pub(super) const THROTTLE: &str =
     "replication is throttled only on the follower, by the follower.replication.throttled.* configs";
 pub(super) const TIERED: &str = "there is no tiered storage";
 const TLS: &str = "there is no TLS yet";
-const TRANSACTIONS: &str = "there are no transactions yet";
+const TRANSACTION_TIMERS: &str = "each transactional id has its own timer";
 const UNENFORCED: &str = "not enforced, so the node refuses to start with any value but the default";
 
 const fn fixed(name: &'static str, kind: ConfigType, default: &'static str, effect: Effect) -> ConfigDef {
@@ -51,8 +52,8 @@ const fn live(name: &'static str, kind: ConfigType, default: &'static str, effec
 /// Sorted by name.
 #[rustfmt::skip]
 pub(super) const CONFIGS: &[ConfigDef] = &[
-    fixed("add.partitions.to.txn.retry.backoff.max.ms", Int(0, INT), "100", Nothing(TRANSACTIONS)),
-    fixed("add.partitions.to.txn.retry.backoff.ms", Int(1, INT), "20", Nothing(TRANSACTIONS)),
+    fixed("add.partitions.to.txn.retry.backoff.max.ms", Int(0, INT), "100", Nothing(PARKED)),
+    fixed("add.partitions.to.txn.retry.backoff.ms", Int(1, INT), "20", Nothing(PARKED)),
     fixed("advertised.listeners", List, "", Does("addresses that clients use to connect, by listener name; defaults to `listeners`")),
     fixed("alter.config.policy.class.name", Class, "", Nothing(UNENFORCED)),
     fixed("alter.log.dirs.replication.quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
@@ -362,17 +363,17 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("ssl.truststore.password", Password, "", Nothing(TLS)),
     fixed("ssl.truststore.type", Text, "JKS", Nothing(TLS)),
     fixed("telemetry.max.bytes", Int(1, INT), "1048576", Nothing(TELEMETRY)),
-    fixed("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT), "10000", Nothing(TRANSACTIONS)),
-    fixed("transaction.max.timeout.ms", Int(1, INT), "900000", Nothing(TRANSACTIONS)),
-    live("transaction.partition.verification.enable", Boolean, "true", Nothing(TRANSACTIONS)),
-    fixed("transaction.remove.expired.transaction.cleanup.interval.ms", Int(1, INT), "3600000", Nothing(TRANSACTIONS)),
-    fixed("transaction.state.log.load.buffer.size", Int(1, INT), "5242880", Nothing(TRANSACTIONS)),
-    fixed("transaction.state.log.min.isr", Int(1, INT), "2", Nothing(TRANSACTIONS)),
-    fixed("transaction.state.log.num.partitions", Int(1, INT), "50", Nothing(TRANSACTIONS)),
-    fixed("transaction.state.log.replication.factor", Short(1, SHORT), "3", Nothing(TRANSACTIONS)),
-    fixed("transaction.state.log.segment.bytes", Int(1, INT), "104857600", Nothing(TRANSACTIONS)),
-    fixed("transaction.two.phase.commit.enable", Boolean, "false", Nothing(TRANSACTIONS)),
-    fixed("transactional.id.expiration.ms", Int(1, INT), "604800000", Nothing(TRANSACTIONS)),
+    fixed("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT), "10000", Nothing(TRANSACTION_TIMERS)),
+    fixed("transaction.max.timeout.ms", Int(1, INT), "900000", Does("largest `transaction.timeout.ms` that a producer may request")),
+    live("transaction.partition.verification.enable", Boolean, "true", Nothing("transactional writes are always verified")),
+    fixed("transaction.remove.expired.transaction.cleanup.interval.ms", Int(1, INT), "3600000", Nothing(TRANSACTION_TIMERS)),
+    fixed("transaction.state.log.load.buffer.size", Int(1, INT), "5242880", Nothing(SEGMENTS)),
+    fixed("transaction.state.log.min.isr", Int(1, INT), "2", Does("if set, __transaction_state is created with this `min.insync.replicas` instead of the cluster's")),
+    fixed("transaction.state.log.num.partitions", Int(1, INT), "50", Does("number of partitions of __transaction_state; cannot change once the topic exists")),
+    fixed("transaction.state.log.replication.factor", Short(1, SHORT), "3", Does("replication factor of __transaction_state; the topic grows to it as brokers join")),
+    fixed("transaction.state.log.segment.bytes", Int(1, INT), "104857600", Nothing(SEGMENTS)),
+    fixed("transaction.two.phase.commit.enable", Boolean, "false", Nothing("external two-phase commit (KIP-939) is not supported")),
+    fixed("transactional.id.expiration.ms", Int(1, INT), "604800000", Does("how long an idle transactional id is kept, in milliseconds")),
 ];
 
 /// What Kafka has for its own tests and for emergencies: known, shown to nobody, without effect here.

@@ -214,6 +214,10 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
         return Err(Config(format!("{name} can be set for a topic or for the whole cluster, not for one broker")));
     }
     let illegal = |why| format!("Invalid value {value} for configuration {name}: {why}");
+    // `__consumer_offsets` has always accepted this value; see `MetadataImage::durability`.
+    if resource.name == super::TRANSACTION_STATE_TOPIC && name == DURABILITY && value.trim() == DURABILITY_OS {
+        return Err(Config(format!("{name} of {} must stay `{DURABILITY_FSYNC}`", resource.name)));
+    }
     def.kind.check(value).map_err(|why| match resource.kind {
         ConfigResourceType::Broker => Request(illegal(why)),
         ConfigResourceType::ClientMetrics if def.kind != ConfigType::ClientMatch => Request(illegal(why)),
