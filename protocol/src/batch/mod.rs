@@ -28,6 +28,7 @@
 mod builder;
 mod error;
 mod header;
+mod marker;
 mod record;
 mod record_batch;
 mod record_format;
@@ -42,6 +43,7 @@ mod validation_tests;
 pub use builder::RecordBatchBuilder;
 pub use error::BatchError;
 pub use header::{HEADER_BYTES, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, RecordBatchHeader, TimestampType};
+pub use marker::TransactionMarker;
 pub use record::{ControlRecordType, Record, RecordHeader, RecordHeaders, RecordIter, RecordRef, RecordRefs};
 pub use record_batch::{RecordBatch, RecordBatches};
 pub use scan::ScannedRecord;
