@@ -81,6 +81,7 @@ impl ConfigControl<'_> {
             set(name, None);
         }
         config_def::validate_together(|name| wanted.get(name).cloned())?;
+        config_def::validate_compaction_lags(|name| wanted.get(name).cloned())?;
         if validate_only || records.is_empty() {
             return Ok(());
         }

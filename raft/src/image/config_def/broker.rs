@@ -15,7 +15,6 @@ const ANY_LONG: ConfigType = Long(i64::MIN, LONG);
 const ANY_DOUBLE: ConfigType = Double(f64::MIN, f64::MAX);
 
 pub(super) const ACLS: &str = "there are no ACLs yet; every client has full access";
-pub(super) const COMPACTION: &str = "there is no compaction yet; every record is kept";
 pub(super) const CONSUMER_GROUPS: &str = "only the classic group protocol is supported";
 const JVM: &str = "there is no JVM to load plugin classes; metrics are at /metrics";
 const ONE_DIRECTORY: &str = "a node has one data directory";
@@ -169,13 +168,13 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     live("leader.replication.throttled.rate", Long(0, LONG), "9223372036854775807", Nothing(THROTTLE)),
     fixed("listener.security.protocol.map", Text, "PLAINTEXT:PLAINTEXT", Does("security protocol of each listener name; unlike in Kafka, a change requires a restart")),
     fixed("listeners", List, "PLAINTEXT://127.0.0.1:9092", Does("addresses to listen on for Kafka clients: NAME://HOST:PORT, comma-separated; unlike in Kafka, a change requires a restart")),
-    live("log.cleaner.backoff.ms", Long(0, LONG), "15000", Nothing(COMPACTION)),
-    live("log.cleaner.dedupe.buffer.size", ANY_LONG, "134217728", Nothing(COMPACTION)),
-    fixed("log.cleaner.enable", Boolean, "true", Nothing(COMPACTION)),
-    live("log.cleaner.io.buffer.load.factor", ANY_DOUBLE, "0.9", Nothing(COMPACTION)),
-    live("log.cleaner.io.buffer.size", Int(0, INT), "524288", Nothing(COMPACTION)),
-    live("log.cleaner.io.max.bytes.per.second", ANY_DOUBLE, "1.7976931348623157E308", Nothing(COMPACTION)),
-    live("log.cleaner.threads", Int(0, INT), "1", Nothing(THREADS)),
+    live("log.cleaner.backoff.ms", Long(0, LONG), "15000", Does("how long the cleaner waits when no log needs compaction, in milliseconds")),
+    live("log.cleaner.dedupe.buffer.size", ANY_LONG, "134217728", Does("memory for the key maps of all cleaner threads, in bytes; capped at about a ninth of `memory.budget`")),
+    fixed("log.cleaner.enable", Boolean, "true", Does("whether this broker compacts its logs")),
+    live("log.cleaner.io.buffer.load.factor", ANY_DOUBLE, "0.9", Does("how full the cleaner's key map may get; clamped to between 0.1 and 0.95")),
+    live("log.cleaner.io.buffer.size", Int(0, INT), "524288", Does("bytes that all cleaner threads together read at a time; clamped to between 4 KiB and 4 MiB per thread")),
+    live("log.cleaner.io.max.bytes.per.second", ANY_DOUBLE, "1.7976931348623157E308", Does("limit on the cleaner's reads plus writes, in bytes per second")),
+    live("log.cleaner.threads", Int(0, INT), "1", Does("number of logs that are compacted at the same time; capped at 16")),
     fixed("log.dir", List, "", Does("the data directory, if log.dirs is not set")),
     fixed("log.dir.failure.timeout.ms", Long(1, LONG), "30000", Nothing("a failed data directory is reported immediately")),
     fixed("log.dirs", List, "rookery-data", Does("the data directory (only one); created if it does not exist")),

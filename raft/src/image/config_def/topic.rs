@@ -2,7 +2,7 @@
 
 use super::ConfigType::{self, *};
 use super::Effect::{self, *};
-use super::broker::{COMPACTION, SEGMENTS, SHARE_GROUPS, SYNCED, THROTTLE, TIERED};
+use super::broker::{SEGMENTS, SHARE_GROUPS, SYNCED, THROTTLE, TIERED};
 use super::{
     ConfigDef, DURABILITY, DURABILITY_FSYNC, DURABILITY_OS, FOLLOWER_THROTTLED_REPLICAS, INT, LOG_CLEANUP_POLICY, LONG,
     MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
@@ -24,12 +24,12 @@ const fn def(
 /// Every topic config, sorted by name.
 #[rustfmt::skip]
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
-    def("cleanup.policy", LOG_CLEANUP_POLICY, ListOf(&["compact", "delete"]), "delete", Does("`delete` applies retention; `compact` rejects records without a key, but keeps every record because there is no compaction yet")),
+    def("cleanup.policy", LOG_CLEANUP_POLICY, ListOf(&["compact", "delete"]), "delete", Does("`delete` applies retention; `compact` keeps the latest record of each key and rejects records without a key")),
     def("compression.gzip.level", "compression.gzip.level", GzipLevel, "-1", Does("compression level if `compression.type` is gzip; -1 uses gzip's default")),
     def("compression.lz4.level", "compression.lz4.level", Int(1, 17), "9", Nothing("only one lz4 compression level is supported")),
     def("compression.type", "compression.type", OneOf(CODECS), "producer", Does("compression codec of stored batches; `producer` keeps the producer's codec")),
     def("compression.zstd.level", "compression.zstd.level", Int(-131_072, 22), "3", Does("compression level if `compression.type` is zstd")),
-    def("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, LONG), "86400000", Nothing(COMPACTION)),
+    def("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, LONG), "86400000", Does("minimum time that tombstones and transaction markers are kept after they are first compacted, in milliseconds")),
     def(DURABILITY, "", OneOf(&[DURABILITY_FSYNC, DURABILITY_OS]), DURABILITY_FSYNC, Does("Rookery extension: when a replica acknowledges a record. `fsync`: after syncing it to disk. `os`: after writing it to the page cache, which lowers latency if fsync is slow, but may lower throughput and may lose acknowledged records if several machines lose power at once")),
     def("errors.deadletterqueue.group.enable", "", Boolean, "false", Nothing(SHARE_GROUPS)),
     def("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0, LONG), "60000", Nothing(SEGMENTS)),
@@ -40,14 +40,14 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("leader.replication.throttled.replicas", "", ThrottledReplicas, "", Nothing(THROTTLE)),
     def("local.retention.bytes", "log.local.retention.bytes", Long(-2, LONG), "-2", Nothing(TIERED)),
     def("local.retention.ms", "log.local.retention.ms", Long(-2, LONG), "-2", Nothing(TIERED)),
-    def("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1, LONG), NEVER, Nothing(COMPACTION)),
+    def("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1, LONG), NEVER, Does("age at which a record is compacted regardless of `min.cleanable.dirty.ratio`, in milliseconds")),
     def("max.decompressed.message.bytes", "max.decompressed.message.bytes", Int(1, 2_147_483_639), "2147483639", Does("maximum decompressed size of a record in a compressed batch, in bytes; the whole batch is limited to 1 GiB")),
     def("max.message.bytes", "message.max.bytes", Int(0, INT), "1048588", Does("maximum size of a record batch, in bytes; capped at 104857600")),
     def("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", Long(0, LONG), "3600000", Does("how far a record's timestamp may be ahead of the broker's clock, in milliseconds")),
     def("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", Long(0, LONG), NEVER, Does("how far a record's timestamp may be behind the broker's clock, in milliseconds")),
     def("message.timestamp.type", "log.message.timestamp.type", OneOf(&["CreateTime", "LogAppendTime"]), "CreateTime", Does("whether records carry the producer's timestamp (`CreateTime`) or the broker's (`LogAppendTime`)")),
-    def("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Double(0.0, 1.0), "0.5", Nothing(COMPACTION)),
-    def("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0, LONG), "0", Nothing(COMPACTION)),
+    def("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Double(0.0, 1.0), "0.5", Does("fraction of a log that must be uncompacted before the cleaner compacts it")),
+    def("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0, LONG), "0", Does("minimum age of a record before it is compacted, in milliseconds")),
     def(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS, Int(1, INT), "2", Does("minimum number of replicas that must have a record (see `durability`) for an acks=all write to succeed; capped at the replication factor")),
     def("preallocate", "log.preallocate", Boolean, "false", Nothing(SEGMENTS)),
     def("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, LONG), "-1", Nothing(TIERED)),
