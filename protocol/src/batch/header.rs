@@ -159,6 +159,10 @@ impl RecordBatchHeader {
         self.attributes = self.attributes & !COMPRESSION_MASK | codec as i16;
     }
 
+    pub(super) fn clear_transactional(&mut self) {
+        self.attributes &= !TRANSACTIONAL;
+    }
+
     pub(super) fn set_append_time(&mut self, max_timestamp: i64) {
         self.attributes |= LOG_APPEND_TIME;
         self.max_timestamp = max_timestamp;

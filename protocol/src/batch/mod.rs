@@ -12,7 +12,8 @@
 //! ```
 //!
 //! A batch is opaque once it is validated: the log rewrites only the first 21 bytes, which the
-//! checksum does not cover, and for LogAppendTime the timestamps and the checksum.
+//! checksum does not cover, and for LogAppendTime the timestamps and the checksum. Only compaction
+//! changes its records ([`RecordBatch::retain_records`]).
 //!
 //! | step | checks | used for |
 //! |---|---|---|
@@ -27,6 +28,9 @@
 
 mod builder;
 mod error;
+mod filter;
+#[cfg(test)]
+mod filter_tests;
 mod header;
 mod marker;
 mod record;
@@ -42,6 +46,7 @@ mod validation_tests;
 
 pub use builder::RecordBatchBuilder;
 pub use error::BatchError;
+pub use filter::KeyedRecord;
 pub use header::{HEADER_BYTES, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, RecordBatchHeader, TimestampType};
 pub use marker::TransactionMarker;
 pub use record::{ControlRecordType, Record, RecordHeader, RecordHeaders, RecordIter, RecordRef, RecordRefs};

@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 
 use super::record_format::{RecordInput, put_varlong};
 use super::scan::StreamedRecord;
-use super::{BatchError, HEADER_BYTES, RecordBatch};
+use super::{BatchError, HEADER_BYTES, RecordBatch, RecordBatchHeader};
 use crate::compression::{Compression, CompressionError, DecompressionLimits, Decompressor};
 
 /// How a batch is rewritten.
@@ -22,6 +22,36 @@ pub(super) struct Rewrite {
     pub limits: DecompressionLimits,
 }
 
+impl Rewrite {
+    /// A batch of at most `bytes_max` with the records that `write` produces, which must be exactly
+    /// `plain_bytes`.
+    pub fn encode(
+        &self,
+        mut header: RecordBatchHeader,
+        plain_bytes: usize,
+        bytes_max: usize,
+        write: impl FnOnce(&mut dyn Write) -> Result<(), BatchError>,
+    ) -> Result<RecordBatch, BatchError> {
+        let mut out = BoundedVec { bytes: vec![0; HEADER_BYTES], bytes_max, refused_size: None };
+        let mut copied = Ok(());
+        let compressed = self.codec.compress_into(&mut out, self.level, plain_bytes, |encoder| {
+            copied = write(encoder);
+            if copied.is_ok() { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+        });
+        match out.refused_size {
+            Some(size) if size > self.batch_bytes_max => {
+                return Err(BatchError::TooLarge { size, max: self.batch_bytes_max });
+            }
+            Some(_) => return Err(CompressionError::TooLarge { compression: self.codec, limit: bytes_max }.into()),
+            None => copied?,
+        }
+        compressed.map_err(|source| CompressionError::Codec { compression: self.codec, source })?;
+        header.set_compression(self.codec);
+        header.seal(&mut out.bytes)?;
+        Ok(RecordBatch::from_parts(header, out.bytes.into()))
+    }
+}
+
 impl RecordBatch {
     /// The batch with its records compressed by another codec, if they decompress to at most
     /// `limit` bytes. Only the codec, the length and the checksum of its header change.
@@ -36,24 +66,7 @@ impl RecordBatch {
             None => self.copy_records(how, &mut io::sink())?,
         };
         let bytes_max = how.batch_bytes_max.min(how.limits.memory_bytes / 2);
-        let mut out = BoundedVec { bytes: vec![0; HEADER_BYTES], bytes_max, refused_size: None };
-        let mut copied = Ok(0);
-        let compressed = how.codec.compress_into(&mut out, how.level, plain_bytes, |encoder| {
-            copied = self.copy_records(how, encoder);
-            if copied.is_ok() { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
-        });
-        match out.refused_size {
-            Some(size) if size > how.batch_bytes_max => {
-                return Err(BatchError::TooLarge { size, max: how.batch_bytes_max });
-            }
-            Some(_) => return Err(CompressionError::TooLarge { compression: how.codec, limit: bytes_max }.into()),
-            None => copied?,
-        };
-        compressed.map_err(|source| CompressionError::Codec { compression: how.codec, source })?;
-        let mut header = *self.header();
-        header.set_compression(how.codec);
-        header.seal(&mut out.bytes)?;
-        Ok(Self::from_parts(header, out.bytes.into()))
+        how.encode(*self.header(), plain_bytes, bytes_max, |out| self.copy_records(how, out).map(drop))
     }
 
     /// Writes the decompressed records to `out` and returns how many bytes that is.
@@ -93,7 +106,7 @@ impl RecordBatch {
 }
 
 /// Copies `bytes`, or fewer if the stream ends.
-fn copy(
+pub(super) fn copy(
     stream: &mut Decompressor<'_>,
     mut bytes: usize,
     write: &mut impl FnMut(&[u8]) -> Result<(), BatchError>,

@@ -122,7 +122,7 @@ impl<'s, 'a> StreamedRecord<'s, 'a> {
 
     /// Passes the next `length` bytes to `visit`, in pieces.
     #[inline]
-    fn read(&mut self, mut length: usize, mut visit: impl FnMut(&[u8])) -> Result<(), &'static str> {
+    pub fn read(&mut self, mut length: usize, mut visit: impl FnMut(&[u8])) -> Result<(), &'static str> {
         self.remaining = self.remaining.checked_sub(length).ok_or(TRUNCATED)?;
         while length > 0 {
             let piece = match self.stream.chunk() {
