@@ -2,10 +2,16 @@
 
 use super::CoordinatorRecord;
 use bytes::Bytes;
-use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchBuilder, RecordBatches};
+use rookery_protocol::batch::{
+    BatchError, ControlRecordType, HEADER_BYTES, RecordBatch, RecordBatchBuilder, RecordBatches,
+};
+use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 
 /// No coordinator writes a batch that unpacks to more; a foreign one that does is refused.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
+
+/// The most bytes of records in a batch that the log stores and followers copy.
+pub(super) const RECORD_BYTES_MAX: usize = MESSAGE_BYTES_MAX as usize - HEADER_BYTES;
 
 /// A batch that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,8 +22,49 @@ pub struct DecodedBatch {
     pub last_offset: i64,
     /// Offset and record, in order; empty for a control batch or one of a transaction, see `skipped`.
     pub records: Vec<(i64, CoordinatorRecord)>,
-    /// A control batch, or one written inside a transaction: not understood before transactions are.
+    /// A control batch, or one written inside a transaction.
     pub skipped: bool,
+}
+
+/// How a batch affects a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BatchKind {
+    /// Its records take effect at once.
+    Plain,
+    /// Its records take effect at the producer's next marker, if that is a commit.
+    Transactional { producer_id: i64 },
+    /// Ends the producer's transaction.
+    Marker { producer_id: i64, commit: bool },
+    /// A control batch of a newer version. It is kept.
+    Unknown,
+}
+
+/// A [`DecodedBatch`] that keeps the content of transactions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LogBatch {
+    pub base_offset: i64,
+    pub last_offset: i64,
+    pub kind: BatchKind,
+    /// Each with its offset; empty for a control batch.
+    pub records: Vec<(i64, CoordinatorRecord)>,
+}
+
+impl LogBatch {
+    /// Every batch in `bytes`; lengths, counts and checksums are checked.
+    pub fn decode_all(bytes: &Bytes) -> Result<Vec<Self>, BatchError> {
+        RecordBatches::new(bytes.clone()).map(|batch| decode_batch(&batch?)).collect()
+    }
+
+    pub fn record_bytes(&self) -> usize {
+        self.records.iter().map(|(_, record)| record.batch_bytes()).sum()
+    }
+}
+
+impl From<DecodedBatch> for LogBatch {
+    fn from(batch: DecodedBatch) -> Self {
+        let kind = if batch.skipped { BatchKind::Unknown } else { BatchKind::Plain };
+        Self { base_offset: batch.base_offset, last_offset: batch.last_offset, kind, records: batch.records }
+    }
 }
 
 /// One uncompressed batch of all `records` (Kafka's default for its coordinators), with base offset 0 and no leader epoch: the log
@@ -32,23 +79,37 @@ pub fn encode_batch<'a>(records: impl IntoIterator<Item = &'a CoordinatorRecord>
 
 /// Every batch in `bytes`, back to back; lengths, counts and checksums are checked.
 pub fn decode_batches(bytes: &Bytes) -> Result<Vec<DecodedBatch>, BatchError> {
-    RecordBatches::new(bytes.clone()).map(|batch| decode_batch(&batch?)).collect()
+    let without_transactions = |batch: LogBatch| {
+        let skipped = batch.kind != BatchKind::Plain;
+        let records = if skipped { Vec::new() } else { batch.records };
+        DecodedBatch { base_offset: batch.base_offset, last_offset: batch.last_offset, records, skipped }
+    };
+    Ok(LogBatch::decode_all(bytes)?.into_iter().map(without_transactions).collect())
 }
 
-fn decode_batch(batch: &RecordBatch) -> Result<DecodedBatch, BatchError> {
+fn decode_batch(batch: &RecordBatch) -> Result<LogBatch, BatchError> {
     batch.check()?;
-    let skipped = batch.header().is_control() || batch.header().is_transactional();
     let mut records = Vec::new();
-    if !skipped {
-        for record in batch.records(UNPACKED_BYTES_MAX)? {
-            let record = record?;
-            // Copied: a kept slice would pin the whole batch it came in.
-            let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-            let (key, value) = (record.key.map(copy).unwrap_or_default(), record.value.map(copy));
-            records.push((record.offset, CoordinatorRecord { key, value }));
-        }
+    for record in batch.records(UNPACKED_BYTES_MAX)? {
+        let record = record?;
+        // Copied: a kept slice would pin the whole batch it came in.
+        let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
+        let (key, value) = (record.key.map(copy).unwrap_or_default(), record.value.map(copy));
+        records.push((record.offset, CoordinatorRecord { key, value }));
     }
-    Ok(DecodedBatch { base_offset: batch.base_offset(), last_offset: batch.last_offset(), records, skipped })
+    let producer_id = batch.header().producer_id;
+    let kind = if batch.header().is_control() {
+        match std::mem::take(&mut records).first().and_then(|(_, record)| ControlRecordType::from_key(&record.key)) {
+            Some(ControlRecordType::Commit) => BatchKind::Marker { producer_id, commit: true },
+            Some(ControlRecordType::Abort) => BatchKind::Marker { producer_id, commit: false },
+            Some(ControlRecordType::Other(_)) | None => BatchKind::Unknown,
+        }
+    } else if batch.header().is_transactional() {
+        BatchKind::Transactional { producer_id }
+    } else {
+        BatchKind::Plain
+    };
+    Ok(LogBatch { base_offset: batch.base_offset(), last_offset: batch.last_offset(), kind, records })
 }
 
 #[cfg(test)]

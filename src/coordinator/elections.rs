@@ -112,6 +112,7 @@ impl<C: Coordinator> MetadataPublisher for Elections<C> {
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        self.coordinator.runtime().set_image(image);
         self.coordinator.on_metadata_update(delta, image, self.replicas.topic_configs());
         let topic = image.topics.by_name(self.coordinator.runtime().topic()).map(|topic| StateTopic {
             id: topic.id,

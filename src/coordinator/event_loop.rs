@@ -21,16 +21,29 @@
 //! - A deferred answer is given as "yes" only at `committed_sequence >= its sequence`.
 //! - A request that writes is handled only if there is [memory](LoopLimits::memory) for it and for all that is not committed.
 //! - Every request is answered exactly once: `outstanding` holds those that are not.
+//! - A batch ends only between events, or where the shard allows it ([`Output::allow_split`]).
+//! - An effect that does I/O starts only when all records emitted before it are committed.
 
+mod calls;
+mod replay;
+mod rewrite;
+
+pub(crate) use calls::Access;
+pub use rewrite::Rewriting;
+
+use super::batch::RECORD_BYTES_MAX;
+use super::effects::{Effect, Exclusive};
 use super::live_keys::RewriteLimits;
-use super::shard::When;
+use super::shard::{When, Written};
 use super::{
-    Answer, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, DecodedBatch, LiveKeys, Now,
-    Output, RequestId, encode_batch,
+    Answer, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, LiveKeys, Now, Output, RequestId,
+    encode_batch,
 };
 use crate::memory::{Held, Pool};
 use bytes::Bytes;
+use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Bytes of records that a shard may have uncommitted whatever the others have: one whose log stands still does not stop them.
@@ -41,7 +54,7 @@ const OWN_BYTES: usize = 16 << 10;
 pub struct LoopLimits {
     /// `offset.commit.timeout.ms`: how long an answer waits for its records to commit.
     pub write_timeout: Duration,
-    /// Bytes of records in one batch; a single larger record gets a batch of its own.
+    /// Bytes of records in one batch; a larger event gets a batch of its own.
     pub batch_bytes_max: usize,
     /// For records that are not committed; shared by all shards. While it is spent, requests that write are refused.
     pub memory: Pool,
@@ -63,19 +76,12 @@ impl Default for LoopLimits {
     }
 }
 
-/// What became of a stretch that was given to [`EventLoop::rewrite`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rewriting {
-    /// Its live records are emitted; [`EventLoop::log_start_due`] will say when the log start may move.
-    Emitted,
-    /// It begins with something this version does not understand: it stays.
-    Stuck,
-}
-
 struct Unwritten<C> {
     record: CoordinatorRecord,
     /// `None` for a copy made by rewriting, and for types we do not know: the shard has nothing to do at commit.
     change: Option<C>,
+    /// Whether a batch may end after this record.
+    may_split: bool,
 }
 
 struct Batch<C> {
@@ -92,9 +98,17 @@ impl<C> Batch<C> {
     }
 }
 
+/// Sends a call's result, or the error that replaces it.
+type FinishCall = Box<dyn FnOnce(Result<(), CoordinatorError>) + Send>;
+
+/// A response that waits for a commit.
+enum Waiter<R> {
+    Request(Answer<R>),
+    Call(Exclusive<FinishCall>),
+}
+
 struct Deferred<R> {
-    request: RequestId,
-    result: Result<R, CoordinatorError>,
+    waiter: Waiter<R>,
     sequence: u64,
     deadline: Duration,
 }
@@ -125,6 +139,12 @@ pub struct EventLoop<S: CoordinatorShard> {
     unknown_records: u64,
     /// Since when the shard's timers do not fire.
     stopped_at: Option<Duration>,
+    coordinator_epoch: i32,
+    computations: Vec<Exclusive<Effect<S>>>,
+    /// Each with the sequence that must be committed before it starts.
+    after_commit: VecDeque<(u64, Exclusive<Effect<S>>)>,
+    /// The size of the next event, if no batch can hold it.
+    oversized_event: Option<usize>,
 }
 
 impl<S: CoordinatorShard> EventLoop<S> {
@@ -150,41 +170,28 @@ impl<S: CoordinatorShard> EventLoop<S> {
             rewriting: None,
             unknown_records: 0,
             stopped_at: None,
+            coordinator_epoch: 0,
+            computations: Vec::new(),
+            after_commit: VecDeque::new(),
+            oversized_event: None,
         }
     }
 
-    /// Replays one batch of the log. What lies above the high watermark counts as in flight: a leader never loses
-    /// it, but it is not committed yet.
-    pub fn load(&mut self, batch: DecodedBatch) -> Result<(), DecodeError> {
-        if batch.skipped {
-            self.unknown_records += 1;
-        }
-        let mut flying = Batch {
-            first_sequence: self.next_sequence,
-            last_offset: batch.last_offset,
-            bytes: 0,
-            keys: Vec::new(),
-            changes: Vec::with_capacity(batch.records.len()),
-        };
-        for (offset, record) in batch.records {
-            let change = S::decode(&record)?;
-            match &change {
-                Some(change) => self.shard.replay(change),
-                None => self.unknown_records += 1,
-            }
-            self.live.replayed(&record.key, record.value.is_none(), offset);
-            flying.changes.push(change);
-        }
-        self.next_sequence = flying.end_sequence();
-        self.end_offset = batch.last_offset + 1;
-        self.in_flight.push_back(flying);
-        Ok(())
+    /// Sets what [`Output::coordinator_epoch`] returns.
+    #[must_use]
+    pub fn with_coordinator_epoch(self, coordinator_epoch: i32) -> Self {
+        Self { coordinator_epoch, ..self }
     }
 
     /// The whole log was given to [`load`](Self::load): from here on requests are handled.
     pub fn loaded(&mut self, now: Now) {
         self.loaded_sequence = self.next_sequence;
         self.run(now, |shard, out| shard.loaded(now, out));
+    }
+
+    /// Passes the current metadata to the loaded shard.
+    pub fn metadata_changed(&mut self, now: Now, image: &Arc<MetadataImage>) {
+        self.run(now, |shard, out| shard.metadata_changed(now, image, out));
     }
 
     /// Records met while loading whose type this version does not know.
@@ -204,7 +211,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Handles one request. `request_id` must not have been used before.
     pub fn handle(&mut self, now: Now, request_id: RequestId, request: S::Request) {
-        if let Err(error) = self.admit(&request) {
+        if let Err(error) = self.admit(S::record_bytes(&request)) {
             self.answers.push(Answer { request: request_id, result: Err(error) });
             return;
         }
@@ -212,12 +219,12 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.run(now, |shard, out| shard.handle(now, request_id, request, out));
     }
 
-    fn admit(&mut self, request: &S::Request) -> Result<(), CoordinatorError> {
-        if self.outstanding.len() >= self.limits.outstanding_max {
+    fn admit(&mut self, record_bytes: Option<usize>) -> Result<(), CoordinatorError> {
+        if self.outstanding.len().max(self.deferred.len()) >= self.limits.outstanding_max {
             return Err(CoordinatorError::CoordinatorNotAvailable);
         }
-        let (Some(brought), total) = (S::record_bytes(request), self.limits.memory.total()) else { return Ok(()) };
-        if brought > total {
+        let (Some(brought), total) = (record_bytes, self.limits.memory.total()) else { return Ok(()) };
+        if brought > total.min(RECORD_BYTES_MAX) {
             return Err(CoordinatorError::InvalidCommitOffsetSize);
         }
         let needed = (self.uncommitted_bytes + brought).saturating_sub(OWN_BYTES);
@@ -251,7 +258,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         }
         while self.deferred.front().is_some_and(|d| d.deadline <= now.monotonic) {
             let late = self.deferred.pop_front().expect("the front was just seen");
-            self.answer(late.request, Err(CoordinatorError::CoordinatorNotAvailable));
+            self.finish(late.waiter, Err(CoordinatorError::CoordinatorNotAvailable));
         }
     }
 
@@ -271,16 +278,11 @@ impl<S: CoordinatorShard> EventLoop<S> {
         if self.appending.is_some() || self.unwritten.is_empty() {
             return None;
         }
-        let mut size = 0;
-        let count = self
-            .unwritten
-            .iter()
-            .take_while(|unwritten| {
-                let fits = size == 0 || size + bytes_of(&unwritten.record) <= self.limits.batch_bytes_max;
-                size += bytes_of(&unwritten.record);
-                fits
-            })
-            .count();
+        let (count, size) = self.next_batch();
+        if count > 1 && size > RECORD_BYTES_MAX {
+            self.oversized_event = Some(size);
+            return None;
+        }
         let bytes = encode_batch(self.unwritten.iter().take(count).map(|u| &u.record), now.unix_ms);
         let mut batch = Batch {
             first_sequence: self.next_sequence - self.unwritten.len() as u64,
@@ -290,12 +292,33 @@ impl<S: CoordinatorShard> EventLoop<S> {
             changes: Vec::with_capacity(count),
         };
         for unwritten in self.unwritten.drain(..count) {
-            batch.bytes += bytes_of(&unwritten.record);
+            batch.bytes += unwritten.record.batch_bytes();
             batch.keys.push(unwritten.record.key);
             batch.changes.push(unwritten.change);
         }
         self.appending = Some(batch);
         Some(bytes)
+    }
+
+    /// The number and size of the records in the next batch: whole events, and at least one.
+    fn next_batch(&self) -> (usize, usize) {
+        let mut batch = (0, 0);
+        let mut size = 0;
+        for (unwritten, count) in self.unwritten.iter().zip(1..) {
+            size += unwritten.record.batch_bytes();
+            if batch.0 > 0 && size > self.limits.batch_bytes_max.min(RECORD_BYTES_MAX) {
+                break;
+            }
+            if unwritten.may_split {
+                batch = (count, size);
+            }
+        }
+        batch
+    }
+
+    /// The size of an event that no batch can hold. Nothing more is appended: the loop must end.
+    pub fn oversized_event(&self) -> Option<usize> {
+        self.oversized_event
     }
 
     /// The batch of the last [`next_append`](Self::next_append) is in the log.
@@ -328,42 +351,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.count();
         while self.deferred.front().is_some_and(|d| d.sequence <= self.committed_sequence) {
             let done = self.deferred.pop_front().expect("the front was just seen");
-            self.answer(done.request, done.result);
+            self.finish(done.waiter, Ok(()));
         }
-    }
-
-    /// Whether the log, which starts at `log_start`, should be rewritten from there; one stretch at a time.
-    pub fn wants_rewriting(&self, log_start: i64) -> bool {
-        self.rewriting.is_none()
-            && self.uncommitted_bytes <= self.limits.rewrite.bytes_per_step
-            && self.live.wants_rewriting(log_start, self.end_offset, &self.limits.rewrite)
-    }
-
-    /// Rewrites a stretch: `batches` are the first of the log.
-    pub fn rewrite(&mut self, batches: Vec<DecodedBatch>) -> Rewriting {
-        let mut upto = None;
-        for batch in batches.into_iter().take_while(|batch| !batch.skipped) {
-            upto = Some(batch.last_offset + 1);
-            for (offset, record) in batch.records {
-                if self.live.is_live(&record.key, offset) {
-                    self.emit(record, None);
-                }
-            }
-        }
-        self.count();
-        let Some(upto) = upto else { return Rewriting::Stuck };
-        self.rewriting = Some((upto, self.next_sequence));
-        Rewriting::Emitted
-    }
-
-    /// Where the log start may move to, once: everything that replaces what lies below is committed.
-    pub fn log_start_due(&mut self) -> Option<i64> {
-        let (upto, sequence) = self.rewriting?;
-        if self.committed_sequence < sequence {
-            return None;
-        }
-        self.rewriting = None;
-        Some(upto)
     }
 
     /// The answers given since the last call.
@@ -373,25 +362,53 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Ends the loop, as after loss of leadership: everyone who waits is answered with `error`.
     pub fn end(mut self, error: CoordinatorError) -> Vec<Answer<S::Response>> {
+        for deferred in std::mem::take(&mut self.deferred) {
+            self.finish(deferred.waiter, Err(error));
+        }
         let waiting = std::mem::take(&mut self.outstanding);
         self.answers.extend(waiting.into_iter().map(|request| Answer { request, result: Err(error) }));
         self.answers
     }
 
-    fn run(&mut self, now: Now, event: impl FnOnce(&mut S, &mut Output<S::Change, S::Response>)) {
-        let mut out = Output { settled: self.committed_sequence >= self.loaded_sequence, ..Output::default() };
-        event(&mut self.shard, &mut out);
-        for change in out.changes {
-            self.emit(S::encode(&change), Some(change));
+    fn is_settled(&self) -> bool {
+        self.committed_sequence >= self.loaded_sequence
+    }
+
+    fn run<T>(&mut self, now: Now, event: impl FnOnce(&mut S, &mut Output<S::Change, S::Response>) -> T) -> T {
+        let mut out =
+            Output { settled: self.is_settled(), coordinator_epoch: self.coordinator_epoch, ..Output::default() };
+        let returned = event(&mut self.shard, &mut out);
+        out.allow_split();
+        for (written, may_split) in out.changes {
+            self.emit(match written {
+                Written::Change(change) => Unwritten { record: S::encode(&change), change: Some(change), may_split },
+                Written::Encoded(record) => Unwritten { record, change: None, may_split },
+            });
         }
         self.count();
+        self.queue_effects();
         for (request, result, when) in out.answers {
-            if when == When::Now || self.committed_sequence >= self.next_sequence {
-                self.answer(request, result);
-            } else {
-                let deadline = now.monotonic + self.limits.write_timeout;
-                self.deferred.push_back(Deferred { request, result, sequence: self.next_sequence, deadline });
+            match when {
+                When::Now => self.answer(request, result),
+                When::Committed => self.defer(now, Waiter::Request(Answer { request, result })),
             }
+        }
+        returned
+    }
+
+    /// Responds once every record emitted so far is committed.
+    fn defer(&mut self, now: Now, waiter: Waiter<S::Response>) {
+        if self.committed_sequence >= self.next_sequence {
+            return self.finish(waiter, Ok(()));
+        }
+        let deadline = now.monotonic + self.limits.write_timeout;
+        self.deferred.push_back(Deferred { waiter, sequence: self.next_sequence, deadline });
+    }
+
+    fn finish(&mut self, waiter: Waiter<S::Response>, outcome: Result<(), CoordinatorError>) {
+        match waiter {
+            Waiter::Request(response) => self.answer(response.request, outcome.and(response.result)),
+            Waiter::Call(finish) => finish.into_inner()(outcome),
         }
     }
 
@@ -402,11 +419,11 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.held.keep(needed);
     }
 
-    fn emit(&mut self, record: CoordinatorRecord, change: Option<S::Change>) {
-        self.live.emitted(&record.key, record.value.is_none(), self.next_sequence);
+    fn emit(&mut self, unwritten: Unwritten<S::Change>) {
+        self.live.emitted(&unwritten.record, self.next_sequence);
         self.next_sequence += 1;
-        self.uncommitted_bytes += bytes_of(&record);
-        self.unwritten.push_back(Unwritten { record, change });
+        self.uncommitted_bytes += unwritten.record.batch_bytes();
+        self.unwritten.push_back(unwritten);
     }
 
     fn answer(&mut self, request: RequestId, result: Result<S::Response, CoordinatorError>) {
@@ -415,9 +432,4 @@ impl<S: CoordinatorShard> EventLoop<S> {
             self.answers.push(Answer { request, result });
         }
     }
-}
-
-/// Its bytes in a batch, rounded up: 32 covers the varints.
-fn bytes_of(record: &CoordinatorRecord) -> usize {
-    record.key.len() + record.value.as_ref().map_or(0, Bytes::len) + 32
 }

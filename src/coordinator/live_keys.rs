@@ -1,4 +1,4 @@
-//! Latest-key rewriting: keeps a coordinator's log short until there is a log cleaner.
+//! Latest-key rewriting: keeps a coordinator's log short. The log cleaner skips these topics.
 //!
 //! For each key the last record counts; all others are dead weight that the next coordinator replays for nothing. When
 //! too much is dead, the live records of the log's first stretch are appended once more at its end, and when these,
@@ -10,17 +10,31 @@
 //! the stretch: each older record of its key lies before it, in the same stretch or already gone.
 //! Why nothing old comes back: a copy is made only of a record that is the newest of its key among all that was
 //! **emitted**, not only among what is in the log, and later changes are emitted after it. Offsets never change.
+//!
+//! # Transactions
+//!
+//! A transactional record becomes live at its commit marker, unless a later record of its key is
+//! already in effect. Its copy is a plain record. A rewrite stops before:
+//!
+//! - the first batch of an open transaction, whose records may still become live;
+//! - a live record whose key has a pending value, since the copy would be newer and override it.
 
+use super::CoordinatorRecord;
+use super::batch::{BatchKind, LogBatch};
+use super::pending_writes::{PendingWrite, PendingWrites};
 use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
+/// A log below this size is rewritten only for its number of records.
+const LOG_BYTES_MIN: usize = 4 << 20;
+
 /// When to rewrite, and how much at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RewriteLimits {
-    /// A log of fewer records is left alone.
+    /// A log of fewer records is left alone, unless it has reached 4 MiB.
     pub records_min: i64,
-    /// Rewrite while fewer than this percentage of the records are live.
+    /// Rewrite while less than this percentage of the records, or of their bytes, is live.
     pub live_percent_max: i64,
     /// Bytes of log read, and at most appended, in one step.
     pub bytes_per_step: usize,
@@ -34,17 +48,44 @@ impl Default for RewriteLimits {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Where a live record is, and its size. The size fits into the enum's padding.
+#[derive(Debug, Clone, Copy)]
 enum Position {
     /// Emitted, offset not known yet.
-    Emitted(u64),
-    At(i64),
+    Emitted {
+        sequence: u64,
+        bytes: u32,
+    },
+    At {
+        offset: i64,
+        bytes: u32,
+    },
+}
+
+impl Position {
+    fn bytes(self) -> usize {
+        let (Self::Emitted { bytes, .. } | Self::At { bytes, .. }) = self;
+        bytes as usize
+    }
+}
+
+/// The size of a record; `None` for a tombstone.
+fn live_size(record: &CoordinatorRecord) -> Option<u32> {
+    record.value.as_ref().map(|_| u32::try_from(record.batch_bytes()).unwrap_or(u32::MAX))
 }
 
 /// Where the newest record of each key lies, keys whose newest record is a tombstone left out.
 #[derive(Debug, Default)]
 pub struct LiveKeys {
     positions: BTreeMap<Box<[u8]>, Position>,
+    /// The records of open transactions; `None` for a tombstone.
+    pending: PendingWrites<Bytes, Option<Position>>,
+    /// The first offset of each producer's open transaction.
+    open_transactions: BTreeMap<i64, i64>,
+    live_bytes: usize,
+    /// The size of all records from `counted_from` on, emitted ones included.
+    log_bytes: usize,
+    counted_from: Option<i64>,
 }
 
 impl LiveKeys {
@@ -53,38 +94,92 @@ impl LiveKeys {
         map_entry_bytes::<Box<[u8]>, Position>() + allocation_bytes(key_bytes)
     }
 
-    /// A record was emitted as the `sequence`-th of this coordinator's life.
-    pub(super) fn emitted(&mut self, key: &Bytes, tombstone: bool, sequence: u64) {
-        self.set(key, tombstone, Position::Emitted(sequence));
+    /// The memory of one record of an open transaction, whose key has `key_bytes`.
+    pub(super) fn pending_entry_bytes(key_bytes: usize) -> usize {
+        PendingWrites::<Bytes, Option<Position>>::entry_bytes() + allocation_bytes(key_bytes)
+    }
+
+    /// The memory of one open transaction, beyond its records.
+    pub(super) fn transaction_bytes() -> usize {
+        PendingWrites::<Bytes, Option<Position>>::producer_bytes() + map_entry_bytes::<i64, i64>()
+    }
+
+    /// Records that the event loop emitted a record with this sequence number.
+    pub(super) fn emitted(&mut self, record: &CoordinatorRecord, sequence: u64) {
+        self.log_bytes += record.batch_bytes();
+        self.pending.supersede(&record.key);
+        self.set(&record.key, live_size(record).map(|bytes| Position::Emitted { sequence, bytes }));
     }
 
     /// An emitted record came to lie at `offset`. Without effect if its key has a newer one.
     pub(super) fn placed(&mut self, key: &Bytes, sequence: u64, offset: i64) {
+        self.counted_from.get_or_insert(offset);
         if let Some(position) = self.positions.get_mut(&key[..])
-            && *position == Position::Emitted(sequence)
+            && let Position::Emitted { sequence: newest, bytes } = *position
+            && newest == sequence
         {
-            *position = Position::At(offset);
+            *position = Position::At { offset, bytes };
         }
     }
 
-    /// A record was found in the log.
-    pub(super) fn replayed(&mut self, key: &Bytes, tombstone: bool, offset: i64) {
-        self.set(key, tombstone, Position::At(offset));
+    /// Records a batch of the log that follows everything emitted so far.
+    pub(super) fn replayed(&mut self, batch: &LogBatch) {
+        self.counted_from.get_or_insert(batch.base_offset);
+        self.log_bytes += batch.record_bytes();
+        for (offset, record) in &batch.records {
+            let position = live_size(record).map(|bytes| Position::At { offset: *offset, bytes });
+            if let BatchKind::Transactional { producer_id } = batch.kind {
+                self.open_transactions.entry(producer_id).or_insert(batch.base_offset);
+                self.pending.write(record.key.clone(), PendingWrite { producer_id, value: position, bytes: 0 });
+            } else {
+                self.pending.supersede(&record.key);
+                self.set(&record.key, position);
+            }
+        }
+        if let BatchKind::Marker { producer_id, commit } = batch.kind {
+            self.open_transactions.remove(&producer_id);
+            for (key, write) in self.pending.end(producer_id, commit) {
+                self.set(&key, write.value);
+            }
+        }
     }
 
-    fn set(&mut self, key: &[u8], tombstone: bool, position: Position) {
-        if tombstone {
-            self.positions.remove(key);
-        } else if let Some(known) = self.positions.get_mut(key) {
-            *known = position;
-        } else {
-            self.positions.insert(key.into(), position);
+    fn set(&mut self, key: &[u8], position: Option<Position>) {
+        let replaced = match (position, self.positions.get_mut(key)) {
+            (Some(position), Some(known)) => Some(std::mem::replace(known, position)),
+            (Some(position), None) => self.positions.insert(key.into(), position),
+            (None, _) => self.positions.remove(key),
+        };
+        self.live_bytes += position.map_or(0, Position::bytes);
+        self.live_bytes -= replaced.map_or(0, Position::bytes);
+    }
+
+    /// Whether the log's first batch may be replaced by copies of its live records.
+    pub(super) fn may_rewrite(&self, batch: &LogBatch) -> bool {
+        let is_open = match batch.kind {
+            BatchKind::Unknown => return false,
+            BatchKind::Transactional { producer_id } => {
+                self.open_transactions.get(&producer_id).is_some_and(|first| *first <= batch.base_offset)
+            }
+            BatchKind::Plain | BatchKind::Marker { .. } => false,
+        };
+        let overrides = |key, offset| self.pending.contains(key) && self.is_live(key, offset);
+        !is_open && !batch.records.iter().any(|(offset, record)| overrides(&record.key, *offset))
+    }
+
+    /// Stops counting the log's first batch, which is being rewritten.
+    pub(super) fn retire(&mut self, batch: &LogBatch) {
+        if self.counted_from != Some(batch.base_offset) {
+            // Something else moved the log start. Bytes that are gone must not keep rewrites going.
+            self.log_bytes = self.live_bytes;
         }
+        self.counted_from = Some(batch.last_offset + 1);
+        self.log_bytes = self.log_bytes.saturating_sub(batch.record_bytes());
     }
 
     /// Whether the record at `offset` is the newest of its key.
     pub fn is_live(&self, key: &Bytes, offset: i64) -> bool {
-        self.positions.get(&key[..]) == Some(&Position::At(offset))
+        matches!(self.positions.get(&key[..]), Some(Position::At { offset: newest, .. }) if *newest == offset)
     }
 
     /// Keys that have a value.
@@ -97,10 +192,13 @@ impl LiveKeys {
         self.positions.is_empty()
     }
 
-    /// Whether a log from `start` to `end` holds too many dead records.
+    /// Whether a log from `start` to `end` holds too many dead records, or too many dead bytes.
     pub fn wants_rewriting(&self, start: i64, end: i64, limits: &RewriteLimits) -> bool {
         let records = end.saturating_sub(start);
-        let live = i64::try_from(self.len()).unwrap_or(i64::MAX);
-        records >= limits.records_min && live.saturating_mul(100) < records.saturating_mul(limits.live_percent_max)
+        let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
+        let mostly_dead =
+            |live: usize, all: i64| signed(live).saturating_mul(100) < all.saturating_mul(limits.live_percent_max);
+        (records >= limits.records_min && mostly_dead(self.len(), records))
+            || (records > 0 && self.log_bytes >= LOG_BYTES_MIN && mostly_dead(self.live_bytes, signed(self.log_bytes)))
     }
 }

@@ -9,6 +9,7 @@
 //! | [`CoordinatorShard`] | the state machine of one partition: no clock, threads or I/O |
 //! | [`EventLoop`] | batches a shard's records and holds responses until they commit; no I/O |
 //! | [`CoordinatorRuntime`] | one task per led partition, which drives an [`EventLoop`] |
+//! | [`Effects`] | I/O and long computations that a shard hands to the runtime |
 //! | [`CoordinatorLog`] | the log under it: [`ReplicaLog`] in a broker, [`MemoryLog`] in tests |
 //! | [`Coordinator`] | owns a runtime; the type that the handlers call |
 //! | [`Elections`] | loads and unloads a coordinator's shards as partition leadership changes |
@@ -71,6 +72,7 @@
 //! append, and the end of an old epoch does not affect the shard of a newer one.
 
 mod batch;
+mod effects;
 mod elections;
 mod error;
 mod event_loop;
@@ -79,14 +81,19 @@ mod live_keys;
 mod loads;
 mod log;
 mod memory_log;
+mod pending_writes;
 mod replica_log;
 mod runtime;
 mod shard;
 mod timers;
 
 pub use batch::{DecodedBatch, decode_batches, encode_batch};
+pub use effects::Effects;
+#[cfg(test)]
+pub(crate) use effects::{Completion, Effect};
 pub use elections::{Coordinator, Elections};
 pub use error::CoordinatorError;
+pub(crate) use event_loop::Access;
 pub use event_loop::{EventLoop, LoopLimits, Rewriting};
 pub use group::GroupElections;
 pub use live_keys::{LiveKeys, RewriteLimits};
@@ -94,5 +101,7 @@ pub use log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
 pub use memory_log::MemoryLog;
 pub use replica_log::ReplicaLog;
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};
-pub use shard::{Answer, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, ShardFactory};
+pub use shard::{
+    Answer, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, ShardFactory, ShardOutput,
+};
 pub use timers::Timers;

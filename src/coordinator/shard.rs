@@ -1,7 +1,9 @@
 //! The contract between a state machine and the event loop around it.
 
-use super::CoordinatorError;
+use super::{CoordinatorError, Effects};
 use bytes::Bytes;
+use rookery_raft::image::MetadataImage;
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -24,6 +26,13 @@ pub struct CoordinatorRecord {
     pub key: Bytes,
     /// Begins with the version of the value, an i16.
     pub value: Option<Bytes>,
+}
+
+impl CoordinatorRecord {
+    /// Its size in a batch, rounded up: 32 bytes cover the varints.
+    pub(super) fn batch_bytes(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + 32
+    }
 }
 
 /// A record of a type we know that we cannot read. Loading stops: to skip it would lose what was acknowledged.
@@ -63,24 +72,58 @@ pub struct Answer<R> {
     pub result: Result<R, CoordinatorError>,
 }
 
-/// What one event made: changes to write, in order, and answers.
+/// One record that an event writes.
+#[derive(Debug)]
+pub(super) enum Written<C> {
+    Change(C),
+    Encoded(CoordinatorRecord),
+}
+
+/// The [`Output`] of shard `S`.
+pub type ShardOutput<S> = Output<<S as CoordinatorShard>::Change, <S as CoordinatorShard>::Response>;
+
+/// The records and responses of one event.
+///
+/// The records are appended in one batch, so a failover keeps all of them or none. If they exceed
+/// the largest batch (100 MiB), none is written and the shard is reloaded.
 #[derive(Debug)]
 pub struct Output<C, R> {
-    pub(super) changes: Vec<C>,
+    /// Each with whether a batch may end after it.
+    pub(super) changes: Vec<(Written<C>, bool)>,
     pub(super) answers: Vec<(RequestId, Result<R, CoordinatorError>, When)>,
     pub(super) settled: bool,
+    pub(super) coordinator_epoch: i32,
 }
 
 impl<C, R> Default for Output<C, R> {
     fn default() -> Self {
-        Self { changes: Vec::new(), answers: Vec::new(), settled: true }
+        Self { changes: Vec::new(), answers: Vec::new(), settled: true, coordinator_epoch: 0 }
     }
 }
 
 impl<C, R> Output<C, R> {
     /// A change that the shard has made to its state and that has to be written.
     pub fn write(&mut self, change: C) {
-        self.changes.push(change);
+        self.changes.push((Written::Change(change), false));
+    }
+
+    /// Like [`write`](Self::write), for a record that `C` does not cover. It is loaded through
+    /// [`CoordinatorShard::replay_record`], and the shard is not notified when it commits.
+    pub fn write_record(&mut self, record: CoordinatorRecord) {
+        self.changes.push((Written::Encoded(record), false));
+    }
+
+    /// Allows a batch to end here: the records so far are valid without those that follow.
+    pub fn allow_split(&mut self) {
+        if let Some((_, may_split)) = self.changes.last_mut() {
+            *may_split = true;
+        }
+    }
+
+    /// The leader epoch of the shard's partition. Every later coordinator has a higher one; a
+    /// reload keeps it.
+    pub fn coordinator_epoch(&self) -> i32 {
+        self.coordinator_epoch
     }
 
     /// Answers at once: the answer says nothing that a fail-over could make untrue.
@@ -144,6 +187,22 @@ pub trait CoordinatorShard: Send + 'static {
     /// A change found in the log while loading.
     fn replay(&mut self, change: &Self::Change);
 
+    /// Replays a record for which [`decode`](Self::decode) returned `None`, and returns whether the
+    /// shard knows its type. See [`Output::write_record`].
+    fn replay_record(&mut self, _record: &CoordinatorRecord) -> Result<bool, DecodeError> {
+        Ok(false)
+    }
+
+    /// Holds a change of a producer's open transaction until its marker. Called for a batch that
+    /// is in the log, while loading and afterwards.
+    fn replay_transactional(&mut self, _producer_id: i64, _change: Self::Change) {}
+
+    /// Ends a producer's transaction. On commit, applies and returns each held change whose key
+    /// has no later record in effect; they go to [`committed`](Self::committed) with the marker.
+    fn replay_marker(&mut self, _producer_id: i64, _commit: bool) -> Vec<Self::Change> {
+        Vec::new()
+    }
+
     /// The whole log was replayed: start the timers.
     fn loaded(&mut self, now: Now, out: &mut Output<Self::Change, Self::Response>);
 
@@ -169,6 +228,18 @@ pub trait CoordinatorShard: Send + 'static {
 
     /// When `tick` is wanted next, on the monotonic clock.
     fn next_deadline(&self) -> Option<Duration>;
+
+    /// The current metadata: right after [`loaded`](Self::loaded), then whenever it has changed.
+    /// Images may be skipped.
+    fn metadata_changed(&mut self, _now: Now, _image: &Arc<MetadataImage>, _out: &mut ShardOutput<Self>) {}
+
+    /// The shard's queue of effects, if it has one. The event loop empties it after every event.
+    fn effects(&mut self) -> Option<&mut Effects<Self>>
+    where
+        Self: Sized,
+    {
+        None
+    }
 }
 
 /// Makes the empty shard of a partition, before each load.

@@ -54,7 +54,7 @@ pub async fn handle(
             knows_group_id_not_found: version >= 9,
             topics,
         };
-        handlers.groups.commit_offsets(commit).await
+        handlers.groups.offset_commit(commit, version).await
     };
     answer(&image, version, &request, result)
 }
@@ -67,7 +67,7 @@ fn answer(
     image: &MetadataImage,
     version: i16,
     request: &OffsetCommitRequest,
-    result: Result<PartitionErrors, CoordinatorError>,
+    result: Result<PartitionErrors, ErrorCode>,
 ) -> OffsetCommitResponse {
     let mut outcomes: HashMap<(&str, i32), Option<CoordinatorError>> = HashMap::new();
     for (topic, partitions) in result.iter().flatten() {
@@ -79,7 +79,7 @@ fn answer(
             (None, _) if version >= 10 => ErrorCode::UnknownTopicId.code(),
             (None, _) => ErrorCode::UnknownTopicOrPartition.code(),
             (Some(known), _) if known.partition(partition).is_none() => ErrorCode::UnknownTopicOrPartition.code(),
-            (Some(_), Err(error)) => code_of(*error),
+            (Some(_), Err(error)) => error.code(),
             (Some(known), Ok(_)) => match outcomes.get(&(&*known.name, partition)) {
                 Some(outcome) => outcome.map_or(0, code_of),
                 None => ErrorCode::UnknownServerError.code(),

@@ -7,9 +7,10 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::groups::{code_of, shared, text};
-use crate::coordinator::CoordinatorError;
-use crate::coordinator::group::{FetchTopic, FetchedTopic, OffsetFetchRequest as FetchOffsets};
+use super::groups::{shared, shared_option, text};
+use crate::coordinator::group::{
+    FetchTopic, FetchedOffsets, FetchedTopic, FetchingMember, OffsetFetchRequest as FetchOffsets,
+};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_fetch::{
@@ -91,14 +92,15 @@ async fn fetch(
     }
     let request = FetchOffsets { group_id: shared(&group.group_id), topics: asked, require_stable };
     let mut response = OffsetFetchResponseGroup { group_id: group.group_id.clone(), ..Default::default() };
-    match handlers.groups.fetch_offsets(request).await {
-        Ok(topics) => response.topics = found(image, version, topics),
+    let member = FetchingMember { id: shared_option(group.member_id.as_ref()), epoch: group.member_epoch };
+    match handlers.groups.offset_fetch(request, member).await {
+        Ok(offsets) => response.topics = found(image, version, offsets),
         Err(error) => {
-            response.error_code = code_of(error);
+            response.error_code = error.code();
             let of_partitions = match error {
                 // There is no other place for it.
                 _ if version < 2 => response.error_code,
-                CoordinatorError::NotCoordinator if require_stable => ErrorCode::UnstableOffsetCommit.code(),
+                ErrorCode::NotCoordinator if require_stable => ErrorCode::UnstableOffsetCommit.code(),
                 _ => return response,
             };
             response.topics = group.topics.iter().flatten().map(|t| missing(t, of_partitions)).collect();
@@ -123,7 +125,8 @@ fn known_topic(image: &MetadataImage, version: i16, topic: &OffsetFetchRequestTo
     Some(FetchTopic { name, topic_id, partitions: topic.partition_indexes.clone() })
 }
 
-fn found(image: &MetadataImage, version: i16, topics: Vec<FetchedTopic>) -> Vec<OffsetFetchResponseTopics> {
+fn found(image: &MetadataImage, version: i16, offsets: FetchedOffsets) -> Vec<OffsetFetchResponseTopics> {
+    let FetchedOffsets { topics, unstable } = offsets;
     let convert = |topic: FetchedTopic| {
         // An offset of a topic that is gone has no id to be told under.
         let id = image.topics.id_of(&topic.name).unwrap_or_default();
@@ -135,7 +138,11 @@ fn found(image: &MetadataImage, version: i16, topics: Vec<FetchedTopic>) -> Vec<
             committed_offset: p.offset,
             committed_leader_epoch: p.leader_epoch,
             metadata: Some(text(&p.metadata)),
-            error_code: 0,
+            error_code: if unstable.contains(&(topic.name.clone(), p.partition)) {
+                ErrorCode::UnstableOffsetCommit.code()
+            } else {
+                0
+            },
         });
         Some(OffsetFetchResponseTopics {
             name: SmolStr::new(&topic.name),

@@ -5,7 +5,8 @@ use super::record_limit::RecordLimit;
 use super::shard::GroupShard;
 use super::types::*;
 use crate::coordinator::{
-    Coordinator, CoordinatorError, CoordinatorLog, CoordinatorRuntime, Elections, ReplicaLog, RuntimeConfig,
+    Access, Coordinator, CoordinatorError, CoordinatorLog, CoordinatorRuntime, Elections, Now, ReplicaLog,
+    RuntimeConfig, ShardOutput,
 };
 use crate::state_budget::{StateBudget, StateKind};
 use futures_util::future::join_all;
@@ -29,7 +30,7 @@ pub fn partition_of(group_id: &str, partitions: i32) -> i32 {
 
 /// All classic groups this broker coordinates. Cheap to share behind an `Arc`.
 pub struct GroupCoordinator<L> {
-    runtime: CoordinatorRuntime<GroupShard, L>,
+    pub(super) runtime: CoordinatorRuntime<GroupShard, L>,
     record_limit: RecordLimit,
 }
 
@@ -78,7 +79,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// The partition whose leader coordinates `group_id`.
-    fn partition_for(&self, group_id: &str) -> Result<i32, CoordinatorError> {
+    pub(super) fn partition_for(&self, group_id: &str) -> Result<i32, CoordinatorError> {
         let partitions = self.runtime.partition_count().ok_or(CoordinatorError::NotCoordinator)?;
         Ok(partition_of(group_id, partitions))
     }
@@ -113,6 +114,21 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// The empty group id was once allowed, and still is for offsets.
     async fn ask_even_unnamed(&self, group_id: &str, request: GroupRequest) -> Result<GroupResponse, CoordinatorError> {
         self.runtime.request(self.partition_for(group_id)?, request).await
+    }
+
+    /// Runs `operation` on the shard of `group_id`; see [`CoordinatorRuntime::call`].
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        group_id: &str,
+        access: Access,
+        operation: impl FnOnce(&mut GroupShard, Now, &mut ShardOutput<GroupShard>) -> T + Send + 'static,
+    ) -> Result<T, CoordinatorError> {
+        let counted = move |shard: &mut GroupShard, now, out: &mut ShardOutput<GroupShard>| {
+            let result = operation(shard, now, out);
+            shard.report_usage();
+            result
+        };
+        self.runtime.call(self.partition_for(group_id)?, access, counted).await
     }
 
     /// JoinGroup: answered when the group has a new generation, which takes up to the rebalance time-out.

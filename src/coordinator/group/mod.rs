@@ -5,7 +5,8 @@
 //! | `group_coordinator` | routes each request to the shard of its group |
 //! | `shard`, `group_table` | the groups of one partition |
 //! | `classic` | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
-//! | `offsets`, `offset_store` | offset commits, fetches and expiry |
+//! | `offsets`, `offset_*` | offset commits, fetches and expiry |
+//! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
 //! | `records` | the record formats of `__consumer_offsets` |
 //! | `admission`, `record_limit` | the limits on memory and record size |
 //!
@@ -62,12 +63,15 @@ mod classic;
 mod config;
 mod group_coordinator;
 mod group_table;
+mod offset_calls;
+mod offset_rules;
 mod offset_store;
 mod offsets;
 mod record_limit;
 mod records;
 mod shard;
 mod timer_key;
+mod transactional_offsets;
 mod types;
 
 #[cfg(test)]
@@ -82,6 +86,7 @@ mod tests;
 pub use classic::GroupState;
 pub use config::GroupConfig;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
+pub(crate) use offsets::{FetchedOffsets, FetchingMember};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
 pub use types::*;

@@ -1,20 +1,22 @@
 //! The offsets of all groups of one partition, each as it is committed and as it will be.
 //!
 //! They share one map, because a map per group or topic costs a whole node even for one offset.
+//! The offsets of open transactions ("pending") are kept apart until their marker.
 //!
 //! # Invariants
 //! - `topics` counts the entries of each topic, and their keys share its allocation of the name.
 //! - `bytes` is the memory of all entries and topic names.
 
-use super::records::{OffsetAndMetadata, offset_key_bytes};
+use super::records::{GroupChange, OffsetAndMetadata, offset_key_bytes};
 use super::types::GroupId;
 use crate::coordinator::LiveKeys;
+use crate::coordinator::pending_writes::{PendingWrite, PendingWrites};
 use crate::state_budget::{map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::TopicName;
 use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     group: GroupId,
     topic: TopicName,
@@ -27,16 +29,18 @@ struct Entry {
     /// What the last written record says; `None`: a tombstone.
     latest: Option<OffsetAndMetadata>,
     /// `None` if `latest` is committed.
-    pending: Option<Box<Pending>>,
+    unreplicated: Option<Box<Unreplicated>>,
 }
 
 #[derive(Debug)]
-struct Pending {
+struct Unreplicated {
     /// What the last committed record says.
     committed: Option<OffsetAndMetadata>,
     /// Records of this key that are written and not committed; at least 1.
     records: u32,
 }
+
+type PendingOffsets = PendingWrites<Key, OffsetAndMetadata>;
 
 /// Committed offsets by group, topic and partition.
 ///
@@ -46,11 +50,17 @@ pub(super) struct OffsetStore {
     entries: BTreeMap<Key, Entry>,
     topics: BTreeMap<TopicName, usize>,
     bytes: usize,
+    pending: PendingOffsets,
 }
 
 impl OffsetStore {
-    /// A record was written (or replayed): it becomes the newest value.
-    pub fn write(&mut self, group: &GroupId, topic: &TopicName, partition: i32, mut value: Option<OffsetAndMetadata>) {
+    /// A record was written (or replayed): it becomes the newest value, and replaces pending ones.
+    pub fn write(&mut self, group: &GroupId, topic: &TopicName, partition: i32, value: Option<OffsetAndMetadata>) {
+        self.pending.supersede(&Key::new(group, topic, partition));
+        self.set_latest(group, topic, partition, value);
+    }
+
+    fn set_latest(&mut self, group: &GroupId, topic: &TopicName, partition: i32, mut value: Option<OffsetAndMetadata>) {
         if let Some(value) = value.as_mut().filter(|value| value.metadata.is_empty()) {
             // The default is static; any other empty `Arc<str>` is an allocation.
             value.metadata = Arc::default();
@@ -65,13 +75,14 @@ impl OffsetStore {
                     self.bytes += topic_bytes(&topic);
                 }
                 *uses += 1;
-                new.insert(Entry { latest: None, pending: None })
+                new.insert(Entry { latest: None, unreplicated: None })
             }
         };
         self.bytes -= entry.metadata_bytes();
         let previous = std::mem::replace(&mut entry.latest, value);
         self.bytes += entry.metadata_bytes();
-        entry.pending.get_or_insert_with(|| Box::new(Pending { committed: previous, records: 0 })).records += 1;
+        entry.unreplicated.get_or_insert_with(|| Box::new(Unreplicated { committed: previous, records: 0 })).records +=
+            1;
     }
 
     /// The high watermark passed a record; called for each written one, in their order.
@@ -80,12 +91,12 @@ impl OffsetStore {
             return;
         };
         let entry = slot.get_mut();
-        if let Some(pending) = entry.pending.as_mut().filter(|pending| pending.records > 1) {
-            pending.records -= 1;
-            pending.committed.clone_from(value);
+        if let Some(unreplicated) = entry.unreplicated.as_mut().filter(|unreplicated| unreplicated.records > 1) {
+            unreplicated.records -= 1;
+            unreplicated.committed.clone_from(value);
             return;
         }
-        entry.pending = None;
+        entry.unreplicated = None;
         if entry.latest.is_none() {
             slot.remove();
             self.bytes -= entry_bytes(group, topic);
@@ -120,12 +131,11 @@ impl OffsetStore {
 
     /// Whether anything, even a tombstone in flight, is known of the group.
     pub fn knows(&self, group: &GroupId) -> bool {
-        self.entries_of(group).next().is_some()
+        self.entries_of(group).next().is_some() || self.has_pending(group)
     }
 
     fn entries_of(&self, group: &GroupId) -> impl Iterator<Item = (&Key, &Entry)> {
-        let first = Key { group: group.clone(), topic: Arc::default(), partition: i32::MIN };
-        self.entries.range(first..).take_while(move |(key, _)| key.group == *group)
+        self.entries.range(Key::first_of(group)..).take_while(move |(key, _)| key.group == *group)
     }
 
     /// The number of offsets, including those whose tombstone is not committed.
@@ -135,7 +145,7 @@ impl OffsetStore {
 
     /// Estimated memory. Uncommitted records are bounded by the event loop and not included.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.pending.bytes() + self.pending.producers() * Self::transaction_bytes()
     }
 
     /// How much memory a commit with `metadata` would add.
@@ -156,10 +166,89 @@ impl OffsetStore {
         }
         assert_eq!(self.topics, topics);
         assert_eq!(self.bytes, bytes + topics.keys().map(|topic| topic_bytes(topic)).sum::<usize>());
+        let pending =
+            self.iter_pending().map(|(group, topic, _, value)| Self::pending_bytes(group, topic, &value.metadata));
+        assert_eq!(self.pending.bytes(), pending.sum::<usize>());
+    }
+}
+
+/// The offsets of open transactions.
+impl OffsetStore {
+    /// Holds an offset until the producer's next marker.
+    pub fn write_pending(
+        &mut self,
+        producer_id: i64,
+        group: &GroupId,
+        topic: &TopicName,
+        partition: i32,
+        value: OffsetAndMetadata,
+    ) {
+        let bytes = Self::pending_bytes(group, topic, &value.metadata);
+        self.pending.write(Key::new(group, topic, partition), PendingWrite { producer_id, value, bytes });
+    }
+
+    /// Applies a marker. Returns the offsets that took effect; [`commit`](Self::commit) must follow
+    /// for each when the marker is committed.
+    pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<GroupChange> {
+        let mut changes = Vec::new();
+        for (Key { group, topic, partition }, write) in self.pending.end(producer_id, commit) {
+            self.set_latest(&group, &topic, partition, Some(write.value.clone()));
+            changes.push(GroupChange::Offset { group_id: group, topic, partition, value: Some(write.value) });
+        }
+        changes
+    }
+
+    pub fn is_pending(&self, group: &GroupId, topic: &TopicName, partition: i32) -> bool {
+        self.pending.contains(&Key::new(group, topic, partition))
+    }
+
+    pub fn has_pending(&self, group: &GroupId) -> bool {
+        self.pending_of_group(group).next().is_some()
+    }
+
+    /// The partitions for which a group has a pending offset.
+    pub fn pending_of_group(&self, group: &GroupId) -> impl Iterator<Item = (&TopicName, i32)> {
+        let keys = self.pending.range(Key::first_of(group)..).map(|(key, _)| key);
+        keys.take_while(move |key| key.group == *group).map(|key| (&key.topic, key.partition))
+    }
+
+    /// Every pending offset of every group.
+    pub fn iter_pending(&self) -> impl Iterator<Item = (&GroupId, &TopicName, i32, &OffsetAndMetadata)> {
+        self.pending.range(..).flat_map(|(key, writes)| {
+            writes.iter().map(move |write| (&key.group, &key.topic, key.partition, &write.value))
+        })
+    }
+
+    /// The newest value of one partition, and its pending values.
+    pub fn values(
+        &self,
+        group: &GroupId,
+        topic: &TopicName,
+        partition: i32,
+    ) -> impl Iterator<Item = &OffsetAndMetadata> {
+        let key = Key::new(group, topic, partition);
+        let pending = self.pending.range(key.clone()..=key).flat_map(|(_, writes)| writes).map(|write| &write.value);
+        self.get(group, topic, partition, true).into_iter().chain(pending)
+    }
+
+    /// The memory of a pending offset. It exceeds that of a committed one, so a marker, which
+    /// cannot be refused, never adds any.
+    pub fn pending_bytes(group: &str, topic: &str, metadata: &str) -> usize {
+        let entries = PendingOffsets::entry_bytes() + LiveKeys::pending_entry_bytes(offset_key_bytes(group, topic));
+        entries + topic_bytes(topic) + shared_text_bytes(metadata)
+    }
+
+    /// The memory of an open transaction, beyond its offsets.
+    pub fn transaction_bytes() -> usize {
+        PendingOffsets::producer_bytes() + LiveKeys::transaction_bytes()
     }
 }
 
 impl Key {
+    fn first_of(group: &GroupId) -> Self {
+        Self { group: group.clone(), topic: Arc::default(), partition: i32::MIN }
+    }
+
     fn new(group: &GroupId, topic: &TopicName, partition: i32) -> Self {
         Self { group: group.clone(), topic: topic.clone(), partition }
     }
@@ -167,8 +256,8 @@ impl Key {
 
 impl Entry {
     fn read(&self, stable: bool) -> Option<&OffsetAndMetadata> {
-        match &self.pending {
-            Some(pending) if !stable => pending.committed.as_ref(),
+        match &self.unreplicated {
+            Some(unreplicated) if !stable => unreplicated.committed.as_ref(),
             _ => self.latest.as_ref(),
         }
     }

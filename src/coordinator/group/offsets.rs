@@ -1,22 +1,75 @@
-//! Offsets: OffsetCommit, OffsetFetch, OffsetDelete, expiry, and what becomes of them when a topic is deleted.
+//! Offsets: OffsetCommit, OffsetFetch, OffsetDelete, and the offsets of deleted topics.
 
-use super::classic::{ClassicGroup, GroupState};
-use super::records::{GroupChange, OffsetAndMetadata};
+use super::offset_rules::Committer;
+use super::records::{GroupChange, OFFSET_BYTES, OffsetAndMetadata};
 use super::shard::GroupShard;
 use super::types::{
-    CommittedPartition, FetchTopic, FetchedOffset, FetchedTopic, GroupId, GroupResponse, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, PartitionErrors, STRING_BYTES_MAX,
+    CommittedPartition, CommittedTopic, FetchTopic, FetchedOffset, FetchedTopic, GroupId, GroupResponse, MemberId,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, PartitionErrors, STRING_BYTES_MAX,
 };
 use crate::coordinator::{CoordinatorError, Now, Output, RequestId};
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
+use std::collections::BTreeSet;
 
 type Out = Output<GroupChange, GroupResponse>;
 
+/// The member that fetches offsets (OffsetFetch 9+, KIP-848).
+#[derive(Debug, Clone)]
+pub(crate) struct FetchingMember {
+    pub id: Option<MemberId>,
+    /// -1 if the client is not a member.
+    pub epoch: i32,
+}
+
+/// The response to an OffsetFetch for one group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FetchedOffsets {
+    pub topics: Vec<FetchedTopic>,
+    /// With `require_stable`: the partitions that have an offset in an open transaction. They have
+    /// offset -1 in `topics`.
+    pub unstable: BTreeSet<(TopicName, i32)>,
+}
+
+impl OffsetCommitRequest {
+    /// An upper bound on the size of its records.
+    pub(super) fn record_bytes(&self) -> usize {
+        let of_topic = |topic: &CommittedTopic| {
+            let each = OFFSET_BYTES + self.group_id.len() + topic.name.len();
+            topic.partitions.iter().map(|partition| each + partition.metadata.len()).sum::<usize>()
+        };
+        self.topics.iter().map(of_topic).sum()
+    }
+}
+
 impl GroupShard {
-    /// OffsetCommit: by a member of the current generation, or by anyone (generation -1) while the group is empty.
+    /// [`apply_commit`](Self::apply_commit) for a `GroupRequest`, which has only classic errors.
     pub(super) fn commit_offsets(&mut self, now: Now, request: RequestId, commit: OffsetCommitRequest, out: &mut Out) {
-        if let Err(error) = self.validate_commit(&commit, now) {
-            return out.refuse(request, error);
+        let api_version = if commit.knows_group_id_not_found { 9 } else { 8 };
+        let error = match self.apply_commit(now, commit, api_version, out) {
+            Ok(result) => return out.answer_written(request, GroupResponse::CommitOffsets(result)),
+            Err(ErrorCode::FencedInstanceId) => CoordinatorError::FencedInstanceId,
+            Err(ErrorCode::GroupIdNotFound) => CoordinatorError::GroupIdNotFound,
+            Err(ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch) => CoordinatorError::IllegalGeneration,
+            Err(ErrorCode::InvalidCommitOffsetSize) => CoordinatorError::InvalidCommitOffsetSize,
+            Err(ErrorCode::RebalanceInProgress) => CoordinatorError::RebalanceInProgress,
+            Err(ErrorCode::UnknownMemberId) => CoordinatorError::UnknownMemberId,
+            Err(_) => CoordinatorError::InvalidRequest,
+        };
+        out.refuse(request, error);
+    }
+
+    /// OffsetCommit: by a current member, or by any client while the group is empty.
+    pub(super) fn apply_commit(
+        &mut self,
+        now: Now,
+        commit: OffsetCommitRequest,
+        api_version: i16,
+        out: &mut Out,
+    ) -> Result<PartitionErrors, ErrorCode> {
+        self.check_committer(&Committer { transactional: false, api_version, commit: &commit })?;
+        if !self.groups.contains(&commit.group_id) {
+            self.create_simple_group(&commit.group_id, Some(now.unix_ms));
         }
         self.commit_keeps_session(now, &commit, out);
         // An offset far in the past or future must not overflow; nobody means more than an age.
@@ -41,49 +94,29 @@ impl GroupShard {
             }
             result.push((topic.name, errors));
         }
-        out.answer_written(request, GroupResponse::CommitOffsets(result));
+        self.forget_if_never_used(&group_id);
+        Ok(result)
     }
 
-    fn validate_commit(&mut self, commit: &OffsetCommitRequest, now: Now) -> Result<(), CoordinatorError> {
-        let Some(group) = self.groups.get(&commit.group_id) else {
-            if commit.generation >= 0 {
-                return Err(if commit.knows_group_id_not_found {
-                    CoordinatorError::GroupIdNotFound
-                } else {
-                    CoordinatorError::IllegalGeneration
-                });
-            }
-            if !self.admit_simple_group(&commit.group_id) {
-                return Err(CoordinatorError::InvalidCommitOffsetSize);
-            }
-            // A "simple" group: offsets without members.
-            self.groups.insert(ClassicGroup::new(commit.group_id.clone(), now.unix_ms));
-            return Ok(());
-        };
-        if commit.generation < 0 && group.state == GroupState::Empty {
-            return Ok(());
+    /// Whether the client may commit to the group, or create it by committing.
+    pub(super) fn check_committer(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
+        let commit = committer.commit;
+        if !commit.is_well_formed() {
+            return Err(ErrorCode::InvalidRequest);
         }
-        if commit.generation < 0 && commit.member_id.is_empty() && commit.group_instance_id.is_none() {
-            return Err(CoordinatorError::UnknownMemberId);
+        if self.groups.contains(&commit.group_id) {
+            return self.validate_commit(committer);
         }
-        group.validate_member(&commit.member_id, commit.group_instance_id.as_deref())?;
-        if commit.generation != group.generation {
-            return Err(CoordinatorError::IllegalGeneration);
+        match commit.generation {
+            0.. if commit.knows_group_id_not_found => Err(ErrorCode::GroupIdNotFound),
+            0.. => Err(ErrorCode::IllegalGeneration),
+            _ if self.admit_simple_group(&commit.group_id) => Ok(()),
+            _ => Err(ErrorCode::InvalidCommitOffsetSize),
         }
-        // The member has this generation's JoinGroup answer but no assignment: what it commits is another's.
-        if group.state == GroupState::CompletingRebalance {
-            return Err(CoordinatorError::RebalanceInProgress);
-        }
-        Ok(())
-    }
-
-    /// A commit counts as a heartbeat.
-    fn commit_keeps_session(&mut self, now: Now, commit: &OffsetCommitRequest, out: &mut Out) {
-        self.with_group(now, &commit.group_id, out, |group, cx| group.restart_session(cx, &commit.member_id));
     }
 
     /// Kafka counts UTF-16 units here, and the record's own limit is in bytes.
-    fn is_metadata_too_large(&self, metadata: &str) -> bool {
+    pub(super) fn is_metadata_too_large(&self, metadata: &str) -> bool {
         let max = self.config().offset_metadata_bytes_max;
         metadata.len() > STRING_BYTES_MAX || (metadata.len() > max && metadata.encode_utf16().count() > max)
     }
@@ -100,16 +133,46 @@ impl GroupShard {
         out.write(GroupChange::Offset { group_id: group_id.clone(), topic: topic.clone(), partition, value });
     }
 
-    /// OffsetFetch. A stable one reads what is written and is answered when all of that is committed (KIP-447); so is every other one
-    /// while it is not known which offsets are committed: one that was acknowledged would seem to go back.
+    /// Writes a tombstone, which also drops the partition's pending offsets. A deletion can cover
+    /// any number of offsets, so it may span batches.
+    pub(super) fn delete_offset(&mut self, group_id: &GroupId, topic: &TopicName, partition: i32, out: &mut Out) {
+        self.write_offset(group_id, topic, partition, None, out);
+        out.allow_split();
+    }
+
+    /// [`read_offsets`](Self::read_offsets) for a `GroupRequest`. Its response cannot mark unstable
+    /// offsets, so the whole request gets a retriable error instead.
     pub(super) fn fetch_offsets(&mut self, request: RequestId, fetch: OffsetFetchRequest, out: &mut Out) {
         let stable = fetch.require_stable || !out.is_settled();
-        let topics = match fetch.topics {
+        let offsets = self.read_offsets(fetch, out);
+        if !offsets.unstable.is_empty() {
+            return out.refuse(request, CoordinatorError::CoordinatorLoadInProgress);
+        }
+        let response = GroupResponse::FetchOffsets(offsets.topics);
+        if stable { out.answer_stable(request, response) } else { out.answer(request, response) }
+    }
+
+    /// OffsetFetch. With `require_stable` (KIP-447) it reads the latest values, and the response
+    /// must wait until they are committed. So does every fetch while the loaded log is not known to
+    /// be committed: otherwise an acknowledged offset could seem to go back.
+    pub(super) fn read_offsets(&self, fetch: OffsetFetchRequest, out: &Out) -> FetchedOffsets {
+        let stable = fetch.require_stable || !out.is_settled();
+        let mut topics: Vec<FetchedTopic> = match fetch.topics {
             Some(topics) => topics.into_iter().map(|topic| self.fetch_topic(&fetch.group_id, topic, stable)).collect(),
             None => self.fetch_all(&fetch.group_id, stable),
         };
-        let response = GroupResponse::FetchOffsets(topics);
-        if stable { out.answer_stable(request, response) } else { out.answer(request, response) }
+        let mut unstable = BTreeSet::new();
+        if fetch.require_stable && self.offsets.has_pending(&fetch.group_id) {
+            for topic in &mut topics {
+                for offset in &mut topic.partitions {
+                    if self.offsets.is_pending(&fetch.group_id, &topic.name, offset.partition) {
+                        *offset = fetched(offset.partition, None);
+                        unstable.insert((topic.name.clone(), offset.partition));
+                    }
+                }
+            }
+        }
+        FetchedOffsets { topics, unstable }
     }
 
     fn fetch_topic(&self, group: &GroupId, topic: FetchTopic, stable: bool) -> FetchedTopic {
@@ -141,20 +204,17 @@ impl GroupShard {
 
     /// OffsetDelete (KIP-496): not for topics that members read.
     pub(super) fn delete_offsets(&mut self, request: RequestId, delete: OffsetDeleteRequest, out: &mut Out) {
-        let Some(group) = self.groups.get(&delete.group_id) else {
-            return out.refuse(request, CoordinatorError::GroupIdNotFound);
+        let used = match self.topics_in_use(&delete) {
+            Ok(used) => used,
+            Err(error) => return out.refuse(request, error),
         };
-        let empty = group.state == GroupState::Empty;
-        if !empty && !group.is_consumer_group() {
-            return out.refuse(request, CoordinatorError::NonEmptyGroup);
-        }
-        let in_use = |topic: &str| !empty && group.is_subscribed_to(topic);
-        let used: Vec<bool> = delete.topics.iter().map(|(topic, _)| in_use(topic)).collect();
         let mut result: PartitionErrors = Vec::with_capacity(delete.topics.len());
         for ((topic, partitions), used) in delete.topics.into_iter().zip(used) {
             for partition in &partitions {
-                if !used && self.offsets.get(&delete.group_id, &topic, *partition, true).is_some() {
-                    self.write_offset(&delete.group_id, &topic, *partition, None, out);
+                let exists = self.offsets.get(&delete.group_id, &topic, *partition, true).is_some()
+                    || self.offsets.is_pending(&delete.group_id, &topic, *partition);
+                if exists && !used {
+                    self.delete_offset(&delete.group_id, &topic, *partition, out);
                 }
             }
             let error = used.then_some(CoordinatorError::GroupSubscribedToTopic);
@@ -163,12 +223,13 @@ impl GroupShard {
         out.answer_written(request, GroupResponse::DeleteOffsets(result));
     }
 
-    /// Tombstones for every offset of a group.
+    /// Tombstones for every offset of a group, pending ones included.
     pub(super) fn delete_all_offsets(&mut self, group_id: &GroupId, out: &mut Out) {
-        let offsets = self.offsets.of_group(group_id, true);
-        let keys: Vec<_> = offsets.map(|(topic, partition, _)| (topic.clone(), partition)).collect();
+        let offsets = self.offsets.of_group(group_id, true).map(|(topic, partition, _)| (topic, partition));
+        let offsets = offsets.chain(self.offsets.pending_of_group(group_id));
+        let keys: BTreeSet<_> = offsets.map(|(topic, partition)| (topic.clone(), partition)).collect();
         for (topic, partition) in keys {
-            self.write_offset(group_id, &topic, partition, None, out);
+            self.delete_offset(group_id, &topic, partition, out);
         }
     }
 
@@ -178,59 +239,26 @@ impl GroupShard {
             let same = |id: TopicId| value.topic_id == TopicId::NONE || id == TopicId::NONE || value.topic_id == id;
             topics.iter().any(|(name, id)| name == topic && same(*id))
         };
-        let offsets = self.offsets.iter().filter(|(_, topic, _, value)| is_of(topic, value));
-        let gone: Vec<_> =
+        // A tombstone drops every value of its key, so all of them must be of the deleted topic.
+        let offsets =
+            self.offsets.iter().chain(self.offsets.iter_pending()).filter(|(group_id, topic, partition, value)| {
+                is_of(topic, value) && self.offsets.values(group_id, topic, *partition).all(|other| is_of(topic, other))
+            });
+        let gone: BTreeSet<_> =
             offsets.map(|(group_id, topic, partition, _)| (group_id.clone(), topic.clone(), partition)).collect();
         for (group_id, topic, partition) in gone {
-            self.write_offset(&group_id, &topic, partition, None, out);
+            self.delete_offset(&group_id, &topic, partition, out);
         }
         out.answer_written(request, GroupResponse::TopicsDeleted);
     }
-
-    /// One pass of the retention (KIP-211): tombstones for offsets nobody used for `offsets.retention.minutes`, then for
-    /// empty groups that have none left.
-    pub(super) fn expire(&mut self, now: Now, out: &mut Out) {
-        let retention = i64::try_from(self.config().offsets_retention.as_millis()).unwrap_or(i64::MAX);
-        let max = self.config().expirations_per_pass_max;
-        let is_expired = |group: &ClassicGroup, topic: &str, value: &OffsetAndMetadata| {
-            let Some(since) = group.offset_unused_since(topic, value) else { return false };
-            match value.expire_unix_ms {
-                Some(at) => now.unix_ms >= at,
-                None => now.unix_ms.saturating_sub(since) >= retention,
-            }
-        };
-        let (mut expired, mut emptied) = (Vec::new(), Vec::new());
-        for group in self.groups.iter() {
-            let group_id = &group.group_id;
-            if expired.len() + emptied.len() >= max {
-                break;
-            }
-            let mut all = true;
-            for (topic, partition, value) in self.offsets.of_group(group_id, true) {
-                if expired.len() < max && is_expired(&group, topic, value) {
-                    expired.push((group_id.clone(), topic.clone(), partition));
-                } else {
-                    all = false;
-                }
-            }
-            if all && group.state == GroupState::Empty && group.pending_join().is_empty() {
-                emptied.push(group_id.clone());
-            }
-        }
-        if !expired.is_empty() || !emptied.is_empty() {
-            tracing::info!(offsets = expired.len(), groups = emptied.len(), "removed expired offsets");
-        }
-        metrics::counter!("rookery_coordinator_expired_offsets_total").increment(expired.len() as u64);
-        for (group_id, topic, partition) in expired {
-            self.write_offset(&group_id, &topic, partition, None, out);
-        }
-        for group_id in emptied {
-            self.remove_group(&group_id, out);
-        }
-    }
 }
 
-fn offset_of(from: CommittedPartition, topic_id: TopicId, now: Now, expire_unix_ms: Option<i64>) -> OffsetAndMetadata {
+pub(super) fn offset_of(
+    from: CommittedPartition,
+    topic_id: TopicId,
+    now: Now,
+    expire_unix_ms: Option<i64>,
+) -> OffsetAndMetadata {
     OffsetAndMetadata {
         offset: from.offset,
         leader_epoch: from.leader_epoch,

@@ -8,8 +8,8 @@ use super::record_limit::RecordLimit;
 use super::records::{self, GroupChange};
 use super::timer_key::TimerKey;
 use super::types::{
-    CommittedTopic, DescribedGroup, DescribedMember, GroupId, GroupRequest, GroupResponse, JoinGroupRequest,
-    JoinGroupResponse, ListGroupsFilter, ListedGroup,
+    DescribedGroup, DescribedMember, GroupId, GroupRequest, GroupResponse, JoinGroupRequest, JoinGroupResponse,
+    ListGroupsFilter, ListedGroup,
 };
 use crate::coordinator::{
     CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, Timers,
@@ -104,7 +104,7 @@ impl GroupShard {
     }
 
     /// A group nobody ever was in leaves no trace: refused joins must not fill the memory.
-    fn forget_if_never_used(&mut self, group_id: &GroupId) {
+    pub(super) fn forget_if_never_used(&mut self, group_id: &GroupId) {
         let Some(group) = self.groups.get(group_id) else { return };
         let unused = group.state == GroupState::Empty && !group.persisted && group.pending_join().is_empty();
         if unused && !self.offsets.knows(group_id) {
@@ -220,11 +220,7 @@ impl CoordinatorShard for GroupShard {
             // That topics are gone is said only once.
             return (!Self::only_reads(request) && !matches!(request, GroupRequest::TopicsDeleted(_))).then_some(0);
         };
-        let of_topic = |topic: &CommittedTopic| {
-            let each = records::OFFSET_BYTES + commit.group_id.len() + topic.name.len();
-            topic.partitions.iter().map(|partition| each + partition.metadata.len()).sum::<usize>()
-        };
-        Some(commit.topics.iter().map(of_topic).sum())
+        Some(commit.record_bytes())
     }
 
     fn encode(change: &GroupChange) -> CoordinatorRecord {
@@ -240,9 +236,7 @@ impl CoordinatorShard for GroupShard {
             GroupChange::Offset { group_id, topic, partition, value } => {
                 let group_id = self.groups.shared_id(group_id);
                 if value.is_some() && !self.groups.contains(&group_id) {
-                    let mut simple = ClassicGroup::new(group_id.clone(), 0);
-                    simple.state_unix_ms = None;
-                    self.groups.insert(simple);
+                    self.create_simple_group(&group_id, None);
                 }
                 self.offsets.write(&group_id, topic, *partition, value.clone());
             }
@@ -256,9 +250,17 @@ impl CoordinatorShard for GroupShard {
         self.account.set_loaded(self.usage());
     }
 
+    fn replay_transactional(&mut self, producer_id: i64, change: GroupChange) {
+        self.hold_offset(producer_id, change);
+    }
+
+    fn replay_marker(&mut self, producer_id: i64, commit: bool) -> Vec<GroupChange> {
+        self.end_transaction(producer_id, commit)
+    }
+
     fn loaded(&mut self, now: Now, out: &mut Out) {
         // A group's tombstone and an offset of it may have changed places when the log was rewritten.
-        for (group_id, ..) in self.offsets.iter() {
+        for (group_id, ..) in self.offsets.iter().chain(self.offsets.iter_pending()) {
             if !self.groups.contains(group_id) {
                 self.groups.insert(ClassicGroup::new(group_id.clone(), now.unix_ms));
             }
@@ -299,11 +301,7 @@ impl CoordinatorShard for GroupShard {
                 }
                 self.forget_if_never_used(&leave.group_id);
             }
-            GroupRequest::CommitOffsets(commit) => {
-                let group_id = commit.group_id.clone();
-                self.commit_offsets(now, request_id, commit, out);
-                self.forget_if_never_used(&group_id);
-            }
+            GroupRequest::CommitOffsets(commit) => self.commit_offsets(now, request_id, commit, out),
             GroupRequest::FetchOffsets(fetch) => self.fetch_offsets(request_id, fetch, out),
             GroupRequest::DeleteOffsets(delete) => self.delete_offsets(request_id, delete, out),
             GroupRequest::Describe(ids) => {
@@ -314,6 +312,7 @@ impl CoordinatorShard for GroupShard {
             GroupRequest::DeleteGroups(ids) => {
                 let result = ids.into_iter().map(|id| {
                     let error = self.delete_group(&id, out).err();
+                    out.allow_split();
                     (id, error)
                 });
                 let result = result.collect();
@@ -340,6 +339,7 @@ impl CoordinatorShard for GroupShard {
     fn tick(&mut self, now: Now, out: &mut Out) {
         while let Some(key) = self.timers.pop_due(now.monotonic) {
             self.fire(now, key, out);
+            out.allow_split();
         }
         self.report_usage();
     }

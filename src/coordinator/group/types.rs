@@ -377,11 +377,16 @@ impl GroupRequest {
                     && fits(&join.client_id)
                     && fits(&join.client_host)
             }
-            Self::CommitOffsets(commit) => {
-                fits(&commit.group_id) && commit.topics.iter().all(|topic| fits(&topic.name))
-            }
+            Self::CommitOffsets(commit) => commit.is_well_formed(),
             // Nothing else writes what it was sent: it names what is already there.
             _ => true,
         }
+    }
+}
+
+impl OffsetCommitRequest {
+    /// Whether its group id and topic names fit into a record's key.
+    pub(super) fn is_well_formed(&self) -> bool {
+        self.group_id.len() <= ID_BYTES_MAX && self.topics.iter().all(|topic| topic.name.len() <= ID_BYTES_MAX)
     }
 }

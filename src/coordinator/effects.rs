@@ -1,0 +1,87 @@
+//! Work that a shard hands to the runtime, and whose result returns to it as an event.
+//!
+//! # Invariants
+//! - An effect belongs to one shard. Unloading or reloading the shard drops the effect, so a result
+//!   never reaches the state of another load.
+//! - [`Effects::after_commit`] never acts on state that a failover can undo.
+//! - Effects are not stored. A shard that needs one to finish requests it again in
+//!   [`loaded`](CoordinatorShard::loaded), so an effect must be safe to repeat.
+
+use super::{CoordinatorShard, Now, ShardOutput};
+use futures_util::future::BoxFuture;
+use std::fmt;
+use std::sync::{Mutex, PoisonError};
+
+/// The event that delivers an effect's result.
+pub(crate) type Completion<S> = Box<dyn FnOnce(&mut S, Now, &mut ShardOutput<S>) + Send>;
+
+/// Work for a blocking thread.
+pub(crate) type Computation<S> = Box<dyn FnOnce() -> Completion<S> + Send>;
+
+/// An effect that has not started.
+pub(crate) enum Effect<S: CoordinatorShard> {
+    Compute(Computation<S>),
+    Io(BoxFuture<'static, Completion<S>>),
+}
+
+/// The effects that a shard has requested in the current event. The shard bounds their number.
+pub struct Effects<S: CoordinatorShard>(Vec<Exclusive<Effect<S>>>);
+
+impl<S: CoordinatorShard> Effects<S> {
+    /// Starts `work` once every record written so far, this event's included, is committed, and
+    /// passes its result to `then`. `work` is polled on the shard's task and must not block.
+    pub fn after_commit<T: Send + 'static>(
+        &mut self,
+        work: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(&mut S, Now, T, &mut ShardOutput<S>) + Send + 'static,
+    ) {
+        self.0.push(Exclusive::new(Effect::Io(Box::pin(async move { completion(work.await, then) }))));
+    }
+
+    /// Runs `work` on a blocking thread and passes its result to `then`, which must check that the
+    /// result is still current. The computations of a shard run one at a time, in order.
+    pub fn compute<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> T + Send + 'static,
+        then: impl FnOnce(&mut S, Now, T, &mut ShardOutput<S>) + Send + 'static,
+    ) {
+        self.0.push(Exclusive::new(Effect::Compute(Box::new(move || completion(work(), then)))));
+    }
+
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Effect<S>> {
+        self.0.drain(..).map(Exclusive::into_inner)
+    }
+}
+
+fn completion<S: CoordinatorShard, T: Send + 'static>(
+    result: T,
+    then: impl FnOnce(&mut S, Now, T, &mut ShardOutput<S>) + Send + 'static,
+) -> Completion<S> {
+    Box::new(move |shard, now, out| then(shard, now, result, out))
+}
+
+impl<S: CoordinatorShard> Default for Effects<S> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<S: CoordinatorShard> fmt::Debug for Effects<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Effects").field(&self.0.len()).finish()
+    }
+}
+
+/// Holds a closure or future in a public type that must stay `Sync` and unwind safe. The mutex is
+/// never locked.
+pub(super) struct Exclusive<T>(Mutex<T>);
+
+impl<T> Exclusive<T> {
+    pub fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    pub fn into_inner(self) -> T {
+        self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+}

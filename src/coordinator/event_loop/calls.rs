@@ -1,0 +1,104 @@
+//! Events that are closures: calls with a result type of their own, and the results of effects.
+
+use super::{EventLoop, Waiter};
+use crate::coordinator::effects::{Completion, Effect, Exclusive};
+use crate::coordinator::{CoordinatorError, CoordinatorShard, Now, ShardOutput};
+use tokio::sync::oneshot;
+
+/// When a call's result may be returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// At once; after a load, as `StableRead` until the loaded log is known to be committed.
+    Read,
+    /// Once every record written so far is committed.
+    StableRead,
+    /// As `StableRead`. The call is refused unless there is memory for `bytes` of records.
+    Write { bytes: usize },
+}
+
+impl<S: CoordinatorShard> EventLoop<S> {
+    /// Runs `operation` as one event, and sends its result to `reply` when `access` allows.
+    pub(crate) fn call<T: Send + 'static>(
+        &mut self,
+        now: Now,
+        access: Access,
+        operation: impl FnOnce(&mut S, Now, &mut ShardOutput<S>) -> T,
+        reply: oneshot::Sender<Result<T, CoordinatorError>>,
+    ) {
+        let bytes = match access {
+            Access::Read | Access::StableRead => None,
+            Access::Write { bytes } => Some(bytes),
+        };
+        if let Err(error) = self.admit(bytes) {
+            let _ = reply.send(Err(error));
+            return;
+        }
+        let before = self.next_sequence;
+        let result = self.run(now, |shard, out| operation(shard, now, out));
+        // A call that writes waits for the followers, which refuse a deposed leader.
+        let wrote = self.next_sequence > before;
+        if !wrote && !self.is_standing() {
+            let _ = reply.send(Err(CoordinatorError::NotCoordinator));
+        } else if !wrote && access == Access::Read && self.is_settled() {
+            let _ = reply.send(Ok(result));
+        } else {
+            self.reply_when_committed(now, result, reply);
+        }
+    }
+
+    pub(super) fn reply_when_committed<T: Send + 'static>(
+        &mut self,
+        now: Now,
+        result: T,
+        reply: oneshot::Sender<Result<T, CoordinatorError>>,
+    ) {
+        let finish = move |outcome: Result<(), CoordinatorError>| {
+            // The caller may have gone with its connection.
+            let _ = reply.send(outcome.map(|()| result));
+        };
+        self.defer(now, Waiter::Call(Exclusive::new(Box::new(finish))));
+    }
+
+    /// Moves the effects that the last event requested into the queues.
+    pub(super) fn queue_effects(&mut self) {
+        let Some(effects) = self.shard.effects() else { return };
+        for effect in effects.drain() {
+            match effect {
+                Effect::Compute(_) => self.computations.push(Exclusive::new(effect)),
+                Effect::Io(_) => self.after_commit.push_back((self.next_sequence, Exclusive::new(effect))),
+            }
+        }
+    }
+
+    /// The effects that may start now. Their results go to [`complete`](Self::complete).
+    pub(crate) fn take_effects(&mut self) -> Vec<Effect<S>> {
+        let is_due = |sequence: u64| self.is_settled() && sequence <= self.committed_sequence;
+        let due = self.after_commit.partition_point(|(sequence, _)| is_due(*sequence));
+        let due = self.after_commit.drain(..due).map(|(_, effect)| effect);
+        self.computations.drain(..).chain(due).map(Exclusive::into_inner).collect()
+    }
+
+    /// Delivers the result of an effect.
+    pub(crate) fn complete(&mut self, now: Now, completion: Completion<S>) {
+        self.run(now, |shard, out| completion(shard, now, out));
+    }
+
+    /// Runs effects until none may start. Panics if a future is not ready at once.
+    #[cfg(test)]
+    pub(crate) fn run_effects(&mut self, now: Now) {
+        use futures_util::FutureExt;
+        loop {
+            let effects = self.take_effects();
+            if effects.is_empty() {
+                return;
+            }
+            for effect in effects {
+                let completion = match effect {
+                    Effect::Compute(work) => work(),
+                    Effect::Io(work) => work.now_or_never().expect("the effect is ready"),
+                };
+                self.complete(now, completion);
+            }
+        }
+    }
+}

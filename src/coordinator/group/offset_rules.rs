@@ -1,0 +1,119 @@
+//! The rules for offsets that depend on the type and state of their group.
+
+use super::classic::{ClassicGroup, GroupState};
+use super::records::OffsetAndMetadata;
+use super::shard::GroupShard;
+use super::types::{GroupId, OffsetCommitRequest, OffsetDeleteRequest};
+use crate::coordinator::{CoordinatorError, Now, ShardOutput};
+use rookery_protocol::error::ErrorCode;
+
+type Out = ShardOutput<GroupShard>;
+
+/// An OffsetCommit or TxnOffsetCommit to validate.
+pub(super) struct Committer<'a> {
+    pub transactional: bool,
+    pub api_version: i16,
+    pub commit: &'a OffsetCommitRequest,
+}
+
+impl GroupShard {
+    /// Whether the client may commit to a group that exists.
+    pub(super) fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
+        let commit = committer.commit;
+        let group = self.groups.get(&commit.group_id).ok_or(ErrorCode::GroupIdNotFound)?;
+        if commit.generation < 0 && group.state == GroupState::Empty {
+            return Ok(());
+        }
+        if commit.generation < 0 && commit.member_id.is_empty() && commit.group_instance_id.is_none() {
+            // Before version 3, TxnOffsetCommit cannot name a member.
+            return if committer.transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
+        }
+        group.validate_member(&commit.member_id, commit.group_instance_id.as_deref())?;
+        if commit.generation != group.generation {
+            return Err(ErrorCode::IllegalGeneration);
+        }
+        // The member has joined this generation but has no assignment yet.
+        if group.state == GroupState::CompletingRebalance && !committer.transactional {
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        Ok(())
+    }
+
+    /// Whether the client may fetch offsets. A classic or unknown group accepts every client.
+    pub(super) fn validate_fetch(
+        &self,
+        _group_id: &str,
+        _member_id: Option<&str>,
+        _member_epoch: i32,
+    ) -> Result<(), ErrorCode> {
+        Ok(())
+    }
+
+    /// For each topic of an OffsetDelete, whether a member reads it.
+    pub(super) fn topics_in_use(&self, delete: &OffsetDeleteRequest) -> Result<Vec<bool>, CoordinatorError> {
+        let group = self.groups.get(&delete.group_id).ok_or(CoordinatorError::GroupIdNotFound)?;
+        let empty = group.state == GroupState::Empty;
+        if !empty && !group.is_consumer_group() {
+            return Err(CoordinatorError::NonEmptyGroup);
+        }
+        Ok(delete.topics.iter().map(|(topic, _)| !empty && group.is_subscribed_to(topic)).collect())
+    }
+
+    /// Creates a group that has offsets but no members. `unix_ms` is `None` during replay.
+    pub(super) fn create_simple_group(&mut self, group_id: &GroupId, unix_ms: Option<i64>) {
+        let mut group = ClassicGroup::new(group_id.clone(), 0);
+        group.state_unix_ms = unix_ms;
+        self.groups.insert(group);
+    }
+
+    /// A commit counts as a heartbeat.
+    pub(super) fn commit_keeps_session(&mut self, now: Now, commit: &OffsetCommitRequest, out: &mut Out) {
+        self.with_group(now, &commit.group_id, out, |group, cx| group.restart_session(cx, &commit.member_id));
+    }
+
+    /// One retention pass (KIP-211): deletes offsets unused for `offsets.retention.minutes`, then
+    /// empty groups that have none left. An open transaction keeps both (KAFKA-19163).
+    pub(super) fn expire(&mut self, now: Now, out: &mut Out) {
+        let retention = i64::try_from(self.config().offsets_retention.as_millis()).unwrap_or(i64::MAX);
+        let max = self.config().expirations_per_pass_max;
+        let is_expired = |group: &ClassicGroup, topic: &str, value: &OffsetAndMetadata| {
+            let Some(since) = group.offset_unused_since(topic, value) else { return false };
+            match value.expire_unix_ms {
+                Some(at) => now.unix_ms >= at,
+                None => now.unix_ms.saturating_sub(since) >= retention,
+            }
+        };
+        let (mut expired, mut emptied) = (Vec::new(), Vec::new());
+        for group in self.groups.iter() {
+            let group_id = &group.group_id;
+            if expired.len() + emptied.len() >= max {
+                break;
+            }
+            let mut all = !self.offsets.has_pending(group_id);
+            for (topic, partition, value) in self.offsets.of_group(group_id, true) {
+                if expired.len() < max
+                    && is_expired(&group, topic, value)
+                    && !self.offsets.is_pending(group_id, topic, partition)
+                {
+                    expired.push((group_id.clone(), topic.clone(), partition));
+                } else {
+                    all = false;
+                }
+            }
+            if all && group.state == GroupState::Empty && group.pending_join().is_empty() {
+                emptied.push(group_id.clone());
+            }
+        }
+        if !expired.is_empty() || !emptied.is_empty() {
+            tracing::info!(offsets = expired.len(), groups = emptied.len(), "removed expired offsets");
+        }
+        metrics::counter!("rookery_coordinator_expired_offsets_total").increment(expired.len() as u64);
+        for (group_id, topic, partition) in expired {
+            self.delete_offset(&group_id, &topic, partition, out);
+        }
+        for group_id in emptied {
+            self.remove_group(&group_id, out);
+            out.allow_split();
+        }
+    }
+}

@@ -1,0 +1,373 @@
+//! The task of one led partition: loads its shard, then drives the event loop.
+
+use super::running_effects::RunningEffects;
+use super::{Command, CoordinatorRuntime, Reply, RuntimeConfig};
+use crate::coordinator::batch::LogBatch;
+use crate::coordinator::loads::{Loading, Loads};
+use crate::coordinator::{
+    AppendError, Appended, CoordinatorError, CoordinatorLog, CoordinatorShard, DecodeError, EventLoop, Now, ReadError,
+    RequestId, Rewriting, ShardFactory,
+};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::Fuse;
+use rookery_protocol::batch::BatchError;
+use rookery_raft::ids::LeaderEpoch;
+use rookery_raft::image::MetadataImage;
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use thiserror::Error;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+/// Between two offers of a batch that the log refused.
+const APPEND_RETRY: Duration = Duration::from_millis(50);
+/// Until a rewriting that found no memory is tried again.
+const REWRITE_RETRY: Duration = Duration::from_millis(200);
+/// First and longest pause before a load is tried again.
+const RELOAD_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// Between two looks whether a coordinator is confirmed again.
+const UNCONFIRMED_LOOK: Duration = Duration::from_millis(100);
+/// Requests handled before the loop looks at its other events again.
+const REQUESTS_PER_TURN: usize = 256;
+
+/// Why an active or loading partition stopped being one.
+#[derive(Debug, Error)]
+enum End {
+    #[error("another broker is the leader")]
+    NotLeader,
+    #[error("append: {0}")]
+    Append(String),
+    #[error("read: {0}")]
+    Read(String),
+    #[error("the coordinator panicked")]
+    Panicked,
+    #[error("one event wrote {0} bytes of records, more than a batch can hold")]
+    OversizedEvent(usize),
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error(transparent)]
+    Record(#[from] DecodeError),
+}
+
+impl From<ReadError> for End {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::NotLeader => Self::NotLeader,
+            ReadError::Failed(why) => Self::Read(why),
+        }
+    }
+}
+
+impl From<AppendError> for End {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::NotLeader => Self::NotLeader,
+            AppendError::Refused(why) | AppendError::Failed(why) => Self::Append(why),
+        }
+    }
+}
+
+pub(super) struct PartitionTask<S: CoordinatorShard, L> {
+    log: Arc<L>,
+    factory: Arc<dyn ShardFactory<S>>,
+    loads: Arc<Loads>,
+    loading: Option<Loading>,
+    config: RuntimeConfig,
+    image: watch::Receiver<Option<Arc<MetadataImage>>>,
+    partition: i32,
+    epoch: LeaderEpoch,
+    started: Instant,
+    next_request: RequestId,
+    waiting: BTreeMap<RequestId, Reply<S>>,
+}
+
+impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
+    pub fn new(runtime: &CoordinatorRuntime<S, L>, log: Arc<L>, partition: i32, epoch: LeaderEpoch) -> Self {
+        Self {
+            log,
+            factory: runtime.factory.clone(),
+            loads: runtime.loads.clone(),
+            // Those that are elected together are loads of one round.
+            loading: Some(runtime.loads.begin()),
+            config: runtime.config.clone(),
+            image: runtime.image.subscribe(),
+            partition,
+            epoch,
+            started: runtime.started,
+            next_request: 0,
+            waiting: BTreeMap::new(),
+        }
+    }
+
+    pub async fn run(mut self, mut queue: mpsc::Receiver<Command<S>>, mut stop: impl Future<Output = ()> + Unpin) {
+        let (topic, partition, epoch) = (self.config.topic, self.partition, self.epoch);
+        let mut pause = RELOAD_PAUSE.0;
+        loop {
+            let end = tokio::select! {
+                biased;
+                () = &mut stop => break,
+                // Unwind safe: the shard is thrown away whole, and who waits is told below.
+                end = AssertUnwindSafe(self.load_and_serve(&mut queue, &mut pause)).catch_unwind() => {
+                    end.unwrap_or(End::Panicked)
+                }
+            };
+            self.answer_all(CoordinatorError::NotCoordinator);
+            match end {
+                End::NotLeader => break,
+                End::Record(error) => {
+                    tracing::error!(topic, partition, epoch = epoch.0, %error, "failed to load the coordinator; it remains unavailable");
+                    metrics::counter!("rookery_coordinator_failed_loads_total", "topic" => topic).increment(1);
+                    refuse_until(&mut queue, CoordinatorError::CoordinatorNotAvailable, &mut stop).await;
+                    break;
+                }
+                End::Append(_) | End::Read(_) | End::Batch(_) | End::Panicked | End::OversizedEvent(_) => {
+                    tracing::warn!(topic, partition, epoch = epoch.0, error = %end, "reloading the coordinator");
+                    metrics::counter!("rookery_coordinator_reloads_total", "topic" => topic).increment(1);
+                    let mut slept = pin!(tokio::time::sleep(pause));
+                    pause = (pause * 2).min(RELOAD_PAUSE.1);
+                    refuse_until(&mut queue, CoordinatorError::CoordinatorLoadInProgress, &mut slept).await;
+                }
+            }
+        }
+        self.answer_all(CoordinatorError::NotCoordinator);
+        tracing::debug!(topic, partition, epoch = epoch.0, "coordinator unloaded");
+    }
+
+    async fn load_and_serve(&mut self, queue: &mut mpsc::Receiver<Command<S>>, pause: &mut Duration) -> End {
+        let loaded = {
+            let mut load = pin!(self.load());
+            loop {
+                tokio::select! {
+                    biased;
+                    loaded = &mut load => break loaded,
+                    Some(command) = queue.recv() => command.refuse(CoordinatorError::CoordinatorLoadInProgress),
+                }
+            }
+        };
+        match loaded {
+            Err(end) => end,
+            Ok(event_loop) => {
+                *pause = RELOAD_PAUSE.0;
+                match self.serve(event_loop, queue).await {
+                    Ok(never) => match never {},
+                    Err(end) => end,
+                }
+            }
+        }
+    }
+
+    async fn load(&mut self) -> Result<EventLoop<S>, End> {
+        let (topic, partition, epoch) = (self.config.topic, self.partition, self.epoch);
+        let loading = self.loading.take().unwrap_or_else(|| self.loads.begin());
+        let begun = Instant::now();
+        let mut event_loop =
+            EventLoop::new(self.factory.create(partition), self.config.limits.clone()).with_coordinator_epoch(epoch.0);
+        let bounds = self.log.bounds(partition, epoch).await?;
+        let high_watermark = self.log.high_watermark(partition, epoch)?;
+        let mut from = bounds.start;
+        while from < bounds.end {
+            let _room = self.config.reads.take(self.config.load_bytes).await;
+            let read = self.log.read(partition, epoch, from, self.config.load_bytes).await?;
+            let before = from;
+            for bytes in &read {
+                for batch in LogBatch::decode_all(bytes)? {
+                    from = from.max(batch.last_offset + 1);
+                    event_loop.replay(batch)?;
+                }
+            }
+            if from == before {
+                return Err(End::Read(format!("no batch at offset {from}, the log ends at {}", bounds.end)));
+            }
+            let committed = *high_watermark.borrow();
+            event_loop.high_watermark(self.now(), committed);
+            tokio::task::yield_now().await;
+        }
+        event_loop.loaded(self.now());
+        self.publish_image(&mut event_loop);
+        let unknown = event_loop.unknown_records();
+        if unknown > 0 {
+            tracing::warn!(topic, partition, unknown, "kept records of types this version does not know");
+            metrics::counter!("rookery_coordinator_unknown_records_total", "topic" => topic).increment(unknown);
+        }
+        let (start, end, keys) = (bounds.start, bounds.end, event_loop.live_keys().len());
+        tracing::debug!(topic, partition, epoch = epoch.0, start, end, keys, "coordinator loaded");
+        loading.done(keys);
+        metrics::histogram!("rookery_coordinator_load_seconds", "topic" => topic).record(begun.elapsed().as_secs_f64());
+        Ok(event_loop)
+    }
+
+    async fn serve(
+        &mut self,
+        mut event_loop: EventLoop<S>,
+        queue: &mut mpsc::Receiver<Command<S>>,
+    ) -> Result<std::convert::Infallible, End> {
+        let (log, partition, epoch) = (self.log.clone(), self.partition, self.epoch);
+        let mut high_watermark = log.high_watermark(partition, epoch)?;
+        let mut append = pin!(Fuse::terminated());
+        let mut effects = RunningEffects::new();
+        let mut rewrite_at = Instant::now() + self.config.rewrite_interval;
+        loop {
+            self.look(&mut event_loop);
+            let committed = *high_watermark.borrow_and_update();
+            event_loop.high_watermark(self.now(), committed);
+            if let Some(log_start) = event_loop.log_start_due() {
+                log.advance_log_start(partition, epoch, log_start).await?;
+                rewrite_at = Instant::now();
+            }
+            if let Some(batch) = event_loop.next_append(self.now()) {
+                append.set(append_until_taken(log.clone(), partition, epoch, batch).fuse());
+            }
+            self.deliver(&mut event_loop);
+            if let Some(bytes) = event_loop.oversized_event() {
+                return Err(End::OversizedEvent(bytes));
+            }
+            event_loop.take_effects().into_iter().for_each(|effect| effects.start(effect));
+            let look_at = (!event_loop.is_standing()).then(|| Instant::now() + UNCONFIRMED_LOOK);
+            let due = event_loop.next_deadline().map(|at| self.started + at);
+            let tick = due.into_iter().chain(look_at).fold(rewrite_at, Instant::min);
+            tokio::select! {
+                appended = &mut append => event_loop.appended(self.now(), appended?),
+                changed = high_watermark.changed() => changed.map_err(|_| End::NotLeader)?,
+                Some(completion) = effects.next() => event_loop.complete(self.now(), completion),
+                Ok(()) = self.image.changed() => self.publish_image(&mut event_loop),
+                Some(command) = queue.recv() => {
+                    self.handle(&mut event_loop, command);
+                    for _ in 1..REQUESTS_PER_TURN {
+                        let Ok(command) = queue.try_recv() else { break };
+                        self.handle(&mut event_loop, command);
+                    }
+                }
+                () = tokio::time::sleep_until(tick) => {
+                    self.look(&mut event_loop);
+                    event_loop.tick(self.now());
+                    if rewrite_at <= Instant::now() {
+                        let pause = self.rewrite(&mut event_loop).await?;
+                        rewrite_at = Instant::now() + pause;
+                    }
+                }
+            }
+        }
+    }
+
+    /// One step, if it is wanted: how soon to look again.
+    async fn rewrite(&self, event_loop: &mut EventLoop<S>) -> Result<Duration, End> {
+        let bounds = self.log.bounds(self.partition, self.epoch).await?;
+        if !event_loop.wants_rewriting(bounds.start) {
+            return Ok(self.config.rewrite_interval);
+        }
+        let bytes = self.config.limits.rewrite.bytes_per_step;
+        // Not waited for: requests would wait with it.
+        let Some(_room) = self.config.reads.try_take(bytes) else { return Ok(REWRITE_RETRY) };
+        let mut batches = Vec::new();
+        for read in self.log.read(self.partition, self.epoch, bounds.start, bytes).await? {
+            batches.extend(LogBatch::decode_all(&read)?);
+        }
+        match event_loop.rewrite_batches(batches) {
+            Rewriting::Emitted => {
+                metrics::counter!("rookery_coordinator_rewrites_total", "topic" => self.config.topic).increment(1);
+            }
+            Rewriting::Stuck => {
+                tracing::debug!(
+                    partition = self.partition,
+                    offset = bounds.start,
+                    "cannot compact the coordinator's partition: open transaction or unknown batch"
+                );
+            }
+        }
+        Ok(self.config.rewrite_interval)
+    }
+
+    /// Whether this coordinator may speak now. Looked at before every answer from what it knows alone, and before any timer.
+    fn look(&self, event_loop: &mut EventLoop<S>) -> bool {
+        event_loop.set_standing(self.now(), self.log.stands(self.partition, self.epoch));
+        event_loop.is_standing()
+    }
+
+    fn publish_image(&mut self, event_loop: &mut EventLoop<S>) {
+        let image = self.image.borrow_and_update().clone();
+        if let Some(image) = image {
+            event_loop.metadata_changed(self.now(), &image);
+        }
+    }
+
+    fn handle(&mut self, event_loop: &mut EventLoop<S>, command: Command<S>) {
+        // A request sees all metadata that was published before it was sent.
+        if self.image.has_changed().unwrap_or(false) {
+            self.publish_image(event_loop);
+        }
+        match command {
+            Command::Request { request, reply } => {
+                if S::only_reads(&request) && !self.look(event_loop) {
+                    let _ = reply.send(Err(CoordinatorError::NotCoordinator));
+                    return;
+                }
+                let id = self.next_request;
+                self.next_request += 1;
+                self.waiting.insert(id, reply);
+                event_loop.handle(self.now(), id, request);
+            }
+            Command::Call(call) => {
+                self.look(event_loop);
+                call(Ok((event_loop, self.now())));
+            }
+        }
+    }
+
+    fn deliver(&mut self, event_loop: &mut EventLoop<S>) {
+        for answer in event_loop.take_answers() {
+            if let Some(reply) = self.waiting.remove(&answer.request) {
+                // The caller may have gone away with its connection.
+                let _ = reply.send(answer.result);
+            }
+        }
+    }
+
+    fn answer_all(&mut self, error: CoordinatorError) {
+        for (_, reply) in std::mem::take(&mut self.waiting) {
+            let _ = reply.send(Err(error));
+        }
+    }
+
+    fn now(&self) -> Now {
+        let unix = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let unix_ms = i64::try_from(unix.as_millis()).unwrap_or(i64::MAX);
+        Now { monotonic: self.started.elapsed(), unix_ms }
+    }
+}
+
+/// Offers the batch until the log takes it or says that it never will.
+async fn append_until_taken<L: CoordinatorLog>(
+    log: Arc<L>,
+    partition: i32,
+    epoch: LeaderEpoch,
+    batch: Bytes,
+) -> Result<Appended, AppendError> {
+    loop {
+        match log.append(partition, epoch, batch.clone()).await {
+            Err(AppendError::Refused(why)) => {
+                tracing::debug!(partition, why, "the log refused a batch; retrying");
+                tokio::time::sleep(APPEND_RETRY).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Answers every request with `error` until `done`.
+async fn refuse_until<S: CoordinatorShard>(
+    queue: &mut mpsc::Receiver<Command<S>>,
+    error: CoordinatorError,
+    done: &mut (impl Future<Output = ()> + Unpin),
+) {
+    loop {
+        tokio::select! {
+            biased;
+            () = &mut *done => return,
+            Some(command) = queue.recv() => command.refuse(error),
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! The runtime with a group shard on a log in memory.
+
+use super::super::group::{
+    CommittedPartition, CommittedTopic, FetchTopic, HeartbeatRequest, JoinGroupRequest, JoinProtocol, MemberId,
+    OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
+};
+use super::super::group::{GroupConfig, GroupRequest, GroupResponse, GroupShard};
+use super::super::{AppendError, MemoryLog, RewriteLimits};
+use super::*;
+use bytes::Bytes;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rookery_raft::ids::TopicId;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+type Runtime = CoordinatorRuntime<GroupShard, MemoryLog>;
+
+fn runtime(change: impl FnOnce(&mut RuntimeConfig)) -> (Arc<MemoryLog>, Arc<Runtime>) {
+    let log = Arc::new(MemoryLog::new());
+    let mut config = RuntimeConfig::new("__consumer_offsets", 32 << 20);
+    change(&mut config);
+    let groups = Arc::new(GroupConfig::default());
+    let factory = move |_| GroupShard::new(groups.clone(), StdRng::seed_from_u64(7));
+    (log.clone(), Arc::new(CoordinatorRuntime::new(factory, config)))
+}
+
+fn commit(offset: i64) -> GroupRequest {
+    let partition = CommittedPartition { partition: 0, offset, leader_epoch: -1, metadata: "".into() };
+    GroupRequest::CommitOffsets(OffsetCommitRequest {
+        group_id: "g".into(),
+        generation: -1,
+        member_id: "".into(),
+        group_instance_id: None,
+        retention_ms: None,
+        knows_group_id_not_found: true,
+        topics: vec![CommittedTopic { name: "t".into(), topic_id: TopicId::NONE, partitions: vec![partition] }],
+    })
+}
+
+/// The committed offset, once the partition is loaded.
+async fn fetch(runtime: &Runtime) -> Result<i64, CoordinatorError> {
+    loop {
+        let topics = vec![FetchTopic { name: "t".into(), topic_id: TopicId::NONE, partitions: vec![0] }];
+        let fetch = OffsetFetchRequest { group_id: "g".into(), topics: Some(topics), require_stable: false };
+        match runtime.request(0, GroupRequest::FetchOffsets(fetch)).await {
+            Ok(GroupResponse::FetchOffsets(topics)) => return Ok(topics[0].partitions[0].offset),
+            Ok(other) => panic!("{other:?}"),
+            Err(CoordinatorError::CoordinatorLoadInProgress) => tokio::task::yield_now().await,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_partition_answers_while_it_is_led_and_its_state_moves_with_the_log() {
+    let (log, runtime) = runtime(|_| {});
+    assert_eq!(runtime.request(0, commit(1)).await, Err(CoordinatorError::NotCoordinator));
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    runtime.request(0, commit(1)).await.unwrap();
+    assert_eq!(fetch(&runtime).await, Ok(1));
+    // News of an older election change nothing.
+    runtime.elected(&log, 0, LeaderEpoch(0));
+    assert_eq!(fetch(&runtime).await, Ok(1));
+    runtime.resigned(0);
+    assert_eq!(fetch(&runtime).await, Err(CoordinatorError::NotCoordinator));
+    log.lead(0, LeaderEpoch(3));
+    runtime.elected(&log, 0, LeaderEpoch(3));
+    assert_eq!(fetch(&runtime).await, Ok(1));
+    runtime.shutdown().await;
+    assert_eq!(fetch(&runtime).await, Err(CoordinatorError::NotCoordinator));
+}
+
+#[tokio::test]
+async fn a_refused_batch_is_offered_again_and_a_failed_one_means_loading_anew() {
+    let (log, runtime) = runtime(|_| {});
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    log.fail_next_append(0, AppendError::Refused("too few in-sync replicas".to_owned()));
+    runtime.request(0, commit(1)).await.unwrap();
+    log.fail_next_append(0, AppendError::Failed("disk".to_owned()));
+    assert_eq!(runtime.request(0, commit(2)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(fetch(&runtime).await, Ok(1));
+    runtime.request(0, commit(3)).await.unwrap();
+    assert_eq!(fetch(&runtime).await, Ok(3));
+    // Replaced without having heard of it: the log refuses, nothing is acknowledged.
+    log.lead(0, LeaderEpoch(2));
+    assert_eq!(runtime.request(0, commit(4)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(fetch(&runtime).await, Err(CoordinatorError::NotCoordinator));
+}
+
+#[tokio::test]
+async fn who_waits_for_the_high_watermark_is_told_when_the_leadership_ends() {
+    let (log, runtime) = runtime(|_| {});
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    log.hold_high_watermark(0, true);
+    let waiting = tokio::spawn({
+        let runtime = runtime.clone();
+        async move { runtime.request(0, commit(1)).await }
+    });
+    while log.bounds(0, LeaderEpoch(1)).await.unwrap().end == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(fetch(&runtime).await, Ok(-1), "written, not committed");
+    runtime.resigned(0);
+    assert_eq!(waiting.await.unwrap(), Err(CoordinatorError::NotCoordinator));
+}
+
+/// Its high watermark is what it last heard of, and an offset above that was acknowledged: it would have gone back.
+#[tokio::test]
+async fn a_new_coordinator_told_an_older_offset_than_the_one_before_had_acknowledged() {
+    let (log, runtime) = runtime(|_| {});
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    runtime.request(0, commit(1)).await.unwrap();
+    let first = log.bounds(0, LeaderEpoch(1)).await.unwrap().end;
+    runtime.request(0, commit(2)).await.unwrap();
+    log.lead_behind(0, LeaderEpoch(2), first);
+    runtime.elected(&log, 0, LeaderEpoch(2));
+    let fetching = tokio::spawn({
+        let runtime = runtime.clone();
+        async move { fetch(&runtime).await }
+    });
+    for _ in 0..100 {
+        tokio::task::yield_now().await;
+    }
+    log.hold_high_watermark(0, false);
+    assert_eq!(fetching.await.unwrap(), Ok(2));
+}
+
+/// Another one is elected where this node cannot hear of it, and what it acknowledges is not known here.
+#[tokio::test]
+async fn a_coordinator_that_nobody_confirms_told_what_it_knew() {
+    let (log, runtime) = runtime(|_| {});
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    log.confirm(0, false);
+    assert_eq!(fetch(&runtime).await, Err(CoordinatorError::NotCoordinator));
+    log.confirm(0, true);
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+}
+
+/// The only member of a stable group, in generation 1, with a session of ten seconds.
+async fn member(runtime: &Runtime) -> MemberId {
+    let join = JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 10_000,
+        member_id: "".into(),
+        group_instance_id: None,
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinProtocol { name: "range".into(), metadata: Bytes::new() }],
+        client_id: "client".into(),
+        client_host: "/127.0.0.1".into(),
+        requires_known_member_id: false,
+        supports_skipping_assignment: false,
+    };
+    let Ok(GroupResponse::Join(joined)) = runtime.request(0, GroupRequest::Join(join)).await else { panic!() };
+    assert_eq!((joined.error, joined.generation), (None, 1));
+    let sync = SyncGroupRequest {
+        group_id: "g".into(),
+        generation: 1,
+        member_id: joined.member_id.clone(),
+        group_instance_id: None,
+        protocol_type: None,
+        protocol_name: None,
+        assignments: vec![(joined.member_id.clone(), Bytes::new())],
+    };
+    runtime.request(0, GroupRequest::Sync(sync)).await.unwrap();
+    joined.member_id
+}
+
+async fn heartbeat(runtime: &Runtime, member: &MemberId) -> Result<GroupResponse, CoordinatorError> {
+    let (group_id, member_id) = ("g".into(), member.clone());
+    let beat = HeartbeatRequest { group_id, generation: 1, member_id, group_instance_id: None };
+    runtime.request(0, GroupRequest::Heartbeat(beat)).await
+}
+
+/// It refused their heartbeats and went on counting their silence.
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_that_nobody_confirmed_expelled_its_members() {
+    let (log, runtime) = runtime(|_| {});
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    let member = member(&runtime).await;
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    log.confirm(0, false);
+    for _ in 0..10 {
+        assert_eq!(heartbeat(&runtime, &member).await, Err(CoordinatorError::NotCoordinator));
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    log.confirm(0, true);
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    assert_eq!(heartbeat(&runtime, &member).await, Ok(GroupResponse::Heartbeat), "its session began anew");
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    let silent = heartbeat(&runtime, &member).await;
+    assert_eq!(silent, Err(CoordinatorError::UnknownMemberId), "this silence was its own");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_given_up_in_time_while_nobody_confirms_the_coordinator() {
+    let (log, runtime) = runtime(|_| {});
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    log.confirm(0, false);
+    log.hold_high_watermark(0, true);
+    let begun = Instant::now();
+    assert_eq!(runtime.request(0, commit(1)).await, Err(CoordinatorError::CoordinatorNotAvailable));
+    assert_eq!(begun.elapsed().as_secs(), LoopLimits::default().write_timeout.as_secs());
+}
+
+#[tokio::test]
+async fn a_coordinator_that_panicked_was_gone_for_the_whole_term() {
+    let log = Arc::new(MemoryLog::new());
+    let (groups, panicked) = (Arc::new(GroupConfig::default()), AtomicBool::new(false));
+    let factory = move |_| {
+        assert!(panicked.swap(true, Ordering::Relaxed), "planted");
+        GroupShard::new(groups.clone(), StdRng::seed_from_u64(7))
+    };
+    let runtime = Runtime::new(factory, RuntimeConfig::new("__consumer_offsets", 32 << 20));
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_waits_for_memory_to_read_into() {
+    let reads = Pool::new("test", 1);
+    let (log, runtime) = runtime(|config| config.reads = reads.clone());
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    runtime.request(0, commit(7)).await.unwrap();
+    let of_another_load = reads.take(1).await;
+    log.lead(0, LeaderEpoch(2));
+    runtime.elected(&log, 0, LeaderEpoch(2));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(runtime.request(0, commit(8)).await, Err(CoordinatorError::CoordinatorLoadInProgress));
+    drop(of_another_load);
+    assert_eq!(fetch(&runtime).await, Ok(7));
+}
+
+#[tokio::test]
+async fn the_log_is_kept_short_while_it_is_written() {
+    let (log, runtime) = runtime(|config| {
+        config.rewrite_interval = Duration::from_millis(1);
+        config.limits.rewrite = RewriteLimits { records_min: 50, live_percent_max: 50, bytes_per_step: 2_000 };
+    });
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    assert_eq!(fetch(&runtime).await, Ok(-1));
+    let mut last = 0;
+    loop {
+        last += 1;
+        runtime.request(0, commit(last)).await.unwrap();
+        let bounds = log.bounds(0, LeaderEpoch(1)).await.unwrap();
+        if bounds.start > 100 {
+            break;
+        }
+    }
+    log.lead(0, LeaderEpoch(2));
+    runtime.elected(&log, 0, LeaderEpoch(2));
+    assert_eq!(fetch(&runtime).await, Ok(last));
+}
