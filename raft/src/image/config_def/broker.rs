@@ -168,7 +168,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("listener.security.protocol.map", Text, "PLAINTEXT:PLAINTEXT", Does("security protocol of each listener name; unlike in Kafka, a change requires a restart")),
     fixed("listeners", List, "PLAINTEXT://127.0.0.1:9092", Does("addresses to listen on for Kafka clients: NAME://HOST:PORT, comma-separated; unlike in Kafka, a change requires a restart")),
     live("log.cleaner.backoff.ms", Long(0, LONG), "15000", Does("how long the cleaner waits when no log needs compaction, in milliseconds")),
-    live("log.cleaner.dedupe.buffer.size", ANY_LONG, "134217728", Does("memory for the key maps of all cleaner threads, in bytes; capped at about a ninth of `memory.budget`")),
+    live("log.cleaner.dedupe.buffer.size", ANY_LONG, "134217728", Does("memory for the key maps of all cleaner threads, in bytes; capped at about a sixteenth of `memory.budget`")),
     fixed("log.cleaner.enable", Boolean, "true", Does("whether this broker compacts its logs")),
     live("log.cleaner.io.buffer.load.factor", ANY_DOUBLE, "0.9", Does("how full the cleaner's key map may get; clamped to between 0.1 and 0.95")),
     live("log.cleaner.io.buffer.size", Int(0, INT), "524288", Does("bytes that all cleaner threads together read at a time; clamped to between 4 KiB and 4 MiB per thread")),

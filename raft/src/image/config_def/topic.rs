@@ -60,6 +60,6 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("segment.bytes", "log.segment.bytes", Int(1 << 20, INT), "1073741824", Nothing(SEGMENTS)),
     def("segment.index.bytes", "log.index.size.max.bytes", Int(4, INT), "10485760", Nothing(SEGMENTS)),
     def("segment.jitter.ms", "log.roll.jitter.ms", Long(0, LONG), "0", Nothing(SEGMENTS)),
-    def("segment.ms", "log.roll.ms", Long(1, LONG), "604800000", Nothing(SEGMENTS)),
+    def("segment.ms", "log.roll.ms", Long(1, LONG), "604800000", Does("age at which less than 1 MiB of new records becomes eligible for compaction, in milliseconds; there are no segment files to roll")),
     def(UNCLEAN_LEADER_ELECTION_ENABLE, UNCLEAN_LEADER_ELECTION_ENABLE, Boolean, "false", Does("elect an out-of-sync replica when no other leader is available, which may lose acknowledged records")),
 ];
