@@ -79,6 +79,32 @@ mod switch {
         BeginAtAnySequence,
         /// A log remembers only as many batches of a producer as one connection has in flight.
         RememberOneConnection,
+        /// The last stable offset passes a transaction whose marker is not replicated.
+        StableBeforeMarkerIsReplicated,
+        /// A producer snapshot loses the transactions whose markers are not replicated.
+        SnapshotOmitsUnreplicated,
+        /// A producer expires although its transaction is open.
+        ExpireOpenTransaction,
+        /// An index entry ends a scan although an older transaction is open.
+        AbortIgnoresOpenTransactions,
+        /// A follower reads neither the result nor the coordinator epoch of a marker.
+        FollowerIgnoresMarkerContent,
+        /// A truncation leaves the index entries of its markers in the store.
+        TruncationKeepsAbortedEntries,
+        /// A reader does not check that the index still covers its batches.
+        ServeBatchesOfDeletedEntries,
+        /// Under durability=os a marker counts as written before its fsync.
+        MarkerWithoutFsync,
+        /// A verification stays valid after a marker has ended its transaction.
+        GuardOutlivesMarker,
+        /// A verification stays valid in the next leader epoch.
+        GuardOutlivesLeaderEpoch,
+        /// A verification counts although a newer coordinator has written a marker.
+        TrustDeposedCoordinator,
+        /// A marker with an old coordinator epoch is appended.
+        AcceptMarkerOfOldCoordinator,
+        /// A repeated marker of transaction version 2 ends the next transaction.
+        LateMarkerEndsNextTransaction,
         /// A leader tells a gap that may be its own: it may have been deposed.
         TrustOwnGap,
         /// A leader that nobody confirms serves on.

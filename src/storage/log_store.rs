@@ -13,6 +13,7 @@
 //! **Generations.** Each open is a new [`StoreGeneration`]. A write names the generation its log was loaded under; after
 //! a reopen the old ones are refused, so that a log that outlived its store can never write to the next one.
 
+use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
 use super::log_class::LogClass;
 use super::time_index::TimeIndexEntry;
@@ -121,6 +122,43 @@ impl StoreWrite {
     }
 }
 
+/// A [`StoreWrite`] with operations for which [`StoreOp`] has no variant. All of it is atomic.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ExtendedWrite {
+    /// The partition, the durability and the first operations.
+    pub write: StoreWrite,
+    /// Applied in order, after those of `write`.
+    pub ops: Vec<ExtendedOp>,
+}
+
+/// One operation of an [`ExtendedWrite`]. New operations go here, because [`StoreOp`] is
+/// exhaustive. A store must refuse a write with one that it does not know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExtendedOp {
+    /// The write holds data of `metadata.version` 3. Before it is committed, the store durably
+    /// takes a format that older releases refuse to open.
+    RaiseFormat,
+    /// Stores an entry of the aborted-transaction index.
+    PutAborted(AbortedTransaction),
+    /// Removes the entries of that index whose marker offset is in the range.
+    DeleteAborted(Range<i64>),
+}
+
+impl ExtendedWrite {
+    /// What the write costs in the queue, in bytes.
+    pub fn size(&self) -> usize {
+        self.write.size() + self.ops.len() * size_of::<ExtendedOp>()
+    }
+}
+
+impl From<StoreWrite> for ExtendedWrite {
+    fn from(write: StoreWrite) -> Self {
+        Self { write, ops: Vec::new() }
+    }
+}
+
 /// Told when a write is as durable as it asked to be, or never will be.
 pub trait WriteCompletion: Send + Sync {
     /// Runs on the store's commit thread (or in the test that commits): must be short and must not block.
@@ -204,6 +242,31 @@ pub trait LogStore: Send + Sync + 'static {
         done: Arc<dyn WriteCompletion>,
         ticket: u64,
     ) -> Result<(), StorageError>;
+
+    /// Like [`submit`](Self::submit), in the same queue. The default refuses every [`ExtendedOp`].
+    fn submit_extended(
+        &self,
+        generation: StoreGeneration,
+        write: ExtendedWrite,
+        done: Arc<dyn WriteCompletion>,
+        ticket: u64,
+    ) -> Result<(), StorageError> {
+        if !write.ops.is_empty() {
+            return Err(StorageError::Offline("this store supports neither transactions nor compaction".into()));
+        }
+        self.submit(generation, write.write, done, ticket)
+    }
+
+    /// Entries of the aborted-transaction index with a marker offset in the range, ascending, at
+    /// most `max_entries`. Damage is an error, never a missing entry. Blocks.
+    fn aborted_transactions(
+        &self,
+        _partition: LocalPartitionId,
+        _marker_offsets: Range<i64>,
+        _max_entries: usize,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        Ok(Vec::new())
+    }
 
     /// The id for a partition about to be created. Unused ids are not given back.
     fn allocate_partition(&self) -> LocalPartitionId;

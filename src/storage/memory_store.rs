@@ -3,11 +3,12 @@
 //! Writes wait in the queue until the test (or the simulation) commits them. What a real disk may do in a crash, this
 //! one does when told to: lose everything that was queued, or keep a prefix of it that nobody was told about.
 
+use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
 use super::log_class::LogClass;
 use super::log_store::{
-    Durability, LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth, StoreIdentity, StoreOp, StoreWrite,
-    StoredBatch, StoredPartition, WriteCompletion,
+    Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth,
+    StoreIdentity, StoreOp, StoreWrite, StoredBatch, StoredPartition, WriteCompletion,
 };
 use super::partition_meta::PartitionMeta;
 use super::time_index::TimeIndexEntry;
@@ -42,12 +43,13 @@ struct PartitionData {
     batches: BTreeMap<(LogClass, i64), Bytes>,
     time: BTreeMap<i64, TimeIndexEntry>,
     snapshots: BTreeMap<i64, Bytes>,
+    aborted: BTreeMap<i64, AbortedTransaction>,
     /// Batches whose keys are damaged: nobody can read past them.
     lost_keys: BTreeSet<(LogClass, i64)>,
 }
 
 struct QueuedWrite {
-    write: StoreWrite,
+    write: ExtendedWrite,
     done: Arc<dyn WriteCompletion>,
     ticket: u64,
     queued_at: Duration,
@@ -62,7 +64,7 @@ struct Inner {
     /// What reads see: what is on the disk, and what the operating system has.
     data: BTreeMap<LocalPartitionId, PartitionData>,
     /// What only the operating system has, in order, ...
-    cached: Vec<StoreWrite>,
+    cached: Vec<ExtendedWrite>,
     /// ... and what is on the disk of the partitions that it changed.
     before: BTreeMap<LocalPartitionId, Option<PartitionData>>,
     queue: VecDeque<QueuedWrite>,
@@ -153,15 +155,16 @@ impl MemoryStore {
     pub fn write(&self) {
         let written = {
             let mut inner = self.inner.lock();
-            if inner.queue.iter().any(|queued| queued.write.durability == Durability::Fsync) {
+            if inner.queue.iter().any(|queued| queued.write.write.durability == Durability::Fsync) {
                 return;
             }
             let count = inner.queue.len();
             for at in 0..count {
                 let write = inner.queue[at].write.clone();
-                if !inner.before.contains_key(&write.partition) {
-                    let before = inner.data.get(&write.partition).cloned();
-                    inner.before.insert(write.partition, before);
+                let id = write.write.partition;
+                if !inner.before.contains_key(&id) {
+                    let before = inner.data.get(&id).cloned();
+                    inner.before.insert(id, before);
                 }
                 inner.cached.push(write);
             }
@@ -346,9 +349,17 @@ impl Inner {
         }
     }
 
-    fn apply_write(&mut self, write: StoreWrite) {
+    fn apply_write(&mut self, ExtendedWrite { write, ops }: ExtendedWrite) {
         for op in write.ops {
             self.apply(write.partition, op);
+        }
+        let Some(data) = self.data.get_mut(&write.partition) else { return };
+        for op in ops {
+            match op {
+                ExtendedOp::RaiseFormat => {}
+                ExtendedOp::PutAborted(entry) => _ = data.aborted.insert(entry.marker_offset, entry),
+                ExtendedOp::DeleteAborted(range) => data.aborted.retain(|marker, _| !range.contains(marker)),
+            }
         }
     }
 
@@ -403,6 +414,16 @@ impl LogStore for MemoryStore {
         &self,
         generation: StoreGeneration,
         write: StoreWrite,
+        done: Arc<dyn WriteCompletion>,
+        ticket: u64,
+    ) -> Result<(), StorageError> {
+        self.submit_extended(generation, write.into(), done, ticket)
+    }
+
+    fn submit_extended(
+        &self,
+        generation: StoreGeneration,
+        write: ExtendedWrite,
         done: Arc<dyn WriteCompletion>,
         ticket: u64,
     ) -> Result<(), StorageError> {
@@ -503,6 +524,19 @@ impl LogStore for MemoryStore {
         self.read(|inner| {
             let data = inner.data.get(&partition)?;
             data.time.range(..offset).next_back().map(|(_, entry)| *entry)
+        })
+    }
+
+    fn aborted_transactions(
+        &self,
+        partition: LocalPartitionId,
+        marker_offsets: Range<i64>,
+        max_entries: usize,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        self.read(|inner| {
+            let Some(data) = inner.data.get(&partition) else { return Vec::new() };
+            let range = marker_offsets.start..marker_offsets.end.max(marker_offsets.start);
+            data.aborted.range(range).take(max_entries).map(|(_, entry)| *entry).collect()
         })
     }
 

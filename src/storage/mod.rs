@@ -18,7 +18,9 @@
 //! | [`partition_log`] | one partition's log over any store |
 //! | [`log_directory`], `log_config` | all logs of a store, and their node-wide settings |
 //! | [`leader_epoch_cache`] | where each leader epoch begins (KIP-101, KIP-279) |
-//! | [`producer_state`] | idempotent producers: sequences, epochs, duplicates (KIP-98) |
+//! | [`producer_state`] | producers: sequences, epochs, duplicates, open transactions (KIP-98) |
+//! | `verification` | a leader's checks of transactional batches and markers (KIP-890) |
+//! | `aborted_index` | one entry per aborted transaction, for `read_committed` consumers |
 //! | [`time_index`] | one entry per 64 KiB: timestamps and byte positions |
 //! | [`tail_cache`] | recent batches of every log under one byte budget |
 //! | [`log_class`] | groups logs with similar retention into one column family |
@@ -43,6 +45,7 @@
 //! **An append copies its batch once**, for the tail cache. A cached slice would otherwise keep a
 //! request frame of unknown size alive.
 
+mod aborted_index;
 mod batch_header;
 mod blocking;
 mod checksum;
@@ -69,11 +72,13 @@ pub mod producer_state;
 pub mod rocksdb;
 pub mod tail_cache;
 pub mod time_index;
+mod verification;
 
 #[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbConfig, RocksDbStore, SyncedCommit};
 #[cfg(feature = "rocksdb")]
 pub(crate) use self::rocksdb::{exit_process, quorum_rebuild};
+pub use aborted_index::AbortedTransaction;
 pub(crate) use blocking::blocking;
 #[cfg(test)]
 pub(crate) use blocking::inline;
@@ -87,3 +92,4 @@ pub use partition_log::{
     AppendInfo, AppendOrigin, Damage, LeaderAppend, LogListener, LogOffsets, LogRead, PartitionLog, ReadLimit,
     RepairError, Scrubbed, TimestampType,
 };
+pub(crate) use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

@@ -3,12 +3,14 @@
 use super::super::batch_header::{checked, stamped};
 use super::super::error::{AppendError, StorageError};
 use super::super::leader_epoch_cache::OffsetAndEpoch;
-use super::super::log_store::StoreOp;
+use super::super::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
 use super::super::producer_state::{AppendOrigin, ChangedProducers};
 use super::super::tail_cache::{EvictTail, TailBatch};
+use super::super::verification::{CheckedAppendError, TransactionCheck, check_marker};
 use super::{LogState, PartitionLog};
+use crate::planted::planted;
 use bytes::Bytes;
-use rookery_protocol::batch::{BatchError, RecordBatchHeader, TimestampType};
+use rookery_protocol::batch::{BatchError, RecordBatchHeader, TimestampType, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
 use smallvec::SmallVec;
 use std::sync::{Arc, Weak};
@@ -49,6 +51,16 @@ impl PartitionLog {
     /// Assigns offsets to one or more whole batches and queues them. Header and CRC of each are checked here; callers need
     /// not. The bytes are copied, so that what the tail keeps for readers never pins a frame whose size nobody knows.
     pub fn append_as_leader(self: &Arc<Self>, records: Bytes, how: LeaderAppend) -> Result<AppendInfo, AppendError> {
+        self.append_checked(records, how, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
+    }
+
+    /// The same with the checks of `storage::verification`.
+    pub(crate) fn append_checked(
+        self: &Arc<Self>,
+        records: Bytes,
+        how: LeaderAppend,
+        check: TransactionCheck,
+    ) -> Result<AppendInfo, CheckedAppendError<AppendError>> {
         let mut sent = split_batches(&records, false)?;
         // Before the lock, which the commit thread needs.
         sent.iter_mut().for_each(|(_, bytes)| *bytes = Bytes::copy_from_slice(bytes));
@@ -56,7 +68,7 @@ impl PartitionLog {
         let mut state = self.state.lock();
         state.check_online()?;
         if let Some(last) = state.epochs.latest().filter(|last| last.epoch > how.leader_epoch) {
-            return Err(AppendError::StaleLeaderEpoch { epoch: how.leader_epoch, last: last.epoch });
+            return Err(AppendError::StaleLeaderEpoch { epoch: how.leader_epoch, last: last.epoch }.into());
         }
         let first_offset = state.log_end;
         let info = |first_offset, last_offset, duplicate| AppendInfo {
@@ -68,6 +80,7 @@ impl PartitionLog {
         };
         let mut producers = state.producers.begin();
         let mut batches = Vec::with_capacity(sent.len());
+        let mut markers = Vec::new();
         let mut offset = first_offset;
         for (mut header, bytes) in sent {
             if let Some(original) = producers.check(&header, how.origin)? {
@@ -76,19 +89,27 @@ impl PartitionLog {
                 return Ok(AppendInfo { log_append_time_ms: append_time, ..info });
             }
             header.base_offset = offset;
+            let marker = marker_in(&header, &bytes)?;
+            if let Some(marker) = marker {
+                check_marker(marker, &producers, check)?;
+                markers.push(header);
+            } else if header.has_producer_id() {
+                state.fences.check_data(&header, &producers, check, how.leader_epoch)?;
+            }
             header.partition_leader_epoch = how.leader_epoch.0;
             header.max_timestamp = log_append_time.unwrap_or(header.max_timestamp);
             offset = i64::from(header.last_offset_delta)
                 .checked_add(1)
                 .and_then(|records| offset.checked_add(records))
                 .ok_or_else(|| AppendError::InvalidBatch("the log's offsets are exhausted".into()))?;
-            producers.add(&header, how.now_ms);
+            producers.add_batch(&header, marker, how.now_ms);
             let stamped = stamped(bytes, header.base_offset, how.leader_epoch.0, log_append_time);
             batches.push((header, stamped.map_err(corrupt)?));
         }
         let info = info(first_offset, offset - 1, false);
         let changed = producers.finish();
         let bytes = self.queue_batches(&mut state, batches, changed, how.now_ms)?;
+        markers.iter().for_each(|marker| state.fences.record(marker, check));
         drop(state);
         let log: Weak<dyn EvictTail> = Arc::<Self>::downgrade(self);
         self.config.tail_cache.charge(log, info.last_offset, bytes as usize);
@@ -112,7 +133,7 @@ impl PartitionLog {
         // An epoch without records was assigned while leading; a later leader need not know it.
         let mut last_epoch = state.epochs.latest().filter(|last| last.start_offset < log_end).map(|last| last.epoch);
         let mut producers = state.producers.begin();
-        for (header, _) in &fetched {
+        for (header, batch) in &fetched {
             if header.base_offset < log_end {
                 return Err(AppendError::NotAtLogEnd { base_offset: header.base_offset, log_end });
             }
@@ -125,7 +146,8 @@ impl PartitionLog {
             }
             last_epoch = Some(epoch);
             log_end = header.last_offset() + 1;
-            producers.add(header, now_ms);
+            let marker = marker_in(header, batch)?.filter(|_| !planted!(FollowerIgnoresMarkerContent));
+            producers.add_batch(header, marker, now_ms);
         }
         let changed = producers.finish();
         self.queue_batches(&mut state, fetched, changed, now_ms)?;
@@ -159,16 +181,24 @@ impl PartitionLog {
         if new_epoch {
             ops.push(StoreOp::PutMeta(super::PartitionMeta { epochs: epochs.clone(), ..self.meta(state) }.encode()));
         }
-        let due = state.bytes_since_snapshot >= self.config.producer_snapshot_bytes;
+        let is_transactional = batches.iter().any(|(header, _)| header.is_transactional());
+        let due = state.bytes_since_snapshot >= self.config.producer_snapshot_bytes
+            || (is_transactional && state.snapshots.is_empty());
         let snapshot = due.then(|| state.producer_snapshot());
         ops.extend(snapshot.iter().flat_map(|s| s.ops.iter().cloned()));
         let log_end = batches.last().map_or(state.log_end, |(header, _)| header.last_offset() + 1);
-        self.submit(state, ops, Some(log_end), None)?;
+        let mut extended = Vec::from_iter(is_transactional.then_some(ExtendedOp::RaiseFormat));
+        extended.extend(changed.aborted.iter().copied().map(ExtendedOp::PutAborted));
+        let has_marker = batches.iter().any(|(header, _)| header.is_control()) && !planted!(MarkerWithoutFsync);
+        let durability = if has_marker { Durability::Fsync } else { state.counts_from };
+        let write = ExtendedWrite { write: StoreWrite { partition: self.id, durability, ops }, ops: extended };
+        self.submit_write(state, write, Some(log_end), None)?;
 
         if let Some(snapshot) = snapshot {
             state.take_snapshot(snapshot);
         }
         state.bytes_since_snapshot += bytes;
+        changed.aborted.iter().for_each(|entry| state.aborted.push(*entry, state.synced_end));
         state.producers.apply(changed);
         state.epochs = epochs;
         state.chunk = chunk;
@@ -180,6 +210,15 @@ impl PartitionLog {
         }
         Ok(bytes)
     }
+}
+
+/// The content of a batch that ends a transaction. An unreadable one must not pass for a commit.
+fn marker_in(header: &RecordBatchHeader, batch: &[u8]) -> Result<Option<TransactionMarker>, AppendError> {
+    if !header.is_control() || !header.has_producer_id() || header.records_count == 0 {
+        return Ok(None);
+    }
+    let malformed = || AppendError::InvalidBatch("the control batch is not a transaction marker".into());
+    TransactionMarker::parse(batch).map(Some).ok_or_else(malformed)
 }
 
 fn corrupt(error: BatchError) -> AppendError {

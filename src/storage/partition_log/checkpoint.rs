@@ -50,6 +50,8 @@ impl PartitionLog {
     pub fn checkpoint(self: &Arc<Self>, high_watermark: i64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         state.check_online()?;
+        let replicated_end = high_watermark.min(state.synced_end);
+        state.producers.forget_replicated(replicated_end);
         let moved = high_watermark != state.high_watermark;
         if !moved && state.bytes_since_snapshot == 0 {
             return Ok(());

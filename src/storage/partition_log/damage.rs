@@ -74,7 +74,7 @@ pub(super) struct Unreadable {
 pub(super) struct SalvagedHeader {
     pub header: RecordBatchHeader,
     /// Whether the CRC confirms the other fields. It cannot if more than one bit has flipped.
-    is_verified: bool,
+    pub is_verified: bool,
 }
 
 impl SalvagedHeader {

@@ -29,6 +29,8 @@
 //! 7. What a follower does to the log's end names the end that it was decided for ([`OffsetAndEpoch`]), and is refused if the log ends
 //!    elsewhere by then. Both are compared under the lock that covers the change, so what comes late never meets another log than its own.
 //!
+//! `transactions.rs` has the invariants of the last stable offset and of aborted transactions.
+//!
 //! # Locks
 //!
 //! | lock | guards | held over disk reads |
@@ -58,19 +60,23 @@ mod retention_tests;
 #[cfg(test)]
 mod tests;
 mod time_lookup;
+mod transactions;
 mod truncate;
 
+use super::aborted_index::AbortedCache;
 use super::error::{AppendError, StorageError};
 use super::leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 use super::log_class::LogClass;
 use super::log_config::LogConfig;
 use super::log_store::{
-    Durability, LocalPartitionId, LogStore, StoreGeneration, StoreHealth, StoreOp, StoreWrite, WriteCompletion,
+    Durability, ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, StoreGeneration, StoreHealth, StoreOp,
+    StoreWrite, WriteCompletion,
 };
 use super::partition_meta::{Extent, PartitionMeta};
 use super::producer_state::ProducerState;
 use super::tail_cache::{EvictTail, Tail};
 use super::time_index::OpenChunk;
+use super::verification::GuardFences;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
@@ -142,6 +148,8 @@ struct LogState {
     extents: Vec<Extent>,
     epochs: LeaderEpochCache,
     producers: ProducerState,
+    aborted: AbortedCache,
+    fences: GuardFences,
     /// Producer snapshots in the store or on their way, ascending by offset.
     snapshots: VecDeque<(i64, Bytes)>,
     bytes_since_snapshot: u64,
@@ -193,6 +201,8 @@ impl LogState {
             extents: meta.extents,
             epochs,
             producers: ProducerState::default(),
+            aborted: AbortedCache::default(),
+            fences: GuardFences::default(),
             snapshots: VecDeque::new(),
             bytes_since_snapshot: 0,
             chunk: OpenChunk::at_position(meta.start_position),
@@ -352,6 +362,7 @@ impl PartitionLog {
         }
         let log_end = state.log_end;
         state.epochs.assign(epoch, log_end);
+        state.fences = GuardFences::default();
         Ok(state.epochs.latest().expect("just assigned"))
     }
 
@@ -396,8 +407,7 @@ impl PartitionLog {
         self.state.lock().expire_producers(now_ms, expiration_ms)
     }
 
-    /// First offset of the oldest transaction still open. The last stable offset is the smaller of this and the high
-    /// watermark.
+    /// First offset of the oldest transaction that has no marker.
     pub fn first_unstable_offset(&self) -> Option<i64> {
         self.state.lock().producers.first_unstable_offset()
     }
@@ -439,9 +449,32 @@ impl PartitionLog {
         synced_end: Option<i64>,
         truncates_to: Option<i64>,
     ) -> Result<(), StorageError> {
-        let ticket = state.next_ticket;
+        self.submit_extended(state, ops, Vec::new(), synced_end, truncates_to)
+    }
+
+    /// The same with `extended` operations in the same write.
+    fn submit_extended(
+        self: &Arc<Self>,
+        state: &mut LogState,
+        ops: SmallVec<[StoreOp; 4]>,
+        extended: Vec<ExtendedOp>,
+        synced_end: Option<i64>,
+        truncates_to: Option<i64>,
+    ) -> Result<(), StorageError> {
         let write = StoreWrite { partition: self.id, durability: state.counts_from, ops };
-        self.store.submit(self.generation, write, self.clone(), ticket)?;
+        self.submit_write(state, ExtendedWrite { write, ops: extended }, synced_end, truncates_to)
+    }
+
+    /// The same for a write that has its own durability.
+    fn submit_write(
+        self: &Arc<Self>,
+        state: &mut LogState,
+        write: ExtendedWrite,
+        synced_end: Option<i64>,
+        truncates_to: Option<i64>,
+    ) -> Result<(), StorageError> {
+        let ticket = state.next_ticket;
+        self.store.submit_extended(self.generation, write, self.clone(), ticket)?;
         state.next_ticket += 1;
         state.in_flight.push_back(InFlight {
             ticket,

@@ -10,6 +10,7 @@ impl LogState {
     pub(super) fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let expired = self.producers.expire(now_ms, expiration_ms);
         if expired > 0 {
+            self.fences.retain(|producer_id| self.producers.producers().contains_key(&producer_id));
             self.shrink_snapshots(|_| {});
         }
         expired
@@ -44,6 +45,7 @@ impl PartitionLog {
         let cached: usize = state.snapshots.iter().map(|(_, bytes)| bytes.len()).sum();
         let snapshots = cached.max(USUAL_SNAPSHOTS * state.producers.snapshot_bytes());
         let entries = state.producers.producers().len();
-        StateUsage { bytes: state.producers.memory_bytes() + snapshots, entries, offsets: 0 }
+        let transactions = state.aborted.memory_bytes() + state.fences.memory_bytes();
+        StateUsage { bytes: state.producers.memory_bytes() + snapshots + transactions, entries, offsets: 0 }
     }
 }

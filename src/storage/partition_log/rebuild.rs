@@ -7,13 +7,16 @@ use super::super::log_store::{LocalPartitionId, LogStore, StoredPartition};
 use super::super::partition_meta::{Extent, PartitionMeta};
 use super::super::producer_state::ProducerState;
 use super::super::time_index::{OpenChunk, TimeIndexEntry};
+use super::transactions::load_aborted;
 use super::{LeaderEpochCache, LogState, PartitionLog};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_protocol::batch::TransactionMarker;
 use rookery_raft::ids::TopicIdPartition;
 use std::sync::Arc;
 
-/// Without any snapshot, producers are rebuilt from this much of the tail. (With snapshots it is never that far.)
+/// Without a snapshot, the producers of a log without transactions are rebuilt from this much of
+/// its tail.
 const PRODUCER_REPLAY_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of batches that a replay reads at once.
 const REPLAY_READ_BYTES: usize = 1 << 20;
@@ -26,12 +29,14 @@ pub(super) struct Replay {
     settled_end: i64,
     /// The newest producer snapshot at or below `end`, and its offset.
     snapshot: Option<(i64, Bytes)>,
+    /// A transaction may be open at `end`, and may have begun anywhere in the log.
+    has_transactions: bool,
 }
 
 /// What is kept in memory only, of a log with a certain end.
 pub(super) struct Rebuilt {
     chunk: OpenChunk,
-    producers: ProducerState,
+    pub producers: ProducerState,
     replayed: u64,
     /// The last offset of each damaged batch that was met, and what is wrong with it.
     damaged: Vec<(i64, String)>,
@@ -45,6 +50,7 @@ impl LogState {
             start_position: self.start_position,
             settled_end: self.settled_end(),
             snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
+            has_transactions: self.producers.has_transactions() || self.aborted.may_have(&(end..i64::MAX)),
         }
     }
 
@@ -102,6 +108,7 @@ impl PartitionLog {
         state.high_watermark = state.high_watermark.clamp(state.log_start, log_end);
         state.snapshots = stored.producer_snapshots.into_iter().filter(|s| s.0 <= log_end).collect();
         state.arrivals.record(log_end, now_ms);
+        state.aborted = load_aborted(&*store, stored.id, state.log_start..log_end);
         let replay = state.replay_to(log_end);
         let log = Self::with_state(store, stored.id, config, state, partition);
         // No other thread has the log yet, so nothing removes batches.
@@ -154,18 +161,24 @@ impl PartitionLog {
                     || StorageError::corrupt(format!("{}: the producer snapshot at {offset}", self.partition));
                 (*offset, ProducerState::decode(bytes).ok_or_else(damaged)?)
             }
+            None if replay.has_transactions => (replay.log_start, ProducerState::default()),
             None => (self.bounded_replay_start(replay, last_entry)?, ProducerState::default()),
         };
         let mut replayed = 0;
         let mut damaged = Vec::new();
+        let mut unverified = None;
         let mut at = chunk_from.min(producers_from).max(replay.log_start);
         for stored in self.batches(at..replay.end, REPLAY_READ_BYTES) {
             let stored = stored?;
+            let marker = stored.header.as_ref().ok().and_then(|_| TransactionMarker::parse(&stored.batch));
             let header = match stored.header {
                 Ok(header) => header,
                 Err(what) => {
                     let salvaged = self.state.lock().salvaged_header(at, stored.last_offset, &stored.batch);
                     let salvaged = salvaged.ok_or_else(|| StorageError::corrupt(what.as_str()))?;
+                    if !salvaged.is_verified && stored.last_offset >= producers_from {
+                        unverified.get_or_insert_with(|| what.clone());
+                    }
                     damaged.push((stored.last_offset, what));
                     salvaged.plausible(&producers, now_ms)
                 }
@@ -175,9 +188,13 @@ impl PartitionLog {
                 chunk.add(&header, now_ms);
             }
             if header.last_offset() >= producers_from {
-                producers.replay(&header, now_ms);
+                producers.replay_batch(&header, marker, now_ms);
                 replayed += header.size() as u64;
             }
+        }
+        // A wrong guess could lose the beginning or the end of a transaction.
+        if let Some(what) = unverified.filter(|_| replay.has_transactions || producers.has_transactions()) {
+            return Err(StorageError::corrupt(what));
         }
         Ok(Rebuilt { chunk, producers, replayed, damaged })
     }
@@ -191,9 +208,15 @@ impl PartitionLog {
         let mut producers = snapshot.and_then(|(_, bytes)| ProducerState::decode(bytes)).unwrap_or_default();
         let from = snapshot.map_or(replay.log_start, |s| s.0.max(replay.log_start));
         for stored in self.batches(from..replay.end, REPLAY_READ_BYTES) {
-            match stored?.header {
-                Ok(header) => producers.replay(&header, 0),
-                Err(what) => tracing::warn!(%what, "the producer snapshot skips a damaged batch"),
+            let stored = stored?;
+            match stored.header {
+                Ok(header) => producers.replay_batch(&header, TransactionMarker::parse(&stored.batch), 0),
+                Err(what) => {
+                    tracing::warn!(%what, "the producer snapshot skips a damaged batch");
+                    // It may be a marker. All earlier records are being deleted, so their
+                    // transactions need not hold back any reader.
+                    producers.forget_open_transactions();
+                }
             }
         }
         Ok(producers)

@@ -11,6 +11,7 @@ use super::super::partition_meta::Extent;
 use super::super::time_index::OpenChunk;
 use super::read::DiskBatch;
 use super::{Answered, LogState, PartitionLog};
+use crate::planted::planted;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
@@ -57,8 +58,9 @@ fn notify(waiters: Vec<Answered>) {
 }
 
 impl PartitionLog {
-    /// Removes everything at or above `offset`, and a batch that spans it, with the epochs, time entries and producer
-    /// snapshots above; returns the new end. One write. Refused unless the log ends at `expected`. **Blocks** (reads).
+    /// Removes everything at or above `offset`, and a batch that spans it, with the epochs, index
+    /// entries and producer snapshots above, in one write. A transaction that loses its marker is
+    /// open again. Returns the new end. Refused unless the log ends at `expected`. **Blocks.**
     pub fn truncate_to(
         self: &Arc<Self>,
         offset: i64,
@@ -104,11 +106,18 @@ impl PartitionLog {
         meta.high_watermark = meta.high_watermark.min(end);
         meta.extents = truncated_extents(&state.extents, end);
         ops.push(StoreOp::PutMeta(meta.encode()));
-        self.submit(&mut state, ops, Some(end), Some(end))?;
+        let needs_snapshot = rebuilt.producers.has_transactions() && state.snapshots.iter().all(|s| s.0 > end);
+        let snapshot = needs_snapshot.then(|| rebuilt.producers.encode());
+        ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
+        let aborted =
+            if planted!(TruncationKeepsAbortedEntries) { Vec::new() } else { state.delete_aborted(end..i64::MAX) };
+        self.submit_extended(&mut state, ops, aborted, Some(end), Some(end))?;
 
         state.epochs = meta.epochs;
         state.extents = meta.extents;
         state.snapshots.retain(|s| s.0 <= end);
+        state.snapshots.extend(snapshot.map(|snapshot| (end, snapshot)));
+        state.aborted.truncate(end);
         let lost = state.lower_end(end);
         state.tail.truncate(end);
         let damage = state.take_rebuilt(rebuilt);
@@ -141,8 +150,9 @@ impl PartitionLog {
         meta.start_position = state.chunk.position();
         meta.extents = vec![Extent { from_offset: offset, class: state.class() }];
         ops.push(StoreOp::PutMeta(meta.encode()));
+        let aborted = state.delete_aborted(0..i64::MAX);
         // Everything before is gone, so nothing of it can be asked for: the truncation bounds the time index at 0.
-        self.submit(&mut state, ops, Some(offset), Some(0))?;
+        self.submit_extended(&mut state, ops, aborted, Some(offset), Some(0))?;
 
         let lost = state.lower_end(offset);
         state.log_start = offset;
@@ -151,6 +161,7 @@ impl PartitionLog {
         state.epochs = meta.epochs;
         state.extents = meta.extents;
         state.snapshots.clear();
+        state.aborted.truncate(0);
         state.damaged.clear();
         state.producers = super::ProducerState::default();
         state.bytes_since_snapshot = 0;
@@ -203,10 +214,12 @@ impl PartitionLog {
         let spent = meta.extents.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
         meta.extents.drain(..spent);
         ops.push(StoreOp::PutMeta(meta.encode()));
-        self.submit(&mut state, ops, None, None)?;
+        let aborted = state.delete_aborted(state.log_start..offset);
+        self.submit_extended(&mut state, ops, aborted, None, None)?;
 
         let freed = meta.start_position.saturating_sub(state.start_position);
         state.snapshots = snapshots;
+        state.aborted.advance_log_start(offset);
         state.log_start = meta.log_start;
         state.damaged = state.damaged.split_off(&meta.log_start);
         state.start_position = meta.start_position;
@@ -220,7 +233,8 @@ impl PartitionLog {
     /// The producers that are still known, as they were when the log ended at `offset`. Releases
     /// `state` while it reads; the caller holds `removal`.
     fn producer_snapshot_at(&self, state: &mut MutexGuard<'_, LogState>, offset: i64) -> Result<Bytes, StorageError> {
-        if offset == state.log_end || state.producers.producers().is_empty() {
+        let is_empty = state.producers.producers().is_empty() && !state.producers.has_transactions();
+        if offset == state.log_end || is_empty {
             return Ok(state.producers.encode());
         }
         let replay = state.replay_to(offset);

@@ -15,7 +15,7 @@
 //! The queue's lock guards its state; it is never held during a write or a completion.
 
 use super::super::error::StorageError;
-use super::super::log_store::{StoreWrite, WriteCompletion};
+use super::super::log_store::{ExtendedWrite, WriteCompletion};
 use super::open_mark::OpenMark;
 use super::writer::Writer;
 use metrics::{Counter, Histogram};
@@ -33,7 +33,7 @@ pub const GROUP_WRITES: usize = 256;
 const SLOW: Duration = Duration::from_millis(10);
 
 struct QueuedWrite {
-    write: StoreWrite,
+    write: ExtendedWrite,
     done: Arc<dyn WriteCompletion>,
     ticket: u64,
     bytes: usize,
@@ -85,7 +85,7 @@ impl CommitQueue {
     }
 
     /// Adds a write. One that is larger than all the room there is finds it when nothing else waits.
-    pub fn push(&self, write: StoreWrite, done: Arc<dyn WriteCompletion>, ticket: u64) -> Result<(), StorageError> {
+    pub fn push(&self, write: ExtendedWrite, done: Arc<dyn WriteCompletion>, ticket: u64) -> Result<(), StorageError> {
         let bytes = write.size();
         let mut state = self.state.lock();
         if let Some(error) = state.failure() {

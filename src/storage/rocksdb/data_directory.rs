@@ -11,9 +11,12 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The newest layout this version reads and the one it writes. 1 had batches in RocksDB's blob files, and no journal: they are read where they are,
-/// also by each pass of `reclaim`, until they are deleted.
-pub const FORMAT_VERSION: u32 = 2;
+/// The newest format that this build reads. It adds transactions and compaction, and a directory
+/// takes it with the first such write, so that an upgrade can be rolled back until it is finalized.
+pub const FORMAT_VERSION: u32 = 3;
+/// The format of a new directory, and the least of an open one. Format 1 has no journal and keeps
+/// batches in RocksDB's blob files, from which they are read until they are deleted.
+pub(super) const JOURNAL_FORMAT: u32 = 2;
 pub(super) const PROPERTIES: &str = "directory.json";
 const LOCK: &str = "directory.lock";
 
@@ -134,7 +137,7 @@ impl DataDirectory {
             let directory_id = DirectoryId::random();
             let (former_ids, cluster_id, parts) = (Vec::new(), None, BTreeSet::new());
             let properties =
-                Properties { format_version: FORMAT_VERSION, node_id, directory_id, former_ids, cluster_id, parts };
+                Properties { format_version: JOURNAL_FORMAT, node_id, directory_id, former_ids, cluster_id, parts };
             write_durably(&file, &to_json(&properties)).map_err(io_error)?;
             tracing::info!(path = %path.display(), %directory_id, "created a new data directory");
             return Ok(Self { path: path.to_owned(), properties, _lock: lock });
@@ -227,12 +230,12 @@ impl DataDirectory {
         })
     }
 
-    /// Said before anything is written that an earlier version could not read.
-    pub(super) fn take_present_format(&mut self) -> Result<(), DirectoryError> {
-        if self.properties.format_version == FORMAT_VERSION {
+    /// Raises the format durably, before anything is written that needs it. Never lowers it.
+    pub(super) fn raise_format(&mut self, format_version: u32) -> Result<(), DirectoryError> {
+        if self.properties.format_version >= format_version {
             return Ok(());
         }
-        self.change(|properties| properties.format_version = FORMAT_VERSION)
+        self.change(|properties| properties.format_version = format_version)
     }
 
     fn change(&mut self, edit: impl FnOnce(&mut Properties)) -> Result<(), DirectoryError> {

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `log.<class>` | partition u32, last offset u64 | the batch's `Location`; a small batch itself, as on the wire |
 //! | `time` | partition u32, last offset u64 | `TimeIndexEntry` |
+//! | `default` | `a`, partition u32, marker offset u64 | `AbortedTransaction` |
 //! | `default` | `c` | number of the last commit u64, last synced commit before it u64 |
 //! | `default` | `j` | where that commit ends in the journal: a `Position` |
 //! | `default` | `n` | the next unused partition id u32 |
@@ -25,6 +26,7 @@ pub const JOURNAL_END: &[u8] = b"j";
 pub const NEXT_PARTITION: &[u8] = b"n";
 /// First byte of the keys of partition metadata.
 pub const META_PREFIX: u8 = b'p';
+const ABORTED_PREFIX: u8 = b'a';
 const SNAPSHOT_PREFIX: u8 = b's';
 
 /// A key of `log.<class>` or `time`. Offsets are never negative there.
@@ -65,4 +67,16 @@ pub fn snapshot_key(partition: LocalPartitionId, offset: i64) -> [u8; 13] {
 /// The offset of a key made by [`snapshot_key`], if it is one of this partition.
 pub fn offset_of_snapshot(partition: LocalPartitionId, key: &[u8]) -> Option<i64> {
     offset_of(partition, key.strip_prefix(&[SNAPSHOT_PREFIX])?)
+}
+
+/// The key of an entry of the aborted-transaction index.
+pub fn aborted_key(partition: LocalPartitionId, marker_offset: i64) -> [u8; 13] {
+    let mut key = [ABORTED_PREFIX; 13];
+    key[1..].copy_from_slice(&offset_key(partition, marker_offset));
+    key
+}
+
+/// The marker offset of a key made by [`aborted_key`], if it is one of this partition.
+pub fn offset_of_aborted(partition: LocalPartitionId, key: &[u8]) -> Option<i64> {
+    offset_of(partition, key.strip_prefix(&[ABORTED_PREFIX])?)
 }

@@ -11,17 +11,18 @@
 //! with its generation; it is held for a glance only, so that whoever submits, or asks how the disk does, never waits for a disk that
 //! hangs. A queue that was taken from it just before a close refuses everything.
 
+use super::super::aborted_index::AbortedTransaction;
 use super::super::batch_header::checked;
 use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{
-    LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth, StoreIdentity, StoreWrite, StoredBatch,
-    StoredPartition, TableDamage, WriteCompletion,
+    ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth, StoreIdentity,
+    StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
 use super::super::time_index::TimeIndexEntry;
 use super::commit::{CommitQueue, CommitThread};
-use super::data_directory::{DataDirectory, DirectoryError, Part};
+use super::data_directory::{DataDirectory, DirectoryError, FORMAT_VERSION, JOURNAL_FORMAT, Part};
 use super::database::{Database, class_family, families, family_names, time_index};
 use super::errors::{damaged, directory_error, store_error};
 use super::ffi::flush_pace::FlushPace;
@@ -46,7 +47,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -103,8 +104,10 @@ struct Threads {
 /// The log store of one data directory.
 pub struct RocksDbStore {
     path: PathBuf,
-    /// Held while the store starts, and while what that found is acknowledged.
-    directory: Mutex<DataDirectory>,
+    /// Held while the store starts, while a loss is acknowledged, and while the format is raised.
+    directory: Arc<Mutex<DataDirectory>>,
+    /// Set once the directory is known to have [`FORMAT_VERSION`] on disk.
+    is_format_raised: Arc<AtomicBool>,
     identity: StoreIdentity,
     config: RocksDbConfig,
     generation: AtomicU64,
@@ -139,7 +142,8 @@ impl RocksDbStore {
             path: directory.path().to_owned(),
             open_mark: OpenMark::of(directory.path()),
             identity: StoreIdentity { directory_id: directory.directory_id(), cluster_id },
-            directory: Mutex::new(directory),
+            directory: Arc::new(Mutex::new(directory)),
+            is_format_raised: Arc::default(),
             config,
             generation: AtomicU64::new(0),
             next_partition: AtomicU32::new(0),
@@ -201,11 +205,16 @@ impl RocksDbStore {
         self.write_down_damage();
     }
 
-    /// How a read of the time index ended.
-    fn checked_index(&self, db: &Database, status: Result<(), rocksdb::Error>) -> Result<(), StorageError> {
+    /// Converts the status of a read of `family`, and records a damaged table.
+    fn checked_index(
+        &self,
+        db: &Database,
+        family: &str,
+        status: Result<(), rocksdb::Error>,
+    ) -> Result<(), StorageError> {
         status.map_err(store_error).inspect_err(|error| {
             if let StorageError::Corrupt(what) = error {
-                self.note_damaged_table(db, keys::TIME, what);
+                self.note_damaged_table(db, family, what);
             }
         })
     }
@@ -272,7 +281,7 @@ impl RocksDbStore {
         }
         // Before anything is written, let alone acknowledged.
         directory.keep_part(Part::PartitionLogs).map_err(directory_error)?;
-        directory.take_present_format().map_err(directory_error)?;
+        directory.raise_format(JOURNAL_FORMAT).map_err(directory_error)?;
         let last_commit = witnessed.last_commit();
         let Witnessed { db, mark, .. } = witnessed;
         let in_doubt = self.open_mark.begin(self.generation().0 > 0).map_err(io_error)?;
@@ -360,6 +369,17 @@ impl RocksDbStore {
         let queue = self.queue.lock();
         let current = queue.as_ref().filter(|(current, _)| *current == generation);
         current.map(|(_, queue)| queue.clone()).ok_or(StorageError::Closed)
+    }
+
+    /// Has the commit thread raise the directory's format before it commits any later write.
+    fn raise_format_first(&self, queue: &CommitQueue) -> Result<(), StorageError> {
+        let directory = self.directory.clone();
+        let is_raised = self.is_format_raised.clone();
+        queue.post(move |_| {
+            directory.lock().raise_format(FORMAT_VERSION).map_err(directory_error)?;
+            is_raised.store(true, Ordering::Release);
+            Ok(())
+        })
     }
 
     pub(super) fn with_engine<T>(
@@ -536,11 +556,25 @@ impl LogStore for RocksDbStore {
         done: Arc<dyn WriteCompletion>,
         ticket: u64,
     ) -> Result<(), StorageError> {
+        self.submit_extended(generation, write.into(), done, ticket)
+    }
+
+    fn submit_extended(
+        &self,
+        generation: StoreGeneration,
+        write: ExtendedWrite,
+        done: Arc<dyn WriteCompletion>,
+        ticket: u64,
+    ) -> Result<(), StorageError> {
         let current = self.generation();
         if generation != current {
             return Err(StorageError::StaleGeneration { held: generation, current });
         }
-        self.commit_queue(generation)?.push(write, done, ticket)
+        let queue = self.commit_queue(generation)?;
+        if write.ops.contains(&ExtendedOp::RaiseFormat) && !self.is_format_raised.load(Ordering::Acquire) {
+            self.raise_format_first(&queue)?;
+        }
+        queue.push(write, done, ticket)
     }
 
     fn allocate_partition(&self) -> LocalPartitionId {
@@ -637,7 +671,7 @@ impl LogStore for RocksDbStore {
                 found.push(decode_time_entry(partition, key, value)?);
                 at.next();
             }
-            self.checked_index(db, at.status())?;
+            self.checked_index(db, keys::TIME, at.status())?;
             Ok(found)
         })
     }
@@ -651,8 +685,37 @@ impl LogStore for RocksDbStore {
             let mut at = iterator(db, &time_index(db), partition, offset, Blocks::Checked);
             at.seek_to_last();
             let entry = at.item().map(|(key, value)| decode_time_entry(partition, key, value)).transpose()?;
-            self.checked_index(db, at.status())?;
+            self.checked_index(db, keys::TIME, at.status())?;
             Ok(entry)
+        })
+    }
+
+    fn aborted_transactions(
+        &self,
+        partition: LocalPartitionId,
+        marker_offsets: Range<i64>,
+        max_entries: usize,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        self.read(|db| {
+            let mut found = Vec::new();
+            if marker_offsets.is_empty() {
+                return Ok(found);
+            }
+            // Entries have no CRC of their own, so there is no second try without block checksums.
+            let mut options = ReadOptions::default();
+            options.set_iterate_upper_bound(keys::aborted_key(partition, marker_offsets.end));
+            let mut at = db.raw_iterator_opt(options);
+            at.seek(keys::aborted_key(partition, marker_offsets.start));
+            while found.len() < max_entries
+                && let Some((key, value)) = at.item()
+            {
+                let entry = keys::offset_of_aborted(partition, key)
+                    .and_then(|marker| AbortedTransaction::decode(marker, value));
+                found.push(entry.ok_or_else(|| damaged("an entry of the aborted-transaction index"))?);
+                at.next();
+            }
+            self.checked_index(db, keys::DEFAULT, at.status())?;
+            Ok(found)
         })
     }
 

@@ -1,15 +1,16 @@
-//! Turns a [`StoreWrite`] into batches of a record of the journal, and changes of the index.
+//! Turns an [`ExtendedWrite`] into batches of a record of the journal, and changes of the index.
 
 use super::super::log_class::LogClass;
-use super::super::log_store::{LocalPartitionId, StoreOp, StoreWrite};
+use super::super::log_store::{ExtendedOp, ExtendedWrite, LocalPartitionId, StoreOp};
 use super::database::{Database, class_family, time_index};
-use super::keys::{meta_key, offset_key, snapshot_key};
+use super::keys::{aborted_key, meta_key, offset_key, snapshot_key};
 use crate::storage::journal::{Location, Record, matches_its_crc};
 use ::rocksdb::WriteBatch;
 use rookery_protocol::batch::HEADER_BYTES;
 
 /// Adds the operations of a write.
-pub fn add<'a>(db: &Database, batch: &mut WriteBatch, record: &mut Record<'a>, write: &'a StoreWrite) {
+pub fn add<'a>(db: &Database, batch: &mut WriteBatch, record: &mut Record<'a>, extended: &'a ExtendedWrite) {
+    let write = &extended.write;
     let id = write.partition;
     for op in &write.ops {
         match op {
@@ -34,6 +35,20 @@ pub fn add<'a>(db: &Database, batch: &mut WriteBatch, record: &mut Record<'a>, w
             StoreOp::DeleteProducerSnapshot { offset } => batch.delete(snapshot_key(id, *offset)),
             StoreOp::PutMeta(meta) => batch.put(meta_key(id), meta),
             StoreOp::DeletePartition { classes } => delete_partition(db, batch, id, classes),
+        }
+    }
+    for op in &extended.ops {
+        match op {
+            // The store has queued that ahead of this write.
+            ExtendedOp::RaiseFormat => {}
+            ExtendedOp::PutAborted(entry) => batch.put(aborted_key(id, entry.marker_offset), entry.encode()),
+            // Compaction deletes entries one by one, and range tombstones slow down every read.
+            ExtendedOp::DeleteAborted(range) if range.end - range.start == 1 => {
+                batch.delete(aborted_key(id, range.start))
+            }
+            ExtendedOp::DeleteAborted(range) => {
+                batch.delete_range(aborted_key(id, range.start), aborted_key(id, range.end))
+            }
         }
     }
 }
@@ -81,5 +96,6 @@ fn delete_partition(db: &Database, batch: &mut WriteBatch, id: LocalPartitionId,
     }
     batch.delete_range_cf(&time_index(db), from, to);
     batch.delete_range(snapshot_key(id, 0), snapshot_key(id, i64::MAX));
+    batch.delete_range(aborted_key(id, 0), aborted_key(id, i64::MAX));
     batch.delete(meta_key(id));
 }

@@ -15,7 +15,7 @@
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
-use super::super::log_store::{Durability, StoreWrite};
+use super::super::log_store::{Durability, ExtendedWrite};
 use super::database::{Database, class_family, families};
 use super::errors::{damaged, store_error};
 use super::ffi::flush_pace::FlushPace;
@@ -184,11 +184,12 @@ impl Writer {
     }
 
     /// One commit of all these. Tells how long the journal took.
-    pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a StoreWrite>) -> Result<Duration, StorageError> {
+    pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a ExtendedWrite>) -> Result<Duration, StorageError> {
         let (mut record, mut changes) = (self.journal.record(), WriteBatch::default());
         let (mut next_partition, mut durability) = (self.next_partition, Durability::Os);
-        for write in writes {
-            write_batch::add(&self.engine.db, &mut changes, &mut record, write);
+        for extended in writes {
+            let write = &extended.write;
+            write_batch::add(&self.engine.db, &mut changes, &mut record, extended);
             next_partition = next_partition.max(write.partition.0 + 1);
             if write.durability == Durability::Fsync {
                 durability = Durability::Fsync;

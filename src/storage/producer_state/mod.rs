@@ -1,4 +1,4 @@
-//! Idempotent producers (KIP-98): sequences, epochs, duplicates; and where their open transactions begin.
+//! Idempotent producers (KIP-98): sequences, epochs, duplicates, and their transactions.
 //!
 //! For each producer id the log remembers the epoch and the last fifteen batches. A batch is accepted if its sequence
 //! follows the last one, or is 0 in a new epoch, or if the producer is unknown (its history may have been deleted). A
@@ -12,12 +12,18 @@
 //! collects the effect of one append and touches the state only when the append has been queued. Snapshots are written
 //! into the store now and then, so that a start replays a bounded tail of the log and not all of it.
 
-use super::error::AppendError;
+mod snapshot;
+mod transactions;
+mod update;
+
+pub use update::{ChangedProducers, ProducerUpdate};
+
 use crate::planted::planted;
 use crate::state_budget::{allocation_bytes, map_entry_bytes};
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use rookery_protocol::batch::RecordBatchHeader;
+use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
+use snapshot::{SNAPSHOT_BATCH_BYTES, SNAPSHOT_PRODUCER_BYTES};
 use std::collections::{BTreeMap, VecDeque};
+use transactions::{NO_COORDINATOR_EPOCH, Transactions};
 
 /// Who made the batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,11 +39,6 @@ pub const BATCHES_IN_FLIGHT: usize = 5;
 /// Batches remembered per producer.
 pub const BATCHES_PER_PRODUCER: usize = 3 * BATCHES_IN_FLIGHT;
 const NO_SEQUENCE: i32 = -1;
-const SNAPSHOT_FORMAT: u8 = 1;
-/// Encoded sizes in a snapshot: its header, a producer without its batches, and a batch.
-const SNAPSHOT_HEADER_BYTES: usize = 5;
-const SNAPSHOT_PRODUCER_BYTES: usize = 27;
-const SNAPSHOT_BATCH_BYTES: usize = 32;
 /// A log normally caches two snapshots: the newest, and one at or below the high watermark.
 pub(super) const USUAL_SNAPSHOTS: usize = 2;
 /// Memory of a producer without its batches, including the allocator's overhead for them.
@@ -91,6 +92,10 @@ impl ProducerEntry {
     fn new(epoch: i16) -> Self {
         Self { epoch, batches: VecDeque::new(), last_seen_ms: -1, transaction_first_offset: None }
     }
+    /// Whether its transaction is open in this producer epoch.
+    pub(super) fn is_in_transaction(&self, epoch: i16) -> bool {
+        self.epoch == epoch && self.transaction_first_offset.is_some()
+    }
     fn last_sequence(&self) -> i32 {
         self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence)
     }
@@ -108,17 +113,19 @@ pub struct ProducerState {
     producers: BTreeMap<i64, ProducerEntry>,
     /// The number of remembered batches of all producers.
     batches: usize,
+    transactions: Transactions,
 }
 
 impl ProducerState {
     /// Starts an append.
     pub fn begin(&self) -> ProducerUpdate<'_> {
-        ProducerUpdate { state: self, changed: BTreeMap::new() }
+        ProducerUpdate::new(self)
     }
 
     /// Takes over what an append changed.
     pub fn apply(&mut self, changed: ChangedProducers) {
-        for (id, mut entry) in changed.0 {
+        changed.transactions.into_iter().for_each(|change| self.transactions.apply(change));
+        for (id, mut entry) in changed.entries {
             entry.batches.shrink_to_fit();
             self.batches += entry.batches.len();
             self.batches -= self.producers.insert(id, entry).map_or(0, |replaced| replaced.batches.len());
@@ -127,19 +134,21 @@ impl ProducerState {
 
     /// Estimated memory, in constant time.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.producers.len() * PRODUCER_BYTES + self.batches * size_of::<ProducerBatch>()
-    }
-
-    /// The length of [`encode`](Self::encode)'s result.
-    pub(super) fn snapshot_bytes(&self) -> usize {
-        SNAPSHOT_HEADER_BYTES + self.producers.len() * SNAPSHOT_PRODUCER_BYTES + self.batches * SNAPSHOT_BATCH_BYTES
+        self.producers.len() * PRODUCER_BYTES
+            + self.batches * size_of::<ProducerBatch>()
+            + self.transactions.memory_bytes()
     }
 
     /// Adds a batch that is in the log already (a replica's, or one replayed at open): it is not judged.
     pub fn replay(&mut self, header: &RecordBatchHeader, now_ms: i64) {
+        self.replay_batch(header, None, now_ms);
+    }
+
+    /// The same with the content of a marker, which gives its coordinator epoch.
+    pub(super) fn replay_batch(&mut self, header: &RecordBatchHeader, marker: Option<TransactionMarker>, now_ms: i64) {
         if header.has_producer_id() {
             let mut update = self.begin();
-            update.add(header, now_ms);
+            update.add_batch(header, marker, now_ms);
             let changed = update.finish();
             self.apply(changed);
         }
@@ -162,8 +171,9 @@ impl ProducerState {
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let before = self.producers.len();
         let idle = |e: &ProducerEntry| now_ms.saturating_sub(e.last_seen_ms) >= expiration_ms;
-        self.producers.retain(|_, e| e.transaction_first_offset.is_some() || !idle(e));
-        self.batches = count_batches(&self.producers);
+        self.producers
+            .retain(|_, e| (e.transaction_first_offset.is_some() && !planted!(ExpireOpenTransaction)) || !idle(e));
+        self.producers_removed();
         before - self.producers.len()
     }
 
@@ -180,72 +190,75 @@ impl ProducerState {
         self.batches < before
     }
 
-    /// Takes over when each producer was last seen from `newer`; forgets those that `newer` does not know any more.
+    /// Copies from `newer` when each producer was last seen and when its transaction began. Forgets
+    /// the producers that `newer` does not know, unless they have an open transaction.
     pub fn take_last_seen(&mut self, newer: &ProducerState) {
         self.producers.retain(|id, entry| {
             let known = newer.producers.get(id);
             entry.last_seen_ms = known.map_or(entry.last_seen_ms, |e| e.last_seen_ms);
+            if let Some(open) = entry.transaction_first_offset.and_then(|first| self.transactions.open.get_mut(&first))
+            {
+                let still_open = newer.transactions.open.get(&open.first_offset);
+                open.started_ms = still_open.map_or(entry.last_seen_ms, |open| open.started_ms);
+                return true;
+            }
             known.is_some()
         });
+        self.producers_removed();
+    }
+
+    fn producers_removed(&mut self) {
         self.batches = count_batches(&self.producers);
+        self.transactions.last_markers.retain(|id, _| self.producers.contains_key(id));
     }
 
     /// First offset of the oldest open transaction.
     pub fn first_unstable_offset(&self) -> Option<i64> {
-        self.producers.values().filter_map(|e| e.transaction_first_offset).min()
+        self.transactions.first_open_offset()
     }
 
-    /// The bytes of a snapshot.
-    pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(self.snapshot_bytes());
-        out.put_u8(SNAPSHOT_FORMAT);
-        out.put_u32(self.producers.len() as u32);
-        for (id, entry) in &self.producers {
-            out.put_i64(*id);
-            out.put_i16(entry.epoch);
-            out.put_i64(entry.last_seen_ms);
-            out.put_i64(entry.transaction_first_offset.unwrap_or(-1));
-            out.put_u8(entry.batches.len() as u8);
-            for batch in &entry.batches {
-                out.put_i32(batch.first_sequence);
-                out.put_i32(batch.last_sequence);
-                out.put_i64(batch.first_offset);
-                out.put_i64(batch.last_offset);
-                out.put_i64(batch.timestamp);
-            }
-        }
-        out.freeze()
+    /// First offset of the oldest transaction that has no marker below `high_watermark`.
+    pub(super) fn first_unstable_offset_at(&self, high_watermark: i64) -> Option<i64> {
+        self.transactions.first_unstable_offset(high_watermark)
     }
 
-    /// The state of a snapshot; `None` if the bytes are not one.
-    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let input = &mut bytes;
-        if input.try_get_u8().ok()? != SNAPSHOT_FORMAT {
-            return None;
-        }
-        let mut producers = BTreeMap::new();
-        for _ in 0..input.try_get_u32().ok()? {
-            let id = input.try_get_i64().ok()?;
-            let mut entry = ProducerEntry::new(input.try_get_i16().ok()?);
-            entry.last_seen_ms = input.try_get_i64().ok()?;
-            entry.transaction_first_offset = Some(input.try_get_i64().ok()?).filter(|offset| *offset >= 0);
-            let batches = usize::from(input.try_get_u8().ok()?);
-            if batches > BATCHES_PER_PRODUCER {
-                return None;
-            }
-            entry.batches.reserve_exact(batches);
-            for _ in 0..batches {
-                entry.batches.push_back(ProducerBatch {
-                    first_sequence: input.try_get_i32().ok()?,
-                    last_sequence: input.try_get_i32().ok()?,
-                    first_offset: input.try_get_i64().ok()?,
-                    last_offset: input.try_get_i64().ok()?,
-                    timestamp: input.try_get_i64().ok()?,
-                });
-            }
-            producers.insert(id, entry);
-        }
-        input.is_empty().then_some(Self { batches: count_batches(&producers), producers })
+    /// When this replica stored the first batch of the oldest open transaction.
+    pub(super) fn oldest_transaction_started_ms(&self) -> Option<i64> {
+        self.transactions.open.values().next().map(|open| open.started_ms)
+    }
+
+    /// The coordinator epoch of a producer's last marker, or -1.
+    pub(crate) fn coordinator_epoch(&self, producer_id: i64) -> i32 {
+        self.transactions.last_markers.get(&producer_id).map_or(NO_COORDINATOR_EPOCH, |marker| marker.coordinator_epoch)
+    }
+
+    /// Whether any transaction or marker is remembered.
+    pub(super) fn has_transactions(&self) -> bool {
+        !self.transactions.is_empty()
+    }
+
+    /// Forgets the transactions whose markers are below `high_watermark`.
+    pub(super) fn forget_replicated(&mut self, high_watermark: i64) {
+        self.transactions.forget_replicated(high_watermark);
+    }
+
+    /// Forgets the open transactions. The next batch of each opens it again.
+    pub(super) fn forget_open_transactions(&mut self) {
+        self.transactions.open.clear();
+        self.producers.values_mut().for_each(|entry| entry.transaction_first_offset = None);
+    }
+
+    /// Whether a new replica needs this batch's header to arrive at the same state: it is one of a
+    /// known producer's remembered batches, or its last marker.
+    pub(super) fn retains(&self, header: &RecordBatchHeader) -> bool {
+        let last_offset = header.last_offset();
+        let remembers = |entry: &ProducerEntry| entry.batches.iter().any(|batch| batch.last_offset == last_offset);
+        self.producers.get(&header.producer_id).is_some_and(remembers)
+            || self
+                .transactions
+                .last_markers
+                .get(&header.producer_id)
+                .is_some_and(|marker| marker.offset == last_offset)
     }
 }
 
@@ -253,98 +266,10 @@ fn count_batches(producers: &BTreeMap<i64, ProducerEntry>) -> usize {
     producers.values().map(|entry| entry.batches.len()).sum()
 }
 
-/// The entries one append replaces.
-#[derive(Debug, Default)]
-pub struct ChangedProducers(BTreeMap<i64, ProducerEntry>);
-
-/// The effect of one append on the producers, before it is queued.
-pub struct ProducerUpdate<'a> {
-    state: &'a ProducerState,
-    changed: BTreeMap<i64, ProducerEntry>,
-}
-
-impl ProducerUpdate<'_> {
-    fn entry(&self, producer_id: i64) -> Option<&ProducerEntry> {
-        self.changed.get(&producer_id).or_else(|| self.state.producers.get(&producer_id))
-    }
-
-    /// Judges a batch on its way into a leader's log: `Ok(Some)` is the original of a duplicate.
-    pub fn check(
-        &self,
-        header: &RecordBatchHeader,
-        origin: AppendOrigin,
-    ) -> Result<Option<ProducerBatch>, AppendError> {
-        if !header.has_producer_id() {
-            return Ok(None);
-        }
-        let sequenced = origin == AppendOrigin::Client && !header.is_control();
-        if header.producer_epoch < 0 || (sequenced && header.base_sequence < 0) {
-            return Err(AppendError::InvalidBatch("a producer id without epoch and sequence".into()));
-        }
-        let Some(entry) = self.entry(header.producer_id) else { return Ok(None) };
-        if header.producer_epoch < entry.epoch {
-            let (producer_id, epoch, current) = (header.producer_id, header.producer_epoch, entry.epoch);
-            return Err(AppendError::InvalidProducerEpoch { producer_id, epoch, current });
-        }
-        if !sequenced {
-            return Ok(None);
-        }
-        let (first, last) = (header.base_sequence, header.last_sequence());
-        let same_epoch = header.producer_epoch == entry.epoch;
-        let original = |b: &&ProducerBatch| (b.first_sequence, b.last_sequence) == (first, last);
-        if let Some(batch) = entry.batches.iter().find(original).filter(|_| same_epoch) {
-            return Ok(Some(*batch));
-        }
-        let expected = if same_epoch { sequence_after(entry.last_sequence(), 1) } else { 0 };
-        if first != expected {
-            let producer_id = header.producer_id;
-            return Err(AppendError::OutOfOrderSequence { producer_id, first_sequence: first, expected });
-        }
-        Ok(None)
-    }
-
-    /// Adds an accepted batch, whose header has its final offsets.
-    pub fn add(&mut self, header: &RecordBatchHeader, now_ms: i64) {
-        if !header.has_producer_id() {
-            return;
-        }
-        let known = self.entry(header.producer_id).cloned();
-        let mut entry = known.unwrap_or_else(|| ProducerEntry::new(header.producer_epoch));
-        entry.set_epoch(header.producer_epoch);
-        entry.last_seen_ms = now_ms;
-        if header.is_control() {
-            entry.transaction_first_offset = None;
-        } else {
-            if header.is_transactional() {
-                entry.transaction_first_offset.get_or_insert(header.base_offset);
-            }
-            if header.base_sequence >= 0 {
-                let remembered = if planted!(RememberOneConnection) { BATCHES_IN_FLIGHT } else { BATCHES_PER_PRODUCER };
-                if entry.batches.len() == remembered {
-                    entry.batches.pop_front();
-                }
-                entry.batches.reserve_exact(1);
-                entry.batches.push_back(ProducerBatch {
-                    first_sequence: header.base_sequence,
-                    last_sequence: header.last_sequence(),
-                    first_offset: header.base_offset,
-                    last_offset: header.last_offset(),
-                    timestamp: header.max_timestamp,
-                });
-            }
-        }
-        self.changed.insert(header.producer_id, entry);
-    }
-
-    /// What to apply once the append is queued.
-    pub fn finish(self) -> ChangedProducers {
-        ChangedProducers(self.changed)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::batch_header::testing::TestBatch;
+    use super::super::error::AppendError;
     use super::*;
 
     fn header(base_offset: i64, epoch: i16, sequence: i32, records: i32) -> RecordBatchHeader {

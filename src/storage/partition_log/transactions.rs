@@ -1,0 +1,146 @@
+//! What a log reports of transactions: the last stable offset (LSO), and which were aborted.
+//!
+//! # Invariants
+//!
+//! 1. The LSO is the least of the high watermark and the first offsets of the transactions that
+//!    have no marker below it, but at least the log start.
+//! 2. An abort marker that ends a transaction enters and leaves the store in the same write as its
+//!    index entry, on every replica. So an entry stays while any of its batches does.
+//! 3. An aborted batch is never served without its entry. A reader notes the index's version, reads
+//!    batches, reads entries, and checks that the version is the same and the log start has not
+//!    passed it.
+//! 4. A marker counts as written only after an fsync, whatever the topic's durability: its
+//!    coordinator never sends it again.
+//! 5. A log with transactional state has a producer snapshot, so an open loses no transaction.
+
+use super::super::aborted_index::{AbortedCache, AbortedTransaction, CACHED_ENTRIES};
+use super::super::error::{AppendError, StorageError};
+use super::super::log_store::{ExtendedOp, LocalPartitionId, LogStore};
+use super::super::verification::VerificationGuard;
+use super::{LogRead, LogState, PartitionLog};
+use crate::planted::planted;
+use rookery_protocol::batch::RecordBatchHeader;
+use rookery_raft::ids::LeaderEpoch;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// Index entries read at once.
+const PAGE: usize = 256;
+
+impl LogState {
+    pub(super) fn last_stable_offset(&self, high_watermark: i64) -> i64 {
+        let first_unstable = self.producers.first_unstable_offset_at(high_watermark);
+        first_unstable.map_or(high_watermark, |first| first.max(self.log_start).min(high_watermark))
+    }
+
+    /// Deletes the index entries of the markers in the range. A log without any writes nothing.
+    pub(super) fn delete_aborted(&self, marker_offsets: Range<i64>) -> Vec<ExtendedOp> {
+        Vec::from_iter(self.aborted.may_have(&marker_offsets).then_some(ExtendedOp::DeleteAborted(marker_offsets)))
+    }
+}
+
+/// Caches the whole index of a log that is being opened if it is small, and else nothing. An error
+/// is left to the first reader that needs the index. **Blocks.**
+pub(super) fn load_aborted(store: &dyn LogStore, id: LocalPartitionId, offsets: Range<i64>) -> AbortedCache {
+    match store.aborted_transactions(id, offsets.clone(), CACHED_ENTRIES) {
+        Ok(entries) if entries.len() < CACHED_ENTRIES => AbortedCache::new(0, entries),
+        _ => AbortedCache::new(offsets.end, Vec::new()),
+    }
+}
+
+impl PartitionLog {
+    /// The end of what `read_committed` consumers may read. Never above `high_watermark`.
+    pub(crate) fn last_stable_offset(&self, high_watermark: i64) -> i64 {
+        self.state.lock().last_stable_offset(high_watermark)
+    }
+
+    /// When this replica stored the first batch of the oldest open transaction, by the wall clock.
+    pub(crate) fn oldest_transaction_started_ms(&self) -> Option<i64> {
+        self.state.lock().producers.oldest_transaction_started_ms()
+    }
+
+    /// The guard for a producer's next transactional batch, or `None` if its transaction is open
+    /// here and needs no verification. The caller leads in `leader_epoch`.
+    pub(crate) fn begin_verification(
+        &self,
+        producer_id: i64,
+        epoch: i16,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Option<VerificationGuard>, AppendError> {
+        let state = self.state.lock();
+        state.check_online()?;
+        match state.producers.producers().get(&producer_id) {
+            Some(entry) if epoch < entry.epoch => {
+                Err(AppendError::InvalidProducerEpoch { producer_id, epoch, current: entry.epoch })
+            }
+            Some(entry) if entry.is_in_transaction(epoch) => Ok(None),
+            _ => Ok(Some(VerificationGuard { leader_epoch, log_end: state.log_end })),
+        }
+    }
+
+    /// Take it before reading the batches for [`aborted_in`](Self::aborted_in).
+    pub(crate) fn aborted_index_version(&self) -> u64 {
+        self.state.lock().aborted.version()
+    }
+
+    /// The aborted transactions that a consumer needs for `read`, which began at `from` under the
+    /// index's `version`; at most one for each batch. `None`: read the batches again, with
+    /// `may_block`. With `may_block`: **blocks.**
+    pub(crate) fn aborted_in(
+        &self,
+        from: i64,
+        read: &LogRead,
+        version: u64,
+        may_block: bool,
+    ) -> Result<Option<Vec<AbortedTransaction>>, StorageError> {
+        let headers = read.batches.iter().filter_map(|batch| RecordBatchHeader::parse(batch).ok());
+        let producers: BTreeSet<i64> =
+            headers.filter(RecordBatchHeader::is_transactional).map(|header| header.producer_id).collect();
+        if producers.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        self.scan_aborted(from..read.next_offset, version, may_block, |producer_id| producers.contains(&producer_id))
+    }
+
+    /// The aborted transactions that overlap `offsets`, ascending by marker offset. **Blocks.**
+    pub(crate) fn aborted_transactions(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
+        loop {
+            if let Some(found) = self.scan_aborted(offsets.clone(), self.aborted_index_version(), true, |_| true)? {
+                return Ok(found);
+            }
+        }
+    }
+
+    fn scan_aborted(
+        &self,
+        offsets: Range<i64>,
+        version: u64,
+        may_block: bool,
+        wants_producer: impl Fn(i64) -> bool,
+    ) -> Result<Option<Vec<AbortedTransaction>>, StorageError> {
+        let is_wanted = |entry: &AbortedTransaction| entry.overlaps(&offsets) && wants_producer(entry.producer_id);
+        let state = self.state.lock();
+        let cached: Vec<_> = state.aborted.overlapping(&offsets).filter(is_wanted).collect();
+        let mut on_disk = offsets.start..state.aborted.start();
+        drop(state);
+        if !on_disk.is_empty() && !may_block {
+            return Ok(None);
+        }
+        let mut found = Vec::new();
+        while !on_disk.is_empty() {
+            let page = self.noted(self.store.aborted_transactions(self.id, on_disk.clone(), PAGE))?;
+            found.extend(page.iter().copied().filter(is_wanted));
+            match page.get(PAGE - 1) {
+                Some(last) if last.last_stable_offset < offsets.end => on_disk.start = last.marker_offset + 1,
+                _ => break,
+            }
+        }
+        found.extend(cached);
+        let state = self.state.lock();
+        if planted!(ServeBatchesOfDeletedEntries) {
+            return Ok(Some(found));
+        }
+        state.check_range(offsets.start)?;
+        Ok((state.aborted.version() == version).then_some(found))
+    }
+}

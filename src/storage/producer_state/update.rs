@@ -1,0 +1,176 @@
+//! [`ProducerUpdate`]: checks the batches of one append and collects their effect on the producers.
+
+use super::transactions::{LastMarker, OngoingTransaction, TransactionChange};
+use super::{
+    AppendOrigin, BATCHES_IN_FLIGHT, BATCHES_PER_PRODUCER, ProducerBatch, ProducerEntry, ProducerState, sequence_after,
+};
+use crate::planted::planted;
+use crate::storage::aborted_index::AbortedTransaction;
+use crate::storage::error::AppendError;
+use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
+use std::collections::BTreeMap;
+
+/// What one append changes.
+#[derive(Debug, Default)]
+pub struct ChangedProducers {
+    pub(super) entries: BTreeMap<i64, ProducerEntry>,
+    pub(super) transactions: Vec<TransactionChange>,
+    /// The index entries to write with the batches.
+    pub(in crate::storage) aborted: Vec<AbortedTransaction>,
+}
+
+/// The effect of one append on the producers, before it is queued.
+pub struct ProducerUpdate<'a> {
+    state: &'a ProducerState,
+    changed: ChangedProducers,
+}
+
+impl<'a> ProducerUpdate<'a> {
+    pub(super) fn new(state: &'a ProducerState) -> Self {
+        Self { state, changed: ChangedProducers::default() }
+    }
+
+    /// The coordinator epoch of a producer's last marker, or -1.
+    pub(in crate::storage) fn coordinator_epoch(&self, producer_id: i64) -> i32 {
+        let added = self.changed.transactions.iter().rev().find_map(|change| match change {
+            TransactionChange::End { producer_id: id, marker, .. } if *id == producer_id => {
+                Some(marker.coordinator_epoch)
+            }
+            _ => None,
+        });
+        added.unwrap_or_else(|| self.state.coordinator_epoch(producer_id))
+    }
+
+    pub(in crate::storage) fn entry(&self, producer_id: i64) -> Option<&ProducerEntry> {
+        self.changed.entries.get(&producer_id).or_else(|| self.state.producers.get(&producer_id))
+    }
+
+    /// Judges a batch on its way into a leader's log: `Ok(Some)` is the original of a duplicate.
+    pub fn check(
+        &self,
+        header: &RecordBatchHeader,
+        origin: AppendOrigin,
+    ) -> Result<Option<ProducerBatch>, AppendError> {
+        if !header.has_producer_id() {
+            return Ok(None);
+        }
+        let sequenced = origin == AppendOrigin::Client && !header.is_control();
+        if header.producer_epoch < 0 || (sequenced && header.base_sequence < 0) {
+            return Err(AppendError::InvalidBatch("a producer id without epoch and sequence".into()));
+        }
+        let Some(entry) = self.entry(header.producer_id) else { return Ok(None) };
+        if header.producer_epoch < entry.epoch {
+            let (producer_id, epoch, current) = (header.producer_id, header.producer_epoch, entry.epoch);
+            return Err(AppendError::InvalidProducerEpoch { producer_id, epoch, current });
+        }
+        if !sequenced {
+            return Ok(None);
+        }
+        let (first, last) = (header.base_sequence, header.last_sequence());
+        let same_epoch = header.producer_epoch == entry.epoch;
+        let original = |b: &&ProducerBatch| (b.first_sequence, b.last_sequence) == (first, last);
+        if let Some(batch) = entry.batches.iter().find(original).filter(|_| same_epoch) {
+            return Ok(Some(*batch));
+        }
+        let expected = if same_epoch { sequence_after(entry.last_sequence(), 1) } else { 0 };
+        if first != expected {
+            let producer_id = header.producer_id;
+            return Err(AppendError::OutOfOrderSequence { producer_id, first_sequence: first, expected });
+        }
+        Ok(None)
+    }
+
+    /// Adds an accepted batch, whose header has its final offsets.
+    pub fn add(&mut self, header: &RecordBatchHeader, now_ms: i64) {
+        self.add_batch(header, None, now_ms);
+    }
+
+    /// The same with the content of a marker. Without it, a marker ends its transaction, but
+    /// neither changes the coordinator epoch nor yields an index entry.
+    pub(in crate::storage) fn add_batch(
+        &mut self,
+        header: &RecordBatchHeader,
+        marker: Option<TransactionMarker>,
+        now_ms: i64,
+    ) {
+        if !header.has_producer_id() {
+            return;
+        }
+        let known = self.entry(header.producer_id).cloned();
+        let mut entry = known.unwrap_or_else(|| ProducerEntry::new(header.producer_epoch));
+        entry.set_epoch(header.producer_epoch);
+        entry.last_seen_ms = now_ms;
+        if header.is_control() {
+            // Compaction may leave the header of a marker that it has removed.
+            if header.records_count > 0 {
+                self.end_transaction(header, marker, entry.transaction_first_offset.take());
+            }
+        } else {
+            if header.is_transactional() && entry.transaction_first_offset.is_none() {
+                entry.transaction_first_offset = Some(header.base_offset);
+                let begun = OngoingTransaction {
+                    producer_id: header.producer_id,
+                    first_offset: header.base_offset,
+                    started_ms: now_ms,
+                };
+                self.changed.transactions.push(TransactionChange::Begin(begun));
+            }
+            if header.base_sequence >= 0 {
+                let remembered = if planted!(RememberOneConnection) { BATCHES_IN_FLIGHT } else { BATCHES_PER_PRODUCER };
+                if entry.batches.len() == remembered {
+                    entry.batches.pop_front();
+                }
+                entry.batches.reserve_exact(1);
+                entry.batches.push_back(ProducerBatch {
+                    first_sequence: header.base_sequence,
+                    last_sequence: header.last_sequence(),
+                    first_offset: header.base_offset,
+                    last_offset: header.last_offset(),
+                    timestamp: header.max_timestamp,
+                });
+            }
+        }
+        self.changed.entries.insert(header.producer_id, entry);
+    }
+
+    fn end_transaction(
+        &mut self,
+        header: &RecordBatchHeader,
+        marker: Option<TransactionMarker>,
+        first_offset: Option<i64>,
+    ) {
+        let producer_id = header.producer_id;
+        let marker_offset = header.last_offset();
+        if let Some(first_offset) = first_offset
+            && marker.is_some_and(|marker| !marker.committed)
+        {
+            let others =
+                self.first_open_offset_except(first_offset).filter(|_| !planted!(AbortIgnoresOpenTransactions));
+            let last_stable_offset = others.unwrap_or(marker_offset + 1);
+            self.changed.aborted.push(AbortedTransaction {
+                producer_id,
+                first_offset,
+                marker_offset,
+                last_stable_offset,
+            });
+        }
+        let coordinator_epoch =
+            marker.map_or_else(|| self.coordinator_epoch(producer_id), |marker| marker.coordinator_epoch);
+        let marker = LastMarker { offset: marker_offset, coordinator_epoch };
+        self.changed.transactions.push(TransactionChange::End { producer_id, first_offset, marker });
+    }
+
+    /// The first offset of the oldest open transaction, other than the one that begins at `ended`.
+    fn first_open_offset_except(&self, ended: i64) -> Option<i64> {
+        let changed = &self.changed.entries;
+        let mut stored = self.state.transactions.open.values();
+        let unchanged = stored.find(|open| open.first_offset != ended && !changed.contains_key(&open.producer_id));
+        let in_this_append = changed.values().filter_map(|entry| entry.transaction_first_offset);
+        in_this_append.filter(|first| *first != ended).chain(unchanged.map(|open| open.first_offset)).min()
+    }
+
+    /// What to apply once the append is queued.
+    pub fn finish(self) -> ChangedProducers {
+        self.changed
+    }
+}
