@@ -49,23 +49,24 @@ fn of_partition(handlers: &Handlers, topic: &TopicImage, partition: i32) -> Part
         return refused(partition, ErrorCode::NotLeaderOrFollower);
     };
     let producers = replica.log().producers();
+    let active = producers.producers().iter().map(|(id, entry)| state(*id, entry, producers.coordinator_epoch(*id)));
     PartitionResponse {
         partition_index: partition,
         error_message: None,
-        active_producers: producers.producers().iter().map(|(id, entry)| state(*id, entry)).collect(),
+        active_producers: active.collect(),
         ..Default::default()
     }
 }
 
-fn state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
+fn state(producer_id: i64, entry: &ProducerEntry, coordinator_epoch: i32) -> ProducerState {
     let last = entry.batches.back();
     ProducerState {
         producer_id,
         producer_epoch: entry.epoch.into(),
         last_sequence: last.map_or(-1, |batch| batch.last_sequence),
-        last_timestamp: last.map_or(-1, |batch| batch.timestamp),
-        // There is no transaction coordinator.
-        coordinator_epoch: -1,
+        // Markers and transactional offset commits are not among the remembered batches.
+        last_timestamp: last.map_or(entry.last_seen_ms, |batch| batch.timestamp),
+        coordinator_epoch,
         current_txn_start_offset: entry.transaction_first_offset.unwrap_or(-1),
     }
 }

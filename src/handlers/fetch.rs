@@ -3,11 +3,14 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
-use crate::replica::{ConsumerFetch, FetchBounds, FetchNews, NamedPartition, NamedTopic, PartitionRead};
+use crate::replica::{
+    ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic, PartitionResult,
+};
 use rookery_protocol::codec::{Records, SmolStr};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{
-    EpochEndOffset, FetchPartition, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchPartition, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
+    PartitionData,
 };
 use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use rookery_raft::ids::NodeId;
@@ -22,8 +25,6 @@ const TOPIC_IDS_FROM: i16 = 13;
 const HINTS_FROM: i16 = 12;
 /// Version 16 and above is told where leaders are (KIP-951).
 const ENDPOINTS_FROM: i16 = 16;
-/// The `isolation_level` of a client that leaves out what was aborted.
-const READ_COMMITTED: i8 = 1;
 /// A fetch is never parked longer than this, whatever it asks for.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
@@ -58,21 +59,21 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(handlers.broker.config.limits.fetch_bytes),
     };
-    let answer = handlers.replicas.consumer_fetch(&fetch, bounds).await;
+    let isolation = IsolationLevel::from_wire(request.isolation_level);
+    let answer = handlers.replicas.fetch_isolated(&fetch, bounds, isolation).await;
     let image = handlers.broker.image();
-    let committed = request.isolation_level == READ_COMMITTED;
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     let mut leaders = BTreeSet::new();
     for read in answer.reads {
         let (slot, topic) = (read.asked.slot, read.asked.name.topic.clone());
-        let data = partition_data(&image, context.version, committed, read);
+        let data = partition_data(&image, context.version, read);
         let news = FetchNews {
             high_watermark: data.high_watermark,
             log_start: data.log_start_offset,
             has_records: data.records.as_ref().is_some_and(|r| !r.is_empty()),
             must_say: data.error_code != 0 || data.diverging_epoch.epoch >= 0,
         };
-        if !fetch.must_mention(slot, news) {
+        if !fetch.must_mention_isolated(slot, news, data.last_stable_offset) {
             continue;
         }
         leaders.extend(Some(data.current_leader.leader_id).filter(|l| *l >= 0));
@@ -110,8 +111,8 @@ fn consumer_fetch(p: &FetchPartition) -> ConsumerFetch {
     }
 }
 
-fn partition_data(image: &MetadataImage, version: i16, committed: bool, read: PartitionRead) -> PartitionData {
-    let PartitionRead { asked, id, read } = read;
+fn partition_data(image: &MetadataImage, version: i16, read: PartitionResult) -> PartitionData {
+    let PartitionResult { asked, id, result } = read;
     let refused = |code: i16| {
         let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code).contains(&code);
         let (leader_id, leader_epoch) = match id {
@@ -127,15 +128,22 @@ fn partition_data(image: &MetadataImage, version: i16, committed: bool, read: Pa
             ..Default::default()
         }
     };
-    match read {
+    match result {
         Err(error) => refused(error.kafka_code()),
-        Ok(read) => PartitionData {
+        Ok(IsolatedRead { read, isolation, last_stable_offset, aborted }) => PartitionData {
             partition_index: asked.name.partition,
             high_watermark: read.high_watermark,
-            last_stable_offset: read.high_watermark,
+            last_stable_offset,
             log_start_offset: read.log_start,
-            // There are none; who reads what is not committed either does not hear of them.
-            aborted_transactions: committed.then(Vec::new),
+            aborted_transactions: (isolation == IsolationLevel::ReadCommitted).then(|| {
+                aborted
+                    .iter()
+                    .map(|entry| AbortedTransaction {
+                        producer_id: entry.producer_id,
+                        first_offset: entry.first_offset,
+                    })
+                    .collect()
+            }),
             diverging_epoch: match read.diverging.filter(|_| version >= HINTS_FROM) {
                 Some(d) => EpochEndOffset { epoch: d.epoch.0, end_offset: d.end_offset },
                 None => EpochEndOffset::default(),

@@ -2,7 +2,7 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use crate::replica::{FoundOffset, OffsetSpec};
+use crate::replica::{FoundOffset, IsolationLevel, OffsetSpec};
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::list_offsets::{
@@ -22,11 +22,12 @@ pub async fn handle(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let version = context.version;
+    let isolation = IsolationLevel::from_wire(request.isolation_level);
     let image = handlers.broker.image();
     let topics = request.topics.into_iter().map(|topic| {
         let id = image.topics.id_of(&topic.name);
         async move {
-            let partitions = topic.partitions.iter().map(|p| partition(handlers, version, id, p));
+            let partitions = topic.partitions.iter().map(|p| partition(handlers, version, isolation, id, p));
             ListOffsetsTopicResponse { partitions: join_all(partitions).await, name: topic.name }
         }
     });
@@ -36,6 +37,7 @@ pub async fn handle(
 async fn partition(
     handlers: &Handlers,
     version: i16,
+    isolation: IsolationLevel,
     topic_id: Option<TopicId>,
     asked: &ListOffsetsPartition,
 ) -> ListOffsetsPartitionResponse {
@@ -50,7 +52,7 @@ async fn partition(
     };
     let spec = OffsetSpec::from_wire(asked.timestamp).filter(|spec| is_known_to(*spec, version, asked.timestamp));
     let Some(spec) = spec else { return refused(ErrorCode::UnsupportedVersion.code()) };
-    match handlers.replicas.find_offset(id, LeaderEpoch(asked.current_leader_epoch), spec).await {
+    match handlers.replicas.find_offset_isolated(id, LeaderEpoch(asked.current_leader_epoch), spec, isolation).await {
         Ok(FoundOffset { offset, timestamp_ms, leader_epoch }) => ListOffsetsPartitionResponse {
             partition_index: asked.partition_index,
             timestamp: timestamp_ms,

@@ -63,8 +63,10 @@ pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::V
 }
 
 pub use answer_budget::AnswerBudget;
+pub(crate) use consumer::fetch::PartitionResult;
 pub use consumer::fetch::{ConsumerFetchAnswer, FetchBounds, PartitionRead};
 pub use consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
+pub(crate) use consumer_read::{IsolatedRead, IsolationLevel};
 pub use error::ReplicaError;
 pub use fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
 pub use fetch_task::{KIND_FETCH, KIND_PROGRESS};

@@ -13,7 +13,7 @@ use super::read_ahead::Served;
 use crate::memory::Held;
 use crate::replica::context::ReplicaContext;
 use crate::replica::error::ReplicaError;
-use crate::replica::partition::consumer_read::{ConsumerRead, DiskRead, ReadOutcome};
+use crate::replica::partition::consumer_read::{ConsumerRead, DiskRead, IsolatedRead, IsolationLevel, ReadOutcome};
 use crate::replica::table::PartitionTable;
 use crate::replica::traffic::TopicTraffic;
 use crate::storage::{self, ReadLimit};
@@ -46,12 +46,24 @@ pub struct PartitionRead {
     pub read: Result<ConsumerRead, ReplicaError>,
 }
 
-impl PartitionRead {
-    /// Whether committed records follow those that were read.
+/// A [`PartitionRead`] with what transactions add to it.
+#[derive(Debug)]
+pub(crate) struct PartitionResult {
+    pub asked: Asked,
+    pub id: Option<TopicIdPartition>,
+    pub result: Result<IsolatedRead, ReplicaError>,
+}
+
+impl PartitionResult {
+    fn read(&self) -> Option<&ConsumerRead> {
+        self.result.as_ref().ok().map(|result| &result.read)
+    }
+
+    /// Whether the consumer may read more than it gets.
     fn has_backlog(&self) -> bool {
-        let Ok(read) = &self.read else { return false };
-        let last = read.batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok());
-        last.map_or(self.asked.fetch.offset, |header| header.last_offset() + 1) < read.upper_bound()
+        let Ok(result) = &self.result else { return false };
+        let last = result.read.batches.last().and_then(|batch| RecordBatchHeader::parse(batch).ok());
+        last.map_or(self.asked.fetch.offset, |header| header.last_offset() + 1) < result.upper_bound()
     }
 }
 
@@ -64,6 +76,29 @@ pub struct ConsumerFetchAnswer {
     pub memory: Held,
 }
 
+/// A [`ConsumerFetchAnswer`] with what transactions add to it.
+#[derive(Debug)]
+pub(crate) struct FetchResult {
+    pub reads: Vec<PartitionResult>,
+    pub memory: Held,
+}
+
+impl From<FetchResult> for ConsumerFetchAnswer {
+    fn from(FetchResult { reads, memory }: FetchResult) -> Self {
+        let plain =
+            |PartitionResult { asked, id, result }| PartitionRead { asked, id, read: result.map(|result| result.read) };
+        Self { reads: reads.into_iter().map(plain).collect(), memory }
+    }
+}
+
+/// What all partitions share in one pass over them.
+#[derive(Clone, Copy)]
+struct Pass {
+    incremental: bool,
+    isolation: IsolationLevel,
+    max_bytes: usize,
+}
+
 /// Serves the Fetch requests of consumers.
 pub(in crate::replica) struct ConsumerFetches {
     pub context: Arc<ReplicaContext>,
@@ -73,7 +108,13 @@ pub(in crate::replica) struct ConsumerFetches {
 
 impl ConsumerFetches {
     /// Serve a consumer's fetch, waiting as it asks.
-    pub async fn serve(self: &Arc<Self>, fetch: &FetchContext, bounds: FetchBounds) -> ConsumerFetchAnswer {
+    pub async fn serve(
+        self: &Arc<Self>,
+        fetch: &FetchContext,
+        bounds: FetchBounds,
+        isolation: IsolationLevel,
+    ) -> FetchResult {
+        fetch.set_isolation(isolation);
         let mut clock = FetchClock::start();
         let deadline = tokio::time::sleep(bounds.max_wait);
         tokio::pin!(deadline);
@@ -88,19 +129,20 @@ impl ConsumerFetches {
             let mut is_over = asked.is_none();
             let asked = asked.unwrap_or_default();
             let count = asked.len();
-            let reads = match self.read_all(asked, fetch.incremental, room, |_| Break(())) {
+            let pass = Pass { incremental: fetch.incremental, isolation, max_bytes: room };
+            let reads = match self.read_all(asked, pass, |_| Break(())) {
                 Ok(reads) => reads,
-                Err(asked) => self.read_from_disk(asked, fetch.incremental, room).await,
+                Err(asked) => self.read_from_disk(asked, pass).await,
             };
             is_over |= reads.len() < count;
-            let found = || reads.iter().filter_map(|read| Some((read, read.read.as_ref().ok()?)));
+            let found = || reads.iter().filter_map(|read| Some((read, read.read()?)));
             let size = found().map(|(_, read)| read.size).sum();
             // A pool that is smaller than `least` grants all it has.
             if size > memory.bytes().max(least) {
                 least = size;
                 continue;
             }
-            let is_news = |read: &PartitionRead| read.read.as_ref().map_or(true, |read| read.diverging.is_some());
+            let is_news = |read: &PartitionResult| read.read().is_none_or(|read| read.diverging.is_some());
             let is_due = timed_out || is_over || size >= bounds.min_bytes || reads.iter().any(is_news);
             // The log may have more than was read ahead.
             let short_read_aheads = found().filter(|(of, read)| {
@@ -110,7 +152,7 @@ impl ConsumerFetches {
             if !is_due && short_read_aheads.count() > 0 {
                 continue;
             }
-            let has_backlog = size > 0 && reads.iter().any(PartitionRead::has_backlog);
+            let has_backlog = size > 0 && reads.iter().any(PartitionResult::has_backlog);
             if has_backlog {
                 self.context.config.answer_budget.note_backlog(room, bounds.max_bytes);
             }
@@ -129,7 +171,7 @@ impl ConsumerFetches {
                 }
                 self.read_ahead(&reads, room);
                 clock.stop();
-                return ConsumerFetchAnswer { reads, memory };
+                return FetchResult { reads, memory };
             };
             // Who waits holds nothing.
             drop((reads, memory));
@@ -143,32 +185,31 @@ impl ConsumerFetches {
     }
 
     /// Behind what an answer with so much room has from the disk.
-    fn read_ahead(&self, reads: &[PartitionRead], room: usize) {
+    fn read_ahead(&self, reads: &[PartitionResult], room: usize) {
         let served = reads.iter().filter_map(|of| {
-            let found = of.read.as_ref().ok().filter(|found| found.size > 0)?;
+            let found = of.read().filter(|found| found.size > 0)?;
             let (read, max_bytes) = (found.from_disk?, of.asked.fetch.max_bytes.min(room));
             Some(Served { read, log: self.table.get(read.place.id)?.log(), size: found.size, max_bytes })
         });
         self.context.read_ahead.go_on(served, &self.context.config.answer_budget);
     }
 
-    async fn read_from_disk(self: &Arc<Self>, asked: Vec<Asked>, incremental: bool, room: usize) -> Vec<PartitionRead> {
+    async fn read_from_disk(self: &Arc<Self>, asked: Vec<Asked>, pass: Pass) -> Vec<PartitionResult> {
         let (this, of) = (Arc::clone(self), asked.clone());
-        let pass = move || this.read_all(of, incremental, room, |disk| Continue(disk.run()));
-        let read = storage::blocking(pass).await;
-        let gone = |asked| PartitionRead { asked, id: None, read: Err(ReplicaError::NotLeaderOrFollower) };
+        let read = storage::blocking(move || this.read_all(of, pass, |disk| Continue(disk.run()))).await;
+        let gone = |asked| PartitionResult { asked, id: None, result: Err(ReplicaError::NotLeaderOrFollower) };
         read.and_then(Result::ok).unwrap_or_else(|| asked.into_iter().map(gone).collect())
     }
 
-    /// One pass over the partitions, up to `room` bytes. `on_miss` either completes a read that
+    /// One pass over the partitions, up to its `max_bytes`. `on_miss` either completes a read that
     /// needs the disk, or abandons the pass, which returns the partitions as the error.
     fn read_all(
         &self,
         asked: Vec<Asked>,
-        incremental: bool,
-        room: usize,
-        on_miss: impl Fn(DiskRead<'_>) -> ControlFlow<(), Result<ConsumerRead, ReplicaError>>,
-    ) -> Result<Vec<PartitionRead>, Vec<Asked>> {
+        pass: Pass,
+        on_miss: impl Fn(DiskRead<'_>) -> ControlFlow<(), Result<IsolatedRead, ReplicaError>>,
+    ) -> Result<Vec<PartitionResult>, Vec<Asked>> {
+        let Pass { incremental, isolation, max_bytes: room } = pass;
         let (table, image) = (self.table.load(), self.table.image.load());
         let (mut left, mut nothing_yet) = (room, true);
         let mut reads = Vec::with_capacity(asked.len());
@@ -178,7 +219,7 @@ impl ConsumerFetches {
             let read = match id.as_ref().map(|id| table.get(id)) {
                 Err(unknown) => Err(unknown.clone()),
                 Ok(None) => Err(ReplicaError::NotLeaderOrFollower),
-                Ok(Some(partition)) => match partition.try_consumer_read(fetch, limit) {
+                Ok(Some(partition)) => match partition.try_consumer_read(fetch, limit, isolation) {
                     Ok(ReadOutcome::Ready(read)) => Ok(read),
                     Ok(ReadOutcome::NeedsDisk(disk)) => match on_miss(disk) {
                         Continue(read) => read,
@@ -187,8 +228,9 @@ impl ConsumerFetches {
                     Err(error) => Err(error),
                 },
             };
-            if let Ok(read) = &read {
-                let is_cut = read.size == 0 && fetch.offset < read.upper_bound() && left < fetch.max_bytes;
+            if let Ok(result) = &read {
+                let read = &result.read;
+                let is_cut = read.size == 0 && fetch.offset < result.upper_bound() && left < fetch.max_bytes;
                 if incremental && is_cut && !nothing_yet {
                     break; // the answer is full: the others come first in the next
                 }
@@ -202,6 +244,6 @@ impl ConsumerFetches {
             reads.push((id.ok(), read));
         }
         let reads = asked.into_iter().zip(reads);
-        Ok(reads.map(|(asked, (id, read))| PartitionRead { asked, id, read }).collect())
+        Ok(reads.map(|(asked, (id, result))| PartitionResult { asked, id, result }).collect())
     }
 }

@@ -21,7 +21,8 @@
 //! watched. So one of these always holds:
 //!
 //! * it is in the queue, or marked, which puts it there before the next read;
-//! * the client knows its high watermark, reads at its end, and was told of no error last; and it is watched.
+//! * it is watched, and the client has its current offsets, got no error last, and has read up to
+//!   the high watermark or, with `read_committed`, the last stable offset.
 //!
 //! One kind of change has no event: a leader's standing ends by time. While the caller cannot rule that out it asks for all partitions.
 //!
@@ -41,6 +42,7 @@
 use super::readers::{News, Seen, Watch};
 use crate::replica::error::ReplicaError;
 use crate::replica::named_topic::NamedPartition;
+use crate::replica::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -95,8 +97,8 @@ pub struct Asked {
 struct Cached {
     name: NamedPartition,
     fetch: ConsumerFetch,
-    /// High watermark and log start that the client knows.
-    told: Option<(i64, i64)>,
+    /// The high watermark, last stable offset and log start that the client knows.
+    told: Option<[i64; 3]>,
     /// In the queue; one that left it by the last answer stands there until the next look.
     queued: bool,
     /// Records of it were in the last answer.
@@ -109,6 +111,7 @@ struct Cached {
 struct Partitions {
     /// Of the latest fetch.
     turn: u64,
+    isolation: IsolationLevel,
     /// By slot; none is given twice.
     cached: BTreeMap<usize, Cached>,
     next_slot: usize,
@@ -149,6 +152,11 @@ impl Partitions {
         {
             self.queue.push(slot);
         }
+    }
+
+    fn enqueue_all(&mut self) {
+        let slots: Vec<usize> = self.cached.keys().copied().collect();
+        slots.into_iter().for_each(|slot| self.enqueue(slot));
     }
 
     /// The queue in the order in which it is to be read.
@@ -206,6 +214,15 @@ pub struct FetchContext {
 }
 
 impl FetchContext {
+    /// Sets the isolation level of this fetch. A change moves the end of every partition.
+    pub(super) fn set_isolation(&self, isolation: IsolationLevel) {
+        let mut partitions = self.session.partitions.lock();
+        if partitions.turn == self.turn && std::mem::replace(&mut partitions.isolation, isolation) != isolation {
+            partitions.clear_queue();
+            partitions.enqueue_all();
+        }
+    }
+
     /// What to read now, in this order; with `all`, also what has no news as far as is known. `None` where there is nothing to wait for:
     /// no partition at all, or another fetch of this session has begun.
     pub fn asked(&self, all: bool) -> Option<Vec<Asked>> {
@@ -216,8 +233,7 @@ impl FetchContext {
         partitions.clear_queue();
         let marked = self.session.news.take();
         if all {
-            let slots: Vec<usize> = partitions.cached.keys().copied().collect();
-            slots.into_iter().for_each(|slot| partitions.enqueue(slot));
+            partitions.enqueue_all();
         } else {
             marked.into_iter().for_each(|slot| partitions.enqueue(slot));
         }
@@ -250,6 +266,11 @@ impl FetchContext {
 
     /// This is what was read of a partition: whether the answer mentions it. From then on the client knows it.
     pub fn must_mention(&self, slot: usize, news: FetchNews) -> bool {
+        self.must_mention_isolated(slot, news, news.high_watermark)
+    }
+
+    /// The same for a partition that may have open transactions.
+    pub(crate) fn must_mention_isolated(&self, slot: usize, news: FetchNews, last_stable_offset: i64) -> bool {
         if !self.is_kept() {
             return true;
         }
@@ -257,12 +278,13 @@ impl FetchContext {
         if partitions.turn != self.turn {
             return true;
         }
+        let end = partitions.isolation.upper_bound(news.high_watermark, last_stable_offset);
         let Some(cached) = partitions.cached.get_mut(&slot) else { return true };
         let known = cached.told;
         // After an error the client is told anew once there is none.
-        cached.told = (!news.must_say).then_some((news.high_watermark, news.log_start));
+        cached.told = (!news.must_say).then_some([news.high_watermark, last_stable_offset, news.log_start]);
         cached.served = news.has_records;
-        let is_at_end = !news.must_say && cached.fetch.offset >= news.high_watermark;
+        let is_at_end = !news.must_say && cached.fetch.offset >= end;
         cached.queued = !is_at_end || cached.watch.is_none();
         !self.incremental || news.has_records || news.must_say || cached.told != known
     }

@@ -1,6 +1,7 @@
 //! Serves ListOffsets. A search by time decompresses batches, so it runs on the [`Unpackers`].
 
 use crate::replica::error::ReplicaError;
+use crate::replica::partition::consumer_read::IsolationLevel;
 use crate::replica::partition::offset_spec::{FoundOffset, OffsetSpec};
 use crate::replica::table::PartitionTable;
 use crate::replica::unpackers::{SEATS_MIN, Unpackers};
@@ -29,12 +30,14 @@ impl OffsetFinder {
         id: TopicIdPartition,
         current_leader_epoch: LeaderEpoch,
         spec: OffsetSpec,
+        isolation: IsolationLevel,
     ) -> Result<FoundOffset, ReplicaError> {
         let partition = self.table.get(id).ok_or(ReplicaError::NotLeaderOrFollower)?;
         match spec {
             OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
                 let turn = self.searches.acquire().await.expect("the semaphore is never closed");
-                let search = move |limits| partition.search_by_time_within(current_leader_epoch, spec, limits);
+                let search =
+                    move |limits| partition.search_by_time_within(current_leader_epoch, spec, isolation, limits);
                 let needs_more = |error: &ReplicaError| matches!(error, ReplicaError::UnpacksToMore(_));
                 self.unpackers
                     .stream(Some(turn), search, needs_more)
@@ -42,7 +45,7 @@ impl OffsetFinder {
                     .unwrap_or(Err(ReplicaError::NotLeaderOrFollower))
             }
             OffsetSpec::Earliest => partition.earliest_offset(current_leader_epoch),
-            OffsetSpec::Latest => partition.latest_offset(current_leader_epoch),
+            OffsetSpec::Latest => partition.end_offset(current_leader_epoch, isolation),
             OffsetSpec::Tiered => partition.tiered_offset(current_leader_epoch),
         }
     }

@@ -13,6 +13,9 @@
 //! It is of records below the high watermark, and its [`Place`] names the leader epoch in which they were. A leader's log does not change there. Who finds it has checked, as for
 //! any read, that the offset is still in the log, and checks afterwards that the replica still leads in that epoch. An error is not kept: whoever comes reads again, and is told.
 //!
+//! Compaction is the exception. A superseded record is harmless, but an aborted one needs its index
+//! entry, so a read-ahead is used only while the aborted-transaction index has the same version.
+//!
 //! One lock guards the table, for a glance; never during a read.
 
 use super::answer_budget::AnswerBudget;
@@ -46,7 +49,7 @@ pub struct FromDisk {
     pub place: Place,
     /// Where the next fetch will ask.
     pub next_offset: i64,
-    /// When they were read.
+    /// The upper bound of the read: for `read_committed`, the last stable offset.
     pub high_watermark: i64,
 }
 
@@ -90,6 +93,7 @@ impl Drop for Expiry {
 struct Ahead {
     place: Place,
     high_watermark: i64,
+    aborted_index_version: u64,
     memory: Held,
     /// Empty after an error, or if the first batch is too large.
     read: OnceLock<LogRead>,
@@ -115,7 +119,7 @@ impl ReadAhead {
         if may_block {
             self.read_blocking(place, log, high_watermark, limit).map(Some)
         } else {
-            self.try_read(place, high_watermark, limit)
+            self.try_read(place, log, high_watermark, limit)
         }
     }
 
@@ -123,10 +127,11 @@ impl ReadAhead {
     pub(crate) fn try_read(
         &self,
         place: Place,
+        log: &PartitionLog,
         upper_bound: i64,
         limit: ReadLimit,
     ) -> Result<Option<LogRead>, StorageError> {
-        let ahead = self.find(place, upper_bound);
+        let ahead = self.find(place, log, upper_bound);
         let read = ahead.as_ref().and_then(|ahead| ahead.read.get());
         read.filter(|read| !read.batches.is_empty()).map(|read| read.part(place.offset, limit)).transpose()
     }
@@ -139,15 +144,16 @@ impl ReadAhead {
         upper_bound: i64,
         limit: ReadLimit,
     ) -> Result<LogRead, StorageError> {
-        match self.find(place, upper_bound).as_ref().map(|ahead| ahead.done(log)) {
+        match self.find(place, log, upper_bound).as_ref().map(|ahead| ahead.done(log)) {
             Some(read) if !read.batches.is_empty() => read.part(place.offset, limit),
             _ => log.read(place.offset, upper_bound, limit),
         }
     }
 
-    /// Skips a read-ahead that another fetch planned with a higher bound.
-    fn find(&self, place: Place, upper_bound: i64) -> Option<Arc<Ahead>> {
-        self.reads.lock().get(&place).filter(|ahead| ahead.high_watermark <= upper_bound).cloned()
+    /// Skips a read-ahead that was planned with a higher bound or another version of the index.
+    fn find(&self, place: Place, log: &PartitionLog, upper_bound: i64) -> Option<Arc<Ahead>> {
+        let ahead = self.reads.lock().get(&place).filter(|ahead| ahead.high_watermark <= upper_bound).cloned()?;
+        (ahead.aborted_index_version == log.aborted_index_version()).then_some(ahead)
     }
 
     /// An answer is given: forgets what it has taken, and begins to read what follows, as far as that is on the disk too. Must be called inside a tokio runtime.
@@ -187,10 +193,17 @@ impl ReadAhead {
             return None;
         }
         let place = Place { offset: next_offset, ..place };
+        let aborted_index_version = log.aborted_index_version();
         match self.reads.lock().entry(place) {
             Entry::Occupied(_) => None,
             Entry::Vacant(vacant) => {
-                let ahead = Ahead { place, high_watermark, memory: budget.spare(*max_bytes)?, read: OnceLock::new() };
+                let ahead = Ahead {
+                    place,
+                    high_watermark,
+                    aborted_index_version,
+                    memory: budget.spare(*max_bytes)?,
+                    read: OnceLock::new(),
+                };
                 Some(vacant.insert(Arc::new(ahead)).clone())
             }
         }

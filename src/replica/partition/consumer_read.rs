@@ -1,8 +1,11 @@
 //! A consumer's read of one partition, on its leader.
 //!
-//! `ConsumerRead::upper_bound` decides how far a consumer may read. A read first tries memory (the
+//! `IsolatedRead::upper_bound` decides how far a consumer may read. A read first tries memory (the
 //! tail cache, then read-ahead) and never blocks. On a miss it returns `ReadOutcome::NeedsDisk`,
 //! which the caller can complete on a blocking thread.
+//!
+//! A `read_committed` read stops at the last stable offset, and comes with the aborted transactions
+//! among its batches. It starts again if compaction removes index entries meanwhile.
 //!
 //! No lock is held while records are read, so every read checks the leader epoch before and after.
 
@@ -13,7 +16,7 @@ use crate::replica::consumer::read_ahead::{FromDisk, Place};
 use crate::replica::consumer::readers::Seen;
 use crate::replica::error::ReplicaError;
 use crate::replica::message::DivergingEpoch;
-use crate::storage::{LogRead, PartitionLog, ReadLimit};
+use crate::storage::{AbortedTransaction, LogRead, PartitionLog, ReadLimit};
 use bytes::Bytes;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
@@ -39,62 +42,135 @@ pub struct ConsumerRead {
     pub from_disk: Option<FromDisk>,
 }
 
-impl ConsumerRead {
-    /// The first offset that the consumer may not read. Reads from memory and disk, read-ahead and
-    /// the fetch's backlog checks all use this bound. It must not exceed the high watermark.
-    pub(crate) fn upper_bound(&self) -> i64 {
-        self.high_watermark
+/// Whether a consumer reads the records of open and aborted transactions (`isolation.level`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum IsolationLevel {
+    #[default]
+    ReadUncommitted,
+    ReadCommitted,
+}
+
+impl IsolationLevel {
+    /// From the `isolation_level` of Fetch or ListOffsets.
+    pub fn from_wire(level: i8) -> Self {
+        if level == 1 { Self::ReadCommitted } else { Self::ReadUncommitted }
     }
 
-    fn with_records(self, records: LogRead) -> Self {
-        Self { batches: records.batches, size: records.size, ..self }
+    /// The first offset that a consumer at this level may not read.
+    pub fn upper_bound(self, high_watermark: i64, last_stable_offset: i64) -> i64 {
+        match self {
+            Self::ReadUncommitted => high_watermark,
+            Self::ReadCommitted => last_stable_offset,
+        }
+    }
+}
+
+/// A [`ConsumerRead`] with what transactions add to it.
+#[derive(Debug)]
+pub(crate) struct IsolatedRead {
+    pub read: ConsumerRead,
+    pub isolation: IsolationLevel,
+    pub last_stable_offset: i64,
+    /// The transactions whose batches the consumer must drop. Empty for `read_uncommitted`.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl IsolatedRead {
+    /// The first offset that the consumer may not read. Reads from memory and disk, read-ahead and
+    /// the fetch's backlog checks all use this bound. It must not exceed the high watermark.
+    pub fn upper_bound(&self) -> i64 {
+        self.isolation.upper_bound(self.read.high_watermark, self.last_stable_offset)
     }
 }
 
 /// The result of a read that must not block.
 pub(crate) enum ReadOutcome<'a> {
     /// The read is complete, with or without records.
-    Ready(ConsumerRead),
-    /// The records are not in memory.
+    Ready(IsolatedRead),
+    /// The records, or their aborted transactions, are not in memory.
     NeedsDisk(DiskRead<'a>),
 }
 
-/// A validated read whose records are not in the tail cache.
+/// A validated read that has no records yet.
 pub(crate) struct DiskRead<'a> {
     partition: &'a Partition,
     log: Arc<PartitionLog>,
     place: Place,
     limit: ReadLimit,
-    read: ConsumerRead,
+    result: IsolatedRead,
 }
 
 impl DiskRead<'_> {
     /// Completes the read. **Blocks.**
-    pub fn run(self) -> Result<ConsumerRead, ReplicaError> {
+    pub fn run(mut self) -> Result<IsolatedRead, ReplicaError> {
         let read_ahead = &self.partition.context.read_ahead;
-        let records = read_ahead.read_blocking(self.place, &self.log, self.read.upper_bound(), self.limit)?;
-        self.finish(records)
+        loop {
+            let version = self.index_version();
+            let records = read_ahead.read_blocking(self.place, &self.log, self.result.upper_bound(), self.limit)?;
+            self.note_from_disk(&records);
+            if self.take_records(records, version, true)? {
+                return self.partition.confirm_read(self.place.leader_epoch, self.result);
+            }
+        }
     }
 
-    fn finish(self, records: LogRead) -> Result<ConsumerRead, ReplicaError> {
-        let Self { partition, place, mut read, .. } = self;
-        read.from_disk = Some(FromDisk { place, next_offset: records.next_offset, high_watermark: read.upper_bound() });
-        partition.confirm_read(place.leader_epoch, read.with_records(records))
+    /// Reads from the tail cache or a completed read-ahead, and returns whether that sufficed.
+    fn try_memory(&mut self) -> Result<bool, ReplicaError> {
+        let version = self.index_version();
+        let upper_bound = self.result.upper_bound();
+        if let Some(records) = self.log.try_read_cached(self.place.offset, upper_bound, self.limit)? {
+            return self.take_records(records, version, false);
+        }
+        let read_ahead = &self.partition.context.read_ahead;
+        let Some(records) = read_ahead.try_read(self.place, &self.log, upper_bound, self.limit)? else {
+            return Ok(false);
+        };
+        self.note_from_disk(&records);
+        self.take_records(records, version, false)
+    }
+
+    /// The version of the aborted-transaction index, if this read needs the index.
+    fn index_version(&self) -> Option<u64> {
+        (self.result.isolation == IsolationLevel::ReadCommitted).then(|| self.log.aborted_index_version())
+    }
+
+    fn note_from_disk(&mut self, records: &LogRead) {
+        let high_watermark = self.result.upper_bound();
+        self.result.read.from_disk =
+            Some(FromDisk { place: self.place, next_offset: records.next_offset, high_watermark });
+    }
+
+    /// Adds the records with their aborted transactions, or returns false and adds neither.
+    fn take_records(
+        &mut self,
+        records: LogRead,
+        index_version: Option<u64>,
+        may_block: bool,
+    ) -> Result<bool, ReplicaError> {
+        if let Some(version) = index_version {
+            let Some(aborted) = self.log.aborted_in(self.place.offset, &records, version, may_block)? else {
+                return Ok(false);
+            };
+            self.result.aborted = aborted;
+        }
+        self.result.read.batches = records.batches;
+        self.result.read.size = records.size;
+        Ok(true)
     }
 }
 
 impl Partition {
-    /// Records for a consumer; `Ok(None)` if they must come from disk and `may_block` is false.
-    /// With `may_block`: **blocks.**
+    /// Records for a `read_uncommitted` consumer; `Ok(None)` if they must come from disk and
+    /// `may_block` is false. With `may_block`: **blocks.**
     pub fn consumer_read(
         &self,
         fetch: &ConsumerFetch,
         limit: ReadLimit,
         may_block: bool,
     ) -> Result<Option<ConsumerRead>, ReplicaError> {
-        match self.try_consumer_read(fetch, limit)? {
-            ReadOutcome::Ready(read) => Ok(Some(read)),
-            ReadOutcome::NeedsDisk(disk) => may_block.then(|| disk.run()).transpose(),
+        match self.try_consumer_read(fetch, limit, IsolationLevel::ReadUncommitted)? {
+            ReadOutcome::Ready(result) => Ok(Some(result.read)),
+            ReadOutcome::NeedsDisk(disk) => may_block.then(|| disk.run().map(|result| result.read)).transpose(),
         }
     }
 
@@ -103,6 +179,7 @@ impl Partition {
         &self,
         fetch: &ConsumerFetch,
         limit: ReadLimit,
+        isolation: IsolationLevel,
     ) -> Result<ReadOutcome<'_>, ReplicaError> {
         let now = self.context.clock.now();
         let seen = self.readers.look();
@@ -113,40 +190,37 @@ impl Partition {
         };
         // The offsets first: what is below the high watermark read afterwards is in the log for good.
         let offsets = log.offsets();
+        let high_watermark = self.high_watermark();
         let read = ConsumerRead {
             batches: Vec::new(),
             size: 0,
-            high_watermark: self.high_watermark(),
+            high_watermark,
             log_start: offsets.log_start,
             diverging: diverges(&log, fetch.offset, LeaderEpoch(fetch.last_fetched_epoch)),
             seen,
             from_disk: None,
         };
-        let ready = |read| self.confirm_read(leader_epoch, read).map(ReadOutcome::Ready);
-        if read.diverging.is_some() {
-            return ready(read);
+        // After the high watermark, so that every transaction that begins below it is seen.
+        let last_stable_offset = log.last_stable_offset(high_watermark);
+        let result = IsolatedRead { read, isolation, last_stable_offset, aborted: Vec::new() };
+        let ready = |result| self.confirm_read(leader_epoch, result).map(ReadOutcome::Ready);
+        if result.read.diverging.is_some() {
+            return ready(result);
         }
         let offset = fetch.offset;
         if !(offsets.log_start..=offsets.log_end).contains(&offset) {
-            return Err(ReplicaError::OffsetOutOfRange { offset, log_start: read.log_start, end: read.high_watermark });
+            return Err(ReplicaError::OffsetOutOfRange { offset, log_start: offsets.log_start, end: high_watermark });
         }
-        let upper_bound = read.upper_bound();
-        if offset >= upper_bound || (limit.max_bytes == 0 && !limit.at_least_one) {
-            return ready(read);
-        }
-        if let Some(records) = log.try_read_cached(offset, upper_bound, limit)? {
-            return ready(read.with_records(records));
+        if offset >= result.upper_bound() || (limit.max_bytes == 0 && !limit.at_least_one) {
+            return ready(result);
         }
         let place = Place { id: self.id(), leader_epoch, offset };
-        let disk = DiskRead { partition: self, log, place, limit, read };
-        match self.context.read_ahead.try_read(place, upper_bound, limit)? {
-            Some(records) => disk.finish(records).map(ReadOutcome::Ready),
-            None => Ok(ReadOutcome::NeedsDisk(disk)),
-        }
+        let mut disk = DiskRead { partition: self, log, place, limit, result };
+        if disk.try_memory()? { ready(disk.result) } else { Ok(ReadOutcome::NeedsDisk(disk)) }
     }
 
     /// Rejects a read that overlapped a leader change: it may hold another leader's records.
-    fn confirm_read(&self, leader_epoch: LeaderEpoch, read: ConsumerRead) -> Result<ConsumerRead, ReplicaError> {
+    fn confirm_read(&self, leader_epoch: LeaderEpoch, read: IsolatedRead) -> Result<IsolatedRead, ReplicaError> {
         match self.role() {
             (Role::Leader, epoch) if epoch == leader_epoch => Ok(read),
             _ => Err(ReplicaError::NotLeaderOrFollower),

@@ -8,7 +8,8 @@ use crate::replica::error::ReplicaError;
 use crate::replica::leader::state::LeaderState;
 use crate::replica::message::{DivergingEpoch, FetchPartition, FetchedPartition};
 use crate::storage::{
-    AppendError, AppendInfo, AppendOrigin, LeaderAppend, PartitionLog, ReadLimit, StorageError, TimestampType,
+    AppendError, AppendInfo, AppendOrigin, CheckedAppendError, LeaderAppend, PartitionLog, ReadLimit, StorageError,
+    TimestampType, TransactionCheck,
 };
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
@@ -132,13 +133,28 @@ pub struct FollowerRead {
 impl Partition {
     /// Appends whole batches and says what their acknowledgement waits for. Never blocks on the disk.
     pub fn append_as_leader(&self, records: Bytes, how: AppendRequest) -> Result<AppendOutcome, ReplicaError> {
-        let header = RecordBatchHeader::parse(&records).map_err(|e| AppendError::CorruptBatch(e.to_string().into()))?;
+        self.append_checked(records, how, TransactionCheck::Trusted).map_err(CheckedAppendError::flatten)
+    }
+
+    /// The same with the checks of `storage::verification`. A refused append changes nothing.
+    pub(crate) fn append_checked(
+        &self,
+        records: Bytes,
+        how: AppendRequest,
+        check: TransactionCheck,
+    ) -> Result<AppendOutcome, CheckedAppendError<ReplicaError>> {
+        let header = RecordBatchHeader::parse(&records)
+            .map_err(|e| ReplicaError::Append(AppendError::CorruptBatch(e.to_string().into())))?;
         let first = ProducerBatch::from(&header);
         if let Some(refusal) = self.refused.refusal_before(first, || self.log()) {
-            return Err(refusal);
+            return Err(refusal.into());
         }
-        let appended = self.try_append(first, records, how).map_err(|error| self.certain(first, error));
-        appended.inspect_err(|error| self.refused.note(first, error))
+        let appended = self.try_append(first, records, how, check);
+        appended.map_err(|error| error.map(|error| self.certain(first, error))).inspect_err(|error| match error {
+            CheckedAppendError::Other(error) => self.refused.note(first, error),
+            CheckedAppendError::StaleVerification => self.refused.note(first, &ReplicaError::NotEnoughReplicas),
+            CheckedAppendError::InvalidTxnState(_) => {}
+        })
     }
 
     /// Only a leader knows a gap; whether this one is one still shows when somebody confirms it (module `refused`).
@@ -159,23 +175,24 @@ impl Partition {
         first: ProducerBatch,
         records: Bytes,
         how: AppendRequest,
-    ) -> Result<AppendOutcome, ReplicaError> {
+        check: TransactionCheck,
+    ) -> Result<AppendOutcome, CheckedAppendError<ReplicaError>> {
         let now = self.context.clock.now();
         let role = self.role.read();
         self.check_leads(&role, how.leader_epoch, now)?;
         if how.origin == AppendOrigin::Client && self.context.disk_space() != DiskSpace::Ample {
-            return Err(ReplicaError::ShortOfSpace);
+            return Err(ReplicaError::ShortOfSpace.into());
         }
         let mut permit = None;
         if how.acks == RequiredAcks::All {
             if self.with_leader(LeaderState::is_under_min_isr).unwrap_or(true) {
-                return Err(ReplicaError::NotEnoughReplicas);
+                return Err(ReplicaError::NotEnoughReplicas.into());
             }
             permit = Some(self.context.config.produce_purgatory.try_acquire().ok_or(ReplicaError::Overloaded)?);
         }
         let began = || self.with_leader(LeaderState::began).unwrap_or(now);
         if first.continues_unknown(&role.log) && !self.unknown_producers.admit(first, began(), now) {
-            return Err(ReplicaError::NotLeaderOrFollower);
+            return Err(ReplicaError::NotLeaderOrFollower.into());
         }
         let append = LeaderAppend {
             leader_epoch: role.leader_epoch,
@@ -183,7 +200,7 @@ impl Partition {
             origin: how.origin,
             now_ms: self.context.clock.wall_ms(),
         };
-        let info = role.log.append_as_leader(records, append)?;
+        let info = role.log.append_checked(records, append, check).map_err(|error| error.map(ReplicaError::from))?;
         let required = if planted!(AckDuplicateAtOnce) && info.duplicate { 0 } else { info.last_offset + 1 };
         let wait = match (how.acks, permit) {
             (RequiredAcks::None, _) => AckWait::None,

@@ -6,6 +6,7 @@
 //! | `follower_ops` | appends and truncations on a follower |
 //! | [`consumer_read`] | a consumer's read, and its upper bound |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
+//! | `transactions` | markers, verification guards, and the oldest open transaction |
 //! | [`purgatory`] | produces that wait for the high watermark |
 //! | `refused`, `unknown_producers` | keep a producer's batches in order across errors and failovers |
 //!
@@ -58,6 +59,7 @@ pub(super) mod offset_spec;
 pub mod purgatory;
 pub(super) mod refused;
 mod time_search;
+mod transactions;
 mod unknown_producers;
 
 pub use super::context::{Clock, PartitionEvents, ReplicaConfig, ReplicaContext};

@@ -1,5 +1,6 @@
 //! ListOffsets and OffsetForLeaderEpoch on a partition's leader.
 
+use super::consumer_read::IsolationLevel;
 use super::offset_spec::{FoundOffset, OffsetSpec};
 use super::{Partition, Role, time_search};
 use crate::replica::error::ReplicaError;
@@ -16,7 +17,16 @@ impl Partition {
 
     /// ListOffsets: the high watermark.
     pub fn latest_offset(&self, current_leader_epoch: LeaderEpoch) -> Result<FoundOffset, ReplicaError> {
-        self.find_offset(current_leader_epoch, |log, end| Ok(found_at(log, end?)))
+        self.end_offset(current_leader_epoch, IsolationLevel::ReadUncommitted)
+    }
+
+    /// ListOffsets: the high watermark, or for `read_committed` the last stable offset.
+    pub(crate) fn end_offset(
+        &self,
+        current_leader_epoch: LeaderEpoch,
+        isolation: IsolationLevel,
+    ) -> Result<FoundOffset, ReplicaError> {
+        self.find_offset(current_leader_epoch, |log, end| Ok(found_at(log, visible_end(log, end?, isolation))))
     }
 
     /// ListOffsets: nothing is in tiered storage, but only a leader says so.
@@ -32,7 +42,12 @@ impl Partition {
         spec: OffsetSpec,
         limit: usize,
     ) -> Result<FoundOffset, ReplicaError> {
-        self.search_by_time_within(current_leader_epoch, spec, DecompressionLimits::of(limit))
+        self.search_by_time_within(
+            current_leader_epoch,
+            spec,
+            IsolationLevel::ReadUncommitted,
+            DecompressionLimits::of(limit),
+        )
     }
 
     /// The same with separate limits on decompressed bytes and on memory. **Blocks.**
@@ -40,10 +55,11 @@ impl Partition {
         &self,
         current_leader_epoch: LeaderEpoch,
         spec: OffsetSpec,
+        isolation: IsolationLevel,
         limits: DecompressionLimits,
     ) -> Result<FoundOffset, ReplicaError> {
         self.find_offset(current_leader_epoch, |log, end| {
-            time_search::search(log, spec, log.offsets().log_start..end?, limits)
+            time_search::search(log, spec, log.offsets().log_start..visible_end(log, end?, isolation), limits)
         })
     }
 
@@ -83,6 +99,10 @@ impl Partition {
         self.check_leads(&role, current_leader_epoch, now)?;
         Ok(role.log.end_offset_for_epoch(epoch))
     }
+}
+
+fn visible_end(log: &PartitionLog, high_watermark: i64, isolation: IsolationLevel) -> i64 {
+    isolation.upper_bound(high_watermark, log.last_stable_offset(high_watermark))
 }
 
 fn found_at(log: &PartitionLog, offset: i64) -> FoundOffset {

@@ -42,7 +42,7 @@ use crate::replica::named_topic::NamedTopic;
 use crate::storage::producer_state::{BATCHES_IN_FLIGHT, is_after};
 use crate::storage::{AppendError, PartitionLog};
 use parking_lot::Mutex;
-use rookery_protocol::batch::RecordBatchHeader;
+use rookery_protocol::batch::{NO_PRODUCER_ID, RecordBatchHeader};
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::ids::{LeaderEpoch, TopicId};
 use std::collections::{BTreeMap, VecDeque};
@@ -66,7 +66,9 @@ pub struct ProducerBatch {
 
 impl From<&RecordBatchHeader> for ProducerBatch {
     fn from(header: &RecordBatchHeader) -> Self {
-        Self { producer_id: header.producer_id, epoch: header.producer_epoch, first_sequence: header.base_sequence }
+        // Markers and a coordinator's batches have no sequence, and so no order to keep.
+        let producer_id = if header.base_sequence < 0 { NO_PRODUCER_ID } else { header.producer_id };
+        Self { producer_id, epoch: header.producer_epoch, first_sequence: header.base_sequence }
     }
 }
 

@@ -7,6 +7,7 @@
 //! | 5 s | checkpoints of high watermarks and producer state |
 //! | `log.retention.check.interval.ms` | retention |
 
+use super::open_transactions::OpenTransactions;
 use super::reconcile::Reconciler;
 use super::repair::Repair;
 use super::retention::Retention;
@@ -28,6 +29,7 @@ const LAG_CHECKS: u32 = 5;
 pub(super) struct Maintenance {
     pub context: Arc<ReplicaContext>,
     pub table: Arc<PartitionTable>,
+    pub open_transactions: OpenTransactions,
     pub isr: Arc<IsrQueue>,
     pub replicas: Arc<dyn Replicas>,
     pub reconciler: Arc<Reconciler>,
@@ -96,6 +98,7 @@ impl Maintenance {
         for partition in self.table.load().values() {
             partition.check_lag();
         }
+        self.open_transactions.update_gauges();
         let counts = self.table.counts();
         metrics::gauge!("rookery_replica_replicas").set(counts.replicas as f64);
         metrics::gauge!("rookery_replica_leaders").set(counts.leaders as f64);

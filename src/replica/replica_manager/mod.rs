@@ -15,6 +15,7 @@
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
 //! | `ConsumerFetches`, `OffsetFinder` | `../consumer/` | Fetch and ListOffsets |
+//! | `OpenTransactions` | `open_transactions.rs` | gauges of transactions that hold back partitions |
 //! | `RecordDeleter` | [`delete_records`] | DeleteRecords |
 //!
 //! Ownership runs one way: manager → jobs → table → partitions → context → event router. A running
@@ -37,6 +38,7 @@ mod deletion_race_tests;
 mod events;
 mod logs;
 mod maintenance;
+mod open_transactions;
 #[cfg(test)]
 mod read_ahead_tests;
 pub(super) mod reconcile;
@@ -55,7 +57,7 @@ pub use super::consumer::fetch as consumer_fetch;
 pub use super::table::ReplicaCounts;
 pub use super::traffic;
 
-use super::consumer::fetch::{ConsumerFetchAnswer, ConsumerFetches, FetchBounds};
+use super::consumer::fetch::{ConsumerFetchAnswer, ConsumerFetches, FetchBounds, FetchResult};
 use super::consumer::fetch_session::FetchContext;
 use super::consumer::list_offsets::OffsetFinder;
 use super::context::{Clock, ReplicaConfig, ReplicaContext};
@@ -68,6 +70,7 @@ use super::leader::replica_service::ReplicaService;
 use super::message::{BatchRequest, BatchResponse};
 use super::named_topic::NamedTopic;
 use super::partition::Partition;
+use super::partition::consumer_read::IsolationLevel;
 use super::partition::offset_spec::{FoundOffset, OffsetSpec};
 use super::replicas::{LocalReplicas, Replicas};
 use super::table::PartitionTable;
@@ -79,6 +82,7 @@ use delete_records::{RecordDeleter, RecordsDeleted};
 use events::EventRouter;
 use logs::Logs;
 use maintenance::Maintenance;
+use open_transactions::OpenTransactions;
 use reconcile::Reconciler;
 use repair::{DamageCounts, LogNews, Repair};
 use retention::Retention;
@@ -185,6 +189,7 @@ impl ReplicaManager {
         let maintenance = Maintenance {
             context: context.clone(),
             table: table.clone(),
+            open_transactions: OpenTransactions { table: table.clone(), broker_configs: config.broker_configs.clone() },
             isr: events.isr.clone(),
             replicas: replicas.clone(),
             reconciler: reconciler.clone(),
@@ -267,19 +272,40 @@ impl ReplicaManager {
         self.service.get().cloned()
     }
 
-    /// Serves a consumer's fetch, waiting for records within `bounds`.
+    /// Serves a `read_uncommitted` fetch, waiting for records within `bounds`.
     pub async fn consumer_fetch(self: &Arc<Self>, fetch: &FetchContext, bounds: FetchBounds) -> ConsumerFetchAnswer {
-        self.fetches.serve(fetch, bounds).await
+        self.fetch_isolated(fetch, bounds, IsolationLevel::ReadUncommitted).await.into()
     }
 
-    /// ListOffsets for one partition.
+    /// The same at either isolation level.
+    pub(crate) async fn fetch_isolated(
+        &self,
+        fetch: &FetchContext,
+        bounds: FetchBounds,
+        isolation: IsolationLevel,
+    ) -> FetchResult {
+        self.fetches.serve(fetch, bounds, isolation).await
+    }
+
+    /// ListOffsets for one partition, at `read_uncommitted`.
     pub async fn find_offset(
         &self,
         id: TopicIdPartition,
         current_leader_epoch: LeaderEpoch,
         spec: OffsetSpec,
     ) -> Result<FoundOffset, ReplicaError> {
-        self.offsets.find(id, current_leader_epoch, spec).await
+        self.find_offset_isolated(id, current_leader_epoch, spec, IsolationLevel::ReadUncommitted).await
+    }
+
+    /// The same at either isolation level.
+    pub(crate) async fn find_offset_isolated(
+        &self,
+        id: TopicIdPartition,
+        current_leader_epoch: LeaderEpoch,
+        spec: OffsetSpec,
+        isolation: IsolationLevel,
+    ) -> Result<FoundOffset, ReplicaError> {
+        self.offsets.find(id, current_leader_epoch, spec, isolation).await
     }
 
     /// Deletes the records below an offset (−1: the high watermark) of each partition, which must
