@@ -71,6 +71,14 @@ mod switch {
         CutMovedEnd,
         /// A duplicate is acknowledged without waiting as the original does.
         AckDuplicateAtOnce,
+        /// A coordinator's batch ends in the middle of an event.
+        SplitEvent,
+        /// A coordinator's log start passes an open transaction.
+        RewriteOpenTransaction,
+        /// A rewrite copies an offset that a transaction is replacing.
+        CopyOverridesPendingOffset,
+        /// Of two transactional offsets, the one with the later marker wins.
+        LastMarkerWins,
         /// Produces that wait stay when the leadership ends, and are acknowledged by the next one.
         KeepWaitersOfEndedTerm,
         /// What comes behind a refused batch is judged by its sequence.

@@ -3,7 +3,7 @@
 use super::CoordinatorRecord;
 use bytes::Bytes;
 use rookery_protocol::batch::{
-    BatchError, ControlRecordType, HEADER_BYTES, RecordBatch, RecordBatchBuilder, RecordBatches,
+    BatchError, ControlRecordType, HEADER_BYTES, NO_SEQUENCE, RecordBatch, RecordBatchBuilder, RecordBatches,
 };
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 
@@ -55,6 +55,13 @@ impl LogBatch {
         RecordBatches::new(bytes.clone()).map(|batch| decode_batch(&batch?)).collect()
     }
 
+    /// The batch with the offsets that the log gave it.
+    pub fn placed_at(mut self, base_offset: i64) -> Self {
+        let shift = base_offset - self.base_offset;
+        self.records.iter_mut().for_each(|(offset, _)| *offset += shift);
+        Self { base_offset, last_offset: self.last_offset + shift, ..self }
+    }
+
     pub fn record_bytes(&self) -> usize {
         self.records.iter().map(|(_, record)| record.batch_bytes()).sum()
     }
@@ -70,7 +77,28 @@ impl From<DecodedBatch> for LogBatch {
 /// One uncompressed batch of all `records` (Kafka's default for its coordinators), with base offset 0 and no leader epoch: the log
 /// sets both. `records` holds at least one record and less than 2 GiB.
 pub fn encode_batch<'a>(records: impl IntoIterator<Item = &'a CoordinatorRecord>, unix_ms: i64) -> Bytes {
-    let mut builder = RecordBatchBuilder::new();
+    build(RecordBatchBuilder::new(), records, unix_ms)
+}
+
+/// Like [`encode_batch`], as part of a producer's transaction.
+pub(super) fn encode_transactional_batch(
+    producer_id: i64,
+    producer_epoch: i16,
+    records: &[CoordinatorRecord],
+    unix_ms: i64,
+) -> Bytes {
+    build(
+        RecordBatchBuilder::new().producer(producer_id, producer_epoch, NO_SEQUENCE).transactional(true),
+        records,
+        unix_ms,
+    )
+}
+
+fn build<'a>(
+    mut builder: RecordBatchBuilder,
+    records: impl IntoIterator<Item = &'a CoordinatorRecord>,
+    unix_ms: i64,
+) -> Bytes {
     for record in records {
         builder.push(unix_ms, Some(&record.key), record.value.as_deref(), &[]);
     }

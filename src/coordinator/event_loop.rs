@@ -25,10 +25,12 @@
 //! - An effect that does I/O starts only when all records emitted before it are committed.
 
 mod calls;
+mod direct_write;
 mod replay;
 mod rewrite;
 
 pub(crate) use calls::Access;
+pub(super) use direct_write::{DirectAppend, DirectAppendError, DirectWrite};
 pub use rewrite::Rewriting;
 
 use super::batch::RECORD_BYTES_MAX;
@@ -40,6 +42,7 @@ use super::{
     encode_batch,
 };
 use crate::memory::{Held, Pool};
+use crate::planted::planted;
 use bytes::Bytes;
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeSet, VecDeque};
@@ -309,7 +312,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
             if batch.0 > 0 && size > self.limits.batch_bytes_max.min(RECORD_BYTES_MAX) {
                 break;
             }
-            if unwritten.may_split {
+            if unwritten.may_split || planted!(SplitEvent) {
                 batch = (count, size);
             }
         }

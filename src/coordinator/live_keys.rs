@@ -22,6 +22,7 @@
 use super::CoordinatorRecord;
 use super::batch::{BatchKind, LogBatch};
 use super::pending_writes::{PendingWrite, PendingWrites};
+use crate::planted::planted;
 use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -163,8 +164,11 @@ impl LiveKeys {
             }
             BatchKind::Plain | BatchKind::Marker { .. } => false,
         };
-        let overrides = |key, offset| self.pending.contains(key) && self.is_live(key, offset);
-        !is_open && !batch.records.iter().any(|(offset, record)| overrides(&record.key, *offset))
+        let overrides_pending = batch
+            .records
+            .iter()
+            .any(|(offset, record)| self.pending.contains(&record.key) && self.is_live(&record.key, *offset));
+        (!is_open || planted!(RewriteOpenTransaction)) && (!overrides_pending || planted!(CopyOverridesPendingOffset))
     }
 
     /// Stops counting the log's first batch, which is being rewritten.

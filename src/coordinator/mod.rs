@@ -68,6 +68,11 @@
 //! values, and OffsetFetch reads the committed one. A stable read takes the latest value and waits
 //! like a write.
 //!
+//! The records of one event share a batch, so a failover keeps all of them or none.
+//!
+//! Transactional batches and markers go the other way round, because the log may refuse them: they
+//! are appended first and then replayed (`event_loop/direct_write.rs`).
+//!
 //! One task owns each shard. Every append carries the leader epoch, so a deposed leader cannot
 //! append, and the end of an old epoch does not affect the shard of a newer one.
 
@@ -86,6 +91,7 @@ mod replica_log;
 mod runtime;
 mod shard;
 mod timers;
+pub(crate) mod wall_clock;
 
 pub use batch::{DecodedBatch, decode_batches, encode_batch};
 pub use effects::Effects;

@@ -8,6 +8,7 @@
 //! - `by_producer` indexes exactly the entries of `by_key`; neither holds an empty collection.
 //! - `bytes` is the sum of the entries' sizes.
 
+use crate::planted::planted;
 use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
@@ -76,7 +77,8 @@ impl<K: Ord + Clone, V> PendingWrites<K, V> {
             let write = writes.remove(index);
             self.bytes -= write.bytes;
             if commit {
-                writes.drain(..index).for_each(|older| self.forget(&key, &older));
+                let superseded = if planted!(LastMarkerWins) { 0 } else { index };
+                writes.drain(..superseded).for_each(|older| self.forget(&key, &older));
                 effective.push((key.clone(), write));
             }
             if !writes.is_empty() {

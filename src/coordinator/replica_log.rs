@@ -3,11 +3,13 @@
 //! It is the log of one topic **id**: a coordinator of a topic that was deleted and made anew under its name can neither
 //! read nor write the new one.
 
+use super::event_loop::DirectAppendError;
 use super::log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
 use crate::replica::{AppendRequest, Partition, ReplicaError, ReplicaManager, RequiredAcks};
-use crate::storage::{self, AppendOrigin, ReadLimit, StorageError};
+use crate::storage::{self, AppendOrigin, CheckedAppendError, ReadLimit, StorageError, TransactionCheck};
 use bytes::Bytes;
 use rookery_protocol::batch::TimestampType;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -26,9 +28,40 @@ impl ReplicaLog {
         Self { replicas, topic_id }
     }
 
-    fn partition(&self, partition: i32) -> Option<Arc<Partition>> {
+    pub(super) fn partition(&self, partition: i32) -> Option<Arc<Partition>> {
         self.replicas.partition(TopicIdPartition { topic_id: self.topic_id, partition })
     }
+}
+
+fn append_request(leader_epoch: LeaderEpoch) -> AppendRequest {
+    AppendRequest {
+        acks: RequiredAcks::All,
+        timestamp_type: TimestampType::CreateTime,
+        origin: AppendOrigin::Coordinator,
+        leader_epoch,
+    }
+}
+
+/// Appends a transactional batch or a marker, if the producer's state in the log allows it.
+pub(super) fn append_checked(
+    partition: &Partition,
+    batch: Bytes,
+    leader_epoch: LeaderEpoch,
+    check: TransactionCheck,
+) -> Result<Appended, DirectAppendError> {
+    use CheckedAppendError::{InvalidTxnState, Other, StaleVerification};
+    let refusal = match partition.append_checked(batch, append_request(leader_epoch), check) {
+        Ok(outcome) => {
+            return Ok(Appended { base_offset: outcome.info.first_offset, last_offset: outcome.info.last_offset });
+        }
+        Err(InvalidTxnState(_)) => ErrorCode::InvalidTxnState,
+        Err(
+            StaleVerification | Other(ReplicaError::Overloaded | ReplicaError::Storage(StorageError::QueueFull { .. })),
+        ) => ErrorCode::CoordinatorNotAvailable,
+        Err(Other(error @ ReplicaError::Storage(_))) => return Err(DirectAppendError::Failed(error.to_string())),
+        Err(Other(error)) => ErrorCode::from_code(error.kafka_code()).unwrap_or(ErrorCode::UnknownServerError),
+    };
+    Err(DirectAppendError::Refused(refusal))
 }
 
 fn read_error(error: ReplicaError) -> ReadError {
@@ -45,13 +78,7 @@ impl CoordinatorLog for ReplicaLog {
 
     async fn append(&self, partition: i32, leader_epoch: LeaderEpoch, batch: Bytes) -> Result<Appended, AppendError> {
         let partition = self.partition(partition).ok_or(AppendError::NotLeader)?;
-        let how = AppendRequest {
-            acks: RequiredAcks::All,
-            timestamp_type: TimestampType::CreateTime,
-            origin: AppendOrigin::Coordinator,
-            leader_epoch,
-        };
-        match partition.append_as_leader(batch, how) {
+        match partition.append_as_leader(batch, append_request(leader_epoch)) {
             // Commitment is told by the high watermark; the waiter of this append is not needed.
             Ok(outcome) => {
                 Ok(Appended { base_offset: outcome.info.first_offset, last_offset: outcome.info.last_offset })

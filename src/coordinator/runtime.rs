@@ -13,11 +13,14 @@
 //! The task owns the [`EventLoop`]; requests reach it through one bounded queue, in which callers wait for room.
 //! The leader epoch is fixed for the life of the task and goes along with every call to the log.
 
+#[cfg(test)]
+mod event_tests;
 mod partition_task;
 mod running_effects;
 #[cfg(test)]
 mod tests;
 
+use super::event_loop::DirectWrite;
 use super::loads::Loads;
 use super::{
     Access, CoordinatorError, CoordinatorLog, CoordinatorShard, EventLoop, LoopLimits, Now, ShardFactory, ShardOutput,
@@ -25,10 +28,10 @@ use super::{
 use crate::memory::Pool;
 use parking_lot::Mutex;
 use partition_task::PartitionTask;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -76,11 +79,16 @@ impl RuntimeConfig {
 type Reply<S> = oneshot::Sender<Result<<S as CoordinatorShard>::Response, CoordinatorError>>;
 
 /// Runs a call on the event loop, or fails it with the error.
-type Call<S> = Box<dyn FnOnce(Result<(&mut EventLoop<S>, Now), CoordinatorError>) + Send>;
+type Call<S, T = ()> = Box<dyn FnOnce(Result<(&mut EventLoop<S>, Now), CoordinatorError>) -> T + Send>;
 
 enum Command<S: CoordinatorShard> {
-    Request { request: S::Request, reply: Reply<S> },
+    Request {
+        request: S::Request,
+        reply: Reply<S>,
+    },
     Call(Call<S>),
+    /// An error means that the shard must be reloaded.
+    DirectWrite(Call<S, Result<(), String>>),
 }
 
 impl<S: CoordinatorShard> Command<S> {
@@ -88,11 +96,13 @@ impl<S: CoordinatorShard> Command<S> {
         match self {
             Self::Request { reply, .. } => drop(reply.send(Err(error))),
             Self::Call(call) => call(Err(error)),
+            Self::DirectWrite(write) => drop(write(Err(error))),
         }
     }
 }
 
-struct Led<S: CoordinatorShard> {
+struct Led<S: CoordinatorShard, L> {
+    log: Arc<L>,
     epoch: LeaderEpoch,
     requests: mpsc::Sender<Command<S>>,
     stop: CancellationToken,
@@ -103,14 +113,13 @@ pub struct CoordinatorRuntime<S: CoordinatorShard, L> {
     factory: Arc<dyn ShardFactory<S>>,
     loads: Arc<Loads>,
     config: RuntimeConfig,
-    partitions: Mutex<BTreeMap<i32, Led<S>>>,
+    partitions: Mutex<BTreeMap<i32, Led<S, L>>>,
     /// How many partitions the topic has; 0 while it does not exist.
     partition_count: AtomicI32,
     image: watch::Sender<Option<Arc<MetadataImage>>>,
     tasks: TaskTracker,
     stop: CancellationToken,
     started: Instant,
-    log: PhantomData<fn(L)>,
 }
 
 impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
@@ -126,7 +135,6 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             started: Instant::now(),
-            log: PhantomData,
         }
     }
 
@@ -156,7 +164,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         }
         let (requests, queue) = mpsc::channel(self.config.queue_max);
         let stop = self.stop.child_token();
-        if let Some(old) = partitions.insert(partition, Led { epoch, requests, stop: stop.clone() }) {
+        if let Some(old) = partitions.insert(partition, Led { log: log.clone(), epoch, requests, stop: stop.clone() }) {
             old.stop.cancel();
         }
         let task = PartitionTask::new(self, log.clone(), partition, epoch);
@@ -198,6 +206,29 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
             }))
         })
         .await
+    }
+
+    /// Writes a transactional batch or a marker, and returns once it is committed.
+    pub(super) async fn write_directly<T: Send + 'static>(
+        &self,
+        partition: i32,
+        write: DirectWrite<S, T>,
+    ) -> Result<T, ErrorCode> {
+        self.send(partition, move |reply| {
+            Command::DirectWrite(Box::new(move |active| match active {
+                Ok((event_loop, now)) => event_loop.write_directly(now, write, reply),
+                Err(error) => {
+                    let _ = reply.send(Err(error));
+                    Ok(())
+                }
+            }))
+        })
+        .await?
+    }
+
+    /// The log of a partition that this broker leads.
+    pub(super) fn log(&self, partition: i32) -> Option<Arc<L>> {
+        self.partitions.lock().get(&partition).map(|led| led.log.clone())
     }
 
     async fn send<T>(

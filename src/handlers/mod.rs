@@ -65,6 +65,7 @@ mod api_versions;
 mod apis;
 mod authorized_operations;
 mod broker_loggers;
+mod commit_outcomes;
 mod config_changes;
 mod context;
 mod create_partitions;

@@ -1,9 +1,9 @@
 //! OffsetCommit (key 8). Topics come by name, or by id from version 10 on.
 
 use super::Handlers;
+use super::commit_outcomes::CommitOutcomes;
 use super::context::RequestContext;
-use super::groups::{code_of, shared, shared_option};
-use crate::coordinator::CoordinatorError;
+use super::groups::{shared, shared_option};
 use crate::coordinator::group::{CommittedPartition, CommittedTopic, OffsetCommitRequest as Commit, PartitionErrors};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_commit::{
@@ -12,7 +12,6 @@ use rookery_protocol::messages::offset_commit::{
 use rookery_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::{MetadataImage, TopicImage};
-use std::collections::HashMap;
 use std::sync::Arc;
 
 pub async fn handle(
@@ -69,22 +68,9 @@ fn answer(
     request: &OffsetCommitRequest,
     result: Result<PartitionErrors, ErrorCode>,
 ) -> OffsetCommitResponse {
-    let mut outcomes: HashMap<(&str, i32), Option<CoordinatorError>> = HashMap::new();
-    for (topic, partitions) in result.iter().flatten() {
-        outcomes.extend(partitions.iter().map(|(partition, error)| ((&**topic, *partition), *error)));
-    }
+    let outcomes = CommitOutcomes::new(result, version >= 10);
     let topics = request.topics.iter().map(|topic| {
         let known = find(image, version, topic);
-        let code = |partition: i32| match (known, &result) {
-            (None, _) if version >= 10 => ErrorCode::UnknownTopicId.code(),
-            (None, _) => ErrorCode::UnknownTopicOrPartition.code(),
-            (Some(known), _) if known.partition(partition).is_none() => ErrorCode::UnknownTopicOrPartition.code(),
-            (Some(_), Err(error)) => error.code(),
-            (Some(known), Ok(_)) => match outcomes.get(&(&*known.name, partition)) {
-                Some(outcome) => outcome.map_or(0, code_of),
-                None => ErrorCode::UnknownServerError.code(),
-            },
-        };
         OffsetCommitResponseTopic {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
@@ -93,7 +79,7 @@ fn answer(
                 .iter()
                 .map(|p| OffsetCommitResponsePartition {
                     partition_index: p.partition_index,
-                    error_code: code(p.partition_index),
+                    error_code: outcomes.code(known, p.partition_index),
                 })
                 .collect(),
         }

@@ -93,6 +93,7 @@ impl Row {
             "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
             "lives" => crate::replica::simulate_lives(seed),
             "cluster" => cluster::run(seed).map(drop),
+            "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),
             "deposed" => cluster::schedules::deposed(seed).map(drop),
             "moves" => cluster::schedules::moving(seed).map(drop),

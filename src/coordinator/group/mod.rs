@@ -89,4 +89,7 @@ pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
 pub(crate) use offsets::{FetchedOffsets, FetchingMember};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
+pub(crate) use transactional_offsets::TransactionalCommit;
+#[cfg(test)]
+pub(crate) use transactional_offsets::simulation::simulate_offsets;
 pub use types::*;

@@ -6,11 +6,11 @@ use crate::coordinator::batch::LogBatch;
 use crate::coordinator::loads::{Loading, Loads};
 use crate::coordinator::{
     AppendError, Appended, CoordinatorError, CoordinatorLog, CoordinatorShard, DecodeError, EventLoop, Now, ReadError,
-    RequestId, Rewriting, ShardFactory,
+    RequestId, Rewriting, ShardFactory, wall_clock,
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::Fuse;
+use futures_util::future::{BoxFuture, Fuse};
 use rookery_protocol::batch::BatchError;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::image::MetadataImage;
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -33,6 +33,9 @@ const RELOAD_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration:
 const UNCONFIRMED_LOOK: Duration = Duration::from_millis(100);
 /// Requests handled before the loop looks at its other events again.
 const REQUESTS_PER_TURN: usize = 256;
+
+/// The append that is under way; never ready if there is none.
+type Append = Fuse<BoxFuture<'static, Result<Appended, AppendError>>>;
 
 /// Why an active or loading partition stopped being one.
 #[derive(Debug, Error)]
@@ -207,7 +210,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     ) -> Result<std::convert::Infallible, End> {
         let (log, partition, epoch) = (self.log.clone(), self.partition, self.epoch);
         let mut high_watermark = log.high_watermark(partition, epoch)?;
-        let mut append = pin!(Fuse::terminated());
+        let mut append = Append::terminated();
         let mut effects = RunningEffects::new();
         let mut rewrite_at = Instant::now() + self.config.rewrite_interval;
         loop {
@@ -218,9 +221,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 log.advance_log_start(partition, epoch, log_start).await?;
                 rewrite_at = Instant::now();
             }
-            if let Some(batch) = event_loop.next_append(self.now()) {
-                append.set(append_until_taken(log.clone(), partition, epoch, batch).fuse());
-            }
+            self.start_append(&mut event_loop, &mut append);
             self.deliver(&mut event_loop);
             if let Some(bytes) = event_loop.oversized_event() {
                 return Err(End::OversizedEvent(bytes));
@@ -235,10 +236,10 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 Some(completion) = effects.next() => event_loop.complete(self.now(), completion),
                 Ok(()) = self.image.changed() => self.publish_image(&mut event_loop),
                 Some(command) = queue.recv() => {
-                    self.handle(&mut event_loop, command);
+                    self.handle(&mut event_loop, &mut append, command)?;
                     for _ in 1..REQUESTS_PER_TURN {
                         let Ok(command) = queue.try_recv() else { break };
-                        self.handle(&mut event_loop, command);
+                        self.handle(&mut event_loop, &mut append, command)?;
                     }
                 }
                 () = tokio::time::sleep_until(tick) => {
@@ -250,6 +251,21 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                     }
                 }
             }
+        }
+    }
+
+    fn start_append(&self, event_loop: &mut EventLoop<S>, append: &mut Append) {
+        if let Some(batch) = event_loop.next_append(self.now()) {
+            *append = append_until_taken(self.log.clone(), self.partition, self.epoch, batch).boxed().fuse();
+        }
+    }
+
+    /// Appends the emitted records, as far as the log accepts them without waiting.
+    fn flush(&self, event_loop: &mut EventLoop<S>, append: &mut Append) -> Result<(), End> {
+        loop {
+            self.start_append(event_loop, append);
+            let Some(appended) = (&mut *append).now_or_never() else { return Ok(()) };
+            event_loop.appended(self.now(), appended?);
         }
     }
 
@@ -294,7 +310,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         }
     }
 
-    fn handle(&mut self, event_loop: &mut EventLoop<S>, command: Command<S>) {
+    fn handle(&mut self, event_loop: &mut EventLoop<S>, append: &mut Append, command: Command<S>) -> Result<(), End> {
         // A request sees all metadata that was published before it was sent.
         if self.image.has_changed().unwrap_or(false) {
             self.publish_image(event_loop);
@@ -303,7 +319,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             Command::Request { request, reply } => {
                 if S::only_reads(&request) && !self.look(event_loop) {
                     let _ = reply.send(Err(CoordinatorError::NotCoordinator));
-                    return;
+                    return Ok(());
                 }
                 let id = self.next_request;
                 self.next_request += 1;
@@ -314,7 +330,13 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 self.look(event_loop);
                 call(Ok((event_loop, self.now())));
             }
+            Command::DirectWrite(write) => {
+                self.look(event_loop);
+                self.flush(event_loop, append)?;
+                write(Ok((event_loop, self.now()))).map_err(End::Append)?;
+            }
         }
+        Ok(())
     }
 
     fn deliver(&mut self, event_loop: &mut EventLoop<S>) {
@@ -333,9 +355,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
     }
 
     fn now(&self) -> Now {
-        let unix = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let unix_ms = i64::try_from(unix.as_millis()).unwrap_or(i64::MAX);
-        Now { monotonic: self.started.elapsed(), unix_ms }
+        Now { monotonic: self.started.elapsed(), unix_ms: wall_clock::unix_ms() }
     }
 }
 

@@ -1,0 +1,20 @@
+//! The wall clock of the coordinators. Transaction deadlines depend on it, so the cluster
+//! simulation replaces it.
+
+use std::time::SystemTime;
+
+#[cfg(test)]
+thread_local! {
+    /// The simulated time on this thread, in milliseconds since 1970.
+    pub(crate) static SIMULATED_UNIX_MS: std::cell::Cell<Option<i64>> = const { std::cell::Cell::new(None) };
+}
+
+/// Milliseconds since 1970.
+pub(super) fn unix_ms() -> i64 {
+    #[cfg(test)]
+    if let Some(simulated) = SIMULATED_UNIX_MS.get() {
+        return simulated;
+    }
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
