@@ -17,7 +17,7 @@
 //! | 4 | [`handlers`] | the Kafka request dispatcher, and one file per API |
 //! | 4 | [`net`] | Kafka listeners: connections, sessions, frames, back-pressure |
 //! | 4 | [`admin`] | the HTTP API: Confluent REST v3, health, events, `why` |
-//! | 3 | [`coordinator`] | the runtime of coordinators on internal topics; the group coordinator |
+//! | 3 | [`coordinator`] | the group and transaction coordinators, and their runtime |
 //! | 3 | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
 //! | 2 | [`replica`] | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
 //! | 2 | `reassignment` | executes reassignment plans: throttle, start, rollback, cancel |

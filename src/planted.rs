@@ -115,6 +115,26 @@ mod switch {
         LateMarkerEndsNextTransaction,
         /// A leader tells a gap that may be its own: it may have been deposed.
         TrustOwnGap,
+        /// The coordinator aborts a transaction without fencing its producer.
+        AbortWithoutEpochBump,
+        /// A write is verified although its transaction is ending.
+        VerifyPreparedTransaction,
+        /// A retried EndTxn is confirmed from memory, also by a deposed coordinator.
+        ConfirmEndTxnWithoutWrite,
+        /// After a timeout, a producer receives the epoch that is reserved for markers.
+        ReturnExhaustedEpoch,
+        /// Prepare does not store the producer id that replaces an exhausted one.
+        ForgetNextProducerId,
+        /// An EndTxn is accepted from a connection that the producer has replaced.
+        AcceptDelayedEndTxn,
+        /// A marker is written after its sender has abandoned and repeated it.
+        AcceptDelayedMarker,
+        /// A new coordinator starts no timers or markers for the transactions that it loads.
+        ForgetLoadedTransactions,
+        /// A new coordinator sends markers before it has committed Prepare in its own epoch.
+        TrustLoadedPrepare,
+        /// The transaction coordinator responds from state that is not committed.
+        ConfirmUncommittedTransactionState,
         /// A leader that nobody confirms serves on.
         IgnoreLease,
         /// A damaged batch is mended with one of another leader epoch.

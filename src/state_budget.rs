@@ -1,4 +1,4 @@
-//! Counts the memory of state that clients create: groups with their offsets, and producer ids.
+//! Counts the memory of state that clients create: groups, producer ids and transactional ids.
 //!
 //! A buffer can wait for a [`Pool`](crate::memory::Pool). State cannot: what a log holds must load
 //! after a restart, after a failover and on a follower, whatever its size. So owners report what
@@ -39,6 +39,8 @@ pub enum StateKind {
     Groups,
     /// The sequence numbers of idempotent producers, per partition.
     Producers,
+    /// Transactional ids, and the partitions of their open transactions.
+    Transactions,
 }
 
 impl StateKind {
@@ -47,6 +49,7 @@ impl StateKind {
         match self {
             Self::Groups => "group.state.max.bytes",
             Self::Producers => "producer.state.max.bytes",
+            Self::Transactions => "transaction.state.max.bytes",
         }
     }
 
@@ -54,6 +57,7 @@ impl StateKind {
         match self {
             Self::Groups => "groups",
             Self::Producers => "producers",
+            Self::Transactions => "transactions",
         }
     }
 
@@ -61,6 +65,7 @@ impl StateKind {
         match self {
             Self::Groups => "delete unused groups or lower offsets.retention.minutes",
             Self::Producers => "reuse producer instances or lower producer.id.expiration.ms",
+            Self::Transactions => "reuse transactional ids or lower transactional.id.expiration.ms",
         }
     }
 }
@@ -69,7 +74,7 @@ impl StateKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Growth {
-    /// A new group, or a producer that is new to this broker.
+    /// A new group or transactional id, or a producer that is new to this broker.
     New,
     /// A new or larger offset of an existing group; an active producer on another partition.
     Existing,
@@ -83,7 +88,7 @@ pub enum Growth {
 pub struct StateUsage {
     /// Estimated heap memory.
     pub bytes: usize,
-    /// Groups, or pairs of producer id and partition.
+    /// Groups, transactional ids, or pairs of producer id and partition.
     pub entries: usize,
     /// Committed offsets; 0 for producers.
     pub offsets: usize,
@@ -189,6 +194,9 @@ impl StateBudget {
                 metrics::gauge!("rookery_coordinator_offsets").set(usage.offsets as f64);
             }
             StateKind::Producers => metrics::gauge!("rookery_replica_producer_ids").set(usage.entries as f64),
+            StateKind::Transactions => {
+                metrics::gauge!("rookery_coordinator_transactional_ids").set(usage.entries as f64);
+            }
         }
     }
 
@@ -197,6 +205,7 @@ impl StateBudget {
         let held = match kind {
             StateKind::Groups => format!("{} groups with {} offsets", usage.entries, usage.offsets),
             StateKind::Producers => format!("{} producer ids (counted per partition)", usage.entries),
+            StateKind::Transactions => format!("{} transactional ids", usage.entries),
         };
         let percent = usage.bytes.saturating_mul(100) / (*limit).max(1);
         format!(

@@ -105,6 +105,11 @@ impl Broker {
         self.metadata.image()
     }
 
+    /// Every new image; intermediate ones may be skipped.
+    pub(crate) fn images(&self) -> watch::Receiver<Arc<MetadataImage>> {
+        self.metadata.images()
+    }
+
     /// Everything applied here, once none of the leaders that the caller is going to name has gone without a word just now: a moment
     /// later the log says who leads in its place ([`Departures`] has the why and the bound).
     pub async fn settled_image(&self, leaders: impl Fn(&MetadataImage) -> BTreeSet<NodeId>) -> Arc<MetadataImage> {

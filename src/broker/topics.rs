@@ -2,13 +2,15 @@
 
 use super::{ChannelError, ControllerChannel};
 use crate::config::server::{GroupSettings, TopicDefaults};
+use crate::config::{ConfigError, Settings};
 use parking_lot::Mutex;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use rookery_raft::controller::{
     ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, EnsureInternalTopicRequest, NewTopic,
 };
+use rookery_raft::image::config_def::MIN_INSYNC_REPLICAS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,12 +20,15 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// A topic that holds a coordinator's state. A broker creates it when a client first needs it.
+#[derive(Clone)]
 pub(crate) struct InternalTopic {
     pub name: &'static str,
     pub partitions: i32,
     /// The target. A smaller cluster starts with fewer replicas and adds them as brokers join.
     pub replication_factor: i16,
     pub configs: &'static [(&'static str, &'static str)],
+    /// `None` leaves the cluster's `min.insync.replicas` in force.
+    pub min_isr: Option<i32>,
 }
 
 impl InternalTopic {
@@ -34,7 +39,20 @@ impl InternalTopic {
             partitions: groups.offsets_partitions,
             replication_factor: groups.offsets_replication_factor,
             configs: &[("cleanup.policy", "compact"), ("compression.type", "producer"), ("segment.bytes", "104857600")],
+            min_isr: None,
         }
+    }
+
+    /// `__transaction_state`.
+    pub fn transaction_state(settings: &Settings) -> Result<Self, ConfigError> {
+        const MIN_ISR: &str = "transaction.state.log.min.isr";
+        Ok(Self {
+            name: TRANSACTION_STATE_TOPIC,
+            partitions: settings.number("transaction.state.log.num.partitions")?,
+            replication_factor: settings.number("transaction.state.log.replication.factor")?,
+            configs: &[("cleanup.policy", "compact"), ("unclean.leader.election.enable", "false")],
+            min_isr: settings.is_set(MIN_ISR).then(|| settings.number(MIN_ISR)).transpose()?,
+        })
     }
 }
 
@@ -95,11 +113,13 @@ impl AskedTopics {
             }
             last_requested.insert(topic, Instant::now());
         }
+        let configs = internal.configs.iter().map(|&(name, value)| (name, value.to_owned()));
+        let configs = configs.chain(internal.min_isr.map(|count| (MIN_INSYNC_REPLICAS, count.to_string())));
         let request = ControllerRequest::EnsureInternalTopic(EnsureInternalTopicRequest {
             name: topic.to_owned(),
             partitions: internal.partitions,
             replication_factor: internal.replication_factor,
-            configs: internal.configs.iter().map(|&(name, value)| (name.to_owned(), Some(value.to_owned()))).collect(),
+            configs: configs.map(|(name, value)| (name.to_owned(), Some(value))).collect(),
         });
         let channel = self.channel.clone();
         tokio::spawn(async move {

@@ -108,6 +108,13 @@ pub const OWN: &[ConfigDef] = &[
          producer ids are refused (by default a third of `memory.budget` beyond its first 64 MiB)",
     ),
     ConfigDef::setting(
+        "transaction.state.max.bytes",
+        Long(1 << 16, 1 << 45),
+        "159383552",
+        "memory for the transactional ids that this broker coordinates, in bytes or with a unit; beyond it new ids \
+         are refused (by default an eighth of `memory.budget` beyond its first 64 MiB)",
+    ),
+    ConfigDef::setting(
         "log.dirs.free.bytes.soft",
         Long(0, 1 << 50),
         "1073741824",

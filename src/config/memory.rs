@@ -25,7 +25,7 @@ const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
 /// Unless more are asked for: each takes a file descriptor, too.
 const CONNECTIONS_MAX: usize = 10_000;
 const NAME: &str = "memory.budget";
-const STATE_KINDS: [StateKind; 2] = [StateKind::Groups, StateKind::Producers];
+const STATE_KINDS: [StateKind; 3] = [StateKind::Groups, StateKind::Producers, StateKind::Transactions];
 /// The smallest limit for a kind of state, as in the settings' definitions.
 const STATE_LEAST: u64 = 64 << 10;
 
@@ -77,13 +77,28 @@ impl MemoryShares {
         self.commit_queue / 4
     }
 
-    /// The limit for one kind of state, in bytes: its setting, or a third of what is shared out.
+    /// For the transaction coordinator's records, and as much again for other brokers' requests.
+    pub(crate) fn transaction_coordinator(&self) -> usize {
+        self.coordinators / 8
+    }
+
+    /// The rest of the coordinators' share.
+    pub(crate) fn group_coordinator(&self) -> usize {
+        self.coordinators - 2 * self.transaction_coordinator()
+    }
+
+    /// The limit for one kind of state, in bytes: its setting, or a third of what is shared out (an
+    /// eighth for transactions).
     ///
     /// State is not one of the shares. Those bound bursts and are mostly unused, so they overlap.
     pub fn state_limit(&self, s: &Settings, kind: StateKind) -> Result<usize, ConfigError> {
         let name = kind.setting();
-        let bytes =
-            if s.is_set(name) { size::bytes(s.text(name).trim()) } else { Some(self.budget.saturating_sub(OWN) / 3) };
+        let divisor = if kind == StateKind::Transactions { 8 } else { 3 };
+        let bytes = if s.is_set(name) {
+            size::bytes(s.text(name).trim())
+        } else {
+            Some(self.budget.saturating_sub(OWN) / divisor)
+        };
         let bytes = bytes.filter(|bytes| (STATE_LEAST..=MOST).contains(bytes));
         let bytes = bytes.ok_or_else(|| s.invalid(name, "bytes, such as 512MiB, and at least 64KiB"))?;
         Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
@@ -165,12 +180,22 @@ impl MemoryShares {
                 all as u64 - budget
             )));
         }
-        let [groups, producers] = STATE_KINDS.map(|kind| shares.state_limit(s, kind));
+        let [groups, producers, transactions] = STATE_KINDS.map(|kind| shares.state_limit(s, kind));
         let (groups, producers) = (groups?, producers?);
         if set != 0 && groups.saturating_add(producers) as u64 > budget - OWN {
             return Err(ConfigError::Conflict(format!(
                 "group.state.max.bytes ({groups}) and producer.state.max.bytes ({producers}) together exceed {NAME} \
                  ({budget}) minus {}MiB of fixed overhead: lower one, or raise the budget (docs/memory.md)",
+                OWN / MIB
+            )));
+        }
+        // The default is not checked: the other two limits may be set to use the whole budget.
+        let name = StateKind::Transactions.setting();
+        let transactions = transactions?;
+        if set != 0 && s.is_set(name) && transactions as u64 > budget - OWN - (groups + producers) as u64 {
+            return Err(ConfigError::Conflict(format!(
+                "{name} ({transactions}) and the limits for groups and producers together exceed {NAME} ({budget}) \
+                 minus {}MiB of fixed overhead: lower one, or raise the budget (docs/memory.md)",
                 OWN / MIB
             )));
         }
@@ -238,9 +263,11 @@ mod tests {
             shares.set_defaults(&mut settings).unwrap();
             Ok::<_, String>(STATE_KINDS.map(|kind| settings.number::<usize>(kind.setting()).unwrap() >> 20))
         };
-        assert_eq!(limits(&[]), Ok([405, 405]));
-        assert_eq!(limits(&[("memory.budget", "128MiB")]), Ok([21, 21]));
-        assert_eq!(limits(&[("producer.state.max.bytes", "2GiB")]), Ok([405, 2048]));
+        assert_eq!(limits(&[]), Ok([405, 405, 152]));
+        assert_eq!(limits(&[("memory.budget", "128MiB")]), Ok([21, 21, 8]));
+        assert_eq!(limits(&[("producer.state.max.bytes", "2GiB")]), Ok([405, 2048, 152]));
+        assert_eq!(limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "42MiB")]), Ok([42, 21, 8]));
+        assert!(limits(&[("memory.budget", "128MiB"), ("transaction.state.max.bytes", "22MiB")]).is_err());
         let refused = limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "43MiB")]).unwrap_err();
         assert!(refused.contains("together exceed memory.budget"), "{refused}");
         for value in ["0", "many"] {

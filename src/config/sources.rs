@@ -235,7 +235,7 @@ impl Settings {
         HostPort::parse(self.text(name)).ok_or_else(|| self.invalid(name, "HOST:PORT"))
     }
 
-    pub(super) fn is_set(&self, name: &str) -> bool {
+    pub(crate) fn is_set(&self, name: &str) -> bool {
         self.values.get(name).is_some_and(|(_, source)| *source != Source::Default)
     }
 

@@ -15,6 +15,7 @@
 //! | [`Elections`] | loads and unloads a coordinator's shards as partition leadership changes |
 //! | [`LiveKeys`] | rewrites the latest record of each key, in place of a log cleaner |
 //! | [`group`] | the group coordinator: classic groups and committed offsets |
+//! | `transaction` | the transaction coordinator |
 //!
 //! In: requests as plain structs (the handlers convert them), leadership from the replicas, high
 //! watermarks from the log. Out: record batches and responses. A shard never sees sockets, wire
@@ -37,9 +38,8 @@
 //! 4. **Wiring.** In `BrokerRole::start` (`server/broker_role.rs`), build the coordinator, pass it
 //!    to `start_coordinator`, and add the result to the publishers. This covers elections and
 //!    shutdown, in the server and in the cluster simulation. Spawn `grow_internal_topic` if the
-//!    topic should gain replicas as brokers join; then also extend
-//!    [`rookery_raft::controller::internal_growth`], where an operator's reassignment suspends
-//!    growth only for `__consumer_offsets`.
+//!    topic should gain replicas as brokers join; then also add it to `COORDINATOR_TOPICS` in
+//!    `raft/src/image/mod.rs`, so that an operator's reassignment suspends its growth.
 //! 5. **Requests.** Give the coordinator to [`Handlers`](crate::handlers::Handlers) and add its
 //!    APIs. Add its key type to `handlers/find_coordinator.rs`, and create the topic there on first
 //!    use with `Broker::ensure_internal_topic`. If an older broker cannot read what it writes,
@@ -91,6 +91,7 @@ mod replica_log;
 mod runtime;
 mod shard;
 mod timers;
+pub(crate) mod transaction;
 pub(crate) mod wall_clock;
 
 pub use batch::{DecodedBatch, decode_batches, encode_batch};

@@ -46,6 +46,8 @@ apis! {
         Produce => produce,
     }
     deferred {
+        AddOffsetsToTxn => add_offsets_to_txn,
+        AddPartitionsToTxn => add_partitions_to_txn,
         AddRaftVoter => add_raft_voter,
         AlterConfigs => alter_configs,
         AlterPartitionReassignments => alter_partition_reassignments,
@@ -62,7 +64,9 @@ apis! {
         DescribeProducers => describe_producers,
         DescribeQuorum => describe_quorum,
         DescribeTopicPartitions => describe_topic_partitions,
+        DescribeTransactions => describe_transactions,
         ElectLeaders => elect_leaders,
+        EndTxn => end_txn,
         Fetch => fetch,
         FindCoordinator => find_coordinator,
         Heartbeat => heartbeat,
@@ -74,6 +78,7 @@ apis! {
         ListGroups => list_groups,
         ListOffsets => list_offsets,
         ListPartitionReassignments => list_partition_reassignments,
+        ListTransactions => list_transactions,
         Metadata => metadata,
         OffsetCommit => offset_commit,
         OffsetDelete => offset_delete,
@@ -83,10 +88,9 @@ apis! {
         SyncGroup => sync_group,
         UnregisterBroker => unregister_broker,
         UpdateFeatures => update_features,
+        WriteTxnMarkers => write_txn_markers,
     }
     unsupported {
-        AddOffsetsToTxn,
-        AddPartitionsToTxn,
         AlterClientQuotas,
         AlterShareGroupOffsets,
         AlterUserScramCredentials,
@@ -101,13 +105,10 @@ apis! {
         DescribeClientQuotas,
         DescribeDelegationToken,
         DescribeShareGroupOffsets,
-        DescribeTransactions,
         DescribeUserScramCredentials,
-        EndTxn,
         ExpireDelegationToken,
         GetTelemetrySubscriptions,
         InitializeShareGroupState,
-        ListTransactions,
         PushTelemetry,
         ReadShareGroupState,
         ReadShareGroupStateSummary,
@@ -124,6 +125,5 @@ apis! {
         TxnOffsetCommit,
         UnregisterController,
         WriteShareGroupState,
-        WriteTxnMarkers,
     }
 }

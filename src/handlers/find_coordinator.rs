@@ -1,4 +1,5 @@
-//! FindCoordinator (key 10): which broker coordinates a group. One key before version 4, several since.
+//! FindCoordinator (key 10): the broker that coordinates a group or a transactional id. A request
+//! has one key before version 4, and several since.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -9,12 +10,16 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::find_coordinator::Coordinator;
 use rookery_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
-use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const NOT_FINALIZED: &str = "transactions are not enabled: run `rookery cluster finalize-upgrade`";
+
+/// The topic whose leaders coordinate a type of key, or an error with its message.
+type StateTopic = Result<&'static str, (ErrorCode, &'static str)>;
 
 pub async fn handle(
     handlers: &Handlers,
@@ -23,15 +28,10 @@ pub async fn handle(
 ) -> FindCoordinatorResponse {
     let version = context.version;
     let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
-    if request.key_type == GROUP && handlers.broker.image().topics.by_name(GROUP_METADATA_TOPIC).is_none() {
-        // The first group of a cluster: the topic is made in the background, the client asks again.
-        handlers.broker.create_group_metadata_topic();
-    }
-    let groups = if request.key_type == GROUP { keys.as_slice() } else { &[] };
-    let named = |image: &MetadataImage| groups.iter().filter_map(|key| leader(image, key)).collect();
+    let topic = state_topic(handlers, version, request.key_type);
+    let named = |image: &MetadataImage| keys.iter().filter_map(|key| leader(image, topic.ok()?, key)).collect();
     let image = handlers.broker.settled_image(named).await;
-    let mut coordinators: Vec<_> =
-        keys.into_iter().map(|key| find(&image, &context.connection, version, request.key_type, key)).collect();
+    let mut coordinators: Vec<_> = keys.into_iter().map(|key| find(&image, &context.connection, topic, key)).collect();
     if version >= 4 {
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
@@ -46,21 +46,41 @@ pub async fn handle(
     }
 }
 
-/// Who leads the partition that holds the group.
-fn leader(image: &MetadataImage, group: &str) -> Option<NodeId> {
-    let topic = image.topics.by_name(GROUP_METADATA_TOPIC)?;
-    let partitions = i32::try_from(topic.partitions.len()).expect("partition numbers are i32");
-    topic.partition(partition_of(group, partitions)).map(|p| p.leader)
+/// On first use the topic is created in the background, while the client retries.
+fn state_topic(handlers: &Handlers, version: i16, key_type: i8) -> StateTopic {
+    let is_missing = |topic| handlers.broker.image().topics.by_name(topic).is_none();
+    match key_type {
+        GROUP => {
+            if is_missing(GROUP_METADATA_TOPIC) {
+                handlers.broker.create_group_metadata_topic();
+            }
+            Ok(GROUP_METADATA_TOPIC)
+        }
+        TRANSACTION => {
+            let coordinator = handlers.transactions().map_err(|_| (no_transactions(version), NOT_FINALIZED))?;
+            if is_missing(TRANSACTION_STATE_TOPIC) {
+                coordinator.create_topic();
+            }
+            Ok(TRANSACTION_STATE_TOPIC)
+        }
+        _ => Err((ErrorCode::InvalidRequest, "the key type is neither group nor transaction")),
+    }
 }
 
-/// Whoever asks for what there is not must fail at once instead of asking again until its time is over. librdkafka, which stops
-/// at version 2, does so for codes of authorization alone, and prints the message beside them. The Java client, which begins at
-/// version 4 where it can, does so for any lasting code, and prints the message with all but those of authorization.
+/// The leader of the partition that holds the key.
+fn leader(image: &MetadataImage, topic: &str, key: &str) -> Option<NodeId> {
+    let topic = image.topics.by_name(topic)?;
+    let partitions = i32::try_from(topic.partitions.len()).expect("partition numbers are i32");
+    topic.partition(partition_of(key, partitions)).map(|p| p.leader)
+}
+
+/// A code on which the client fails at once and prints the message. librdkafka (up to version 2)
+/// needs an authorization error for that, and the Java client (from version 4) any other.
 fn no_transactions(version: i16) -> ErrorCode {
     if version >= 4 { ErrorCode::UnsupportedVersion } else { ErrorCode::TransactionalIdAuthorizationFailed }
 }
 
-fn find(image: &MetadataImage, connection: &ConnectionInfo, version: i16, kind: i8, key: SmolStr) -> Coordinator {
+fn find(image: &MetadataImage, connection: &ConnectionInfo, topic: StateTopic, key: SmolStr) -> Coordinator {
     let refused = |error: ErrorCode, message: &str| Coordinator {
         key: key.clone(),
         node_id: -1,
@@ -69,13 +89,12 @@ fn find(image: &MetadataImage, connection: &ConnectionInfo, version: i16, kind: 
         error_message: Some(SmolStr::new(message)),
         ..Default::default()
     };
-    match kind {
-        GROUP => {}
-        TRANSACTION => return refused(no_transactions(version), "this broker has no transactions yet"),
-        _ => return refused(ErrorCode::InvalidRequest, "the key type is neither group nor transaction"),
-    }
+    let topic = match topic {
+        Ok(topic) => topic,
+        Err((error, message)) => return refused(error, message),
+    };
     let unavailable = || refused(ErrorCode::CoordinatorNotAvailable, ErrorCode::CoordinatorNotAvailable.message());
-    let coordinator = leader(image, &key);
+    let coordinator = leader(image, topic, &key);
     match coordinator.and_then(|id| alive_endpoint(image, id, &connection.listener)) {
         None => unavailable(),
         Some(endpoint) => Coordinator {

@@ -1,37 +1,47 @@
-//! InitProducerId (key 22): an id for an idempotent producer. Transactions are not there yet.
+//! InitProducerId (key 22): an id and epoch for an idempotent or transactional producer.
 
 use super::Handlers;
 use super::context::RequestContext;
 use super::errors::channel_code;
+use super::transactions::response_code;
+use crate::coordinator::transaction::Producer;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 pub async fn handle(
     handlers: &Handlers,
-    _context: &mut RequestContext,
+    context: &mut RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let refused = |error: ErrorCode| InitProducerIdResponse {
-        error_code: error.code(),
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
+    let result = match &request.transactional_id {
+        None => idempotent(handlers).await,
+        Some(id) => transactional(handlers, id, &request).await,
     };
-    match request.transactional_id {
-        None => {}
-        Some(id) if id.is_empty() => return refused(ErrorCode::InvalidRequest),
-        // FindCoordinator refuses first, with a message; this is the one code at which every client gives up.
-        Some(_) => return refused(ErrorCode::TransactionalIdAuthorizationFailed),
+    let producer = result.unwrap_or(Producer::NONE);
+    InitProducerIdResponse {
+        error_code: response_code(&result, context.version >= 4),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        ..Default::default()
     }
-    match handlers.broker.next_producer_id().await {
-        Ok(producer_id) => InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() },
-        Err(error) => {
-            tracing::debug!(%error, "cannot allocate a producer id");
-            match channel_code(&error) {
-                // Producers know this one and ask again.
-                ErrorCode::RequestTimedOut => refused(ErrorCode::CoordinatorLoadInProgress),
-                code => refused(code),
-            }
+}
+
+async fn idempotent(handlers: &Handlers) -> Result<Producer, ErrorCode> {
+    handlers.broker.next_producer_id().await.map(|id| Producer { id, epoch: 0 }).map_err(|error| {
+        tracing::debug!(%error, "cannot allocate a producer id");
+        match channel_code(&error) {
+            // Every producer retries on this code.
+            ErrorCode::RequestTimedOut => ErrorCode::CoordinatorLoadInProgress,
+            code => code,
         }
+    })
+}
+
+async fn transactional(handlers: &Handlers, id: &str, request: &InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+    let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
+    if id.is_empty() || (producer.id == -1) != (producer.epoch == -1) {
+        return Err(ErrorCode::InvalidRequest);
     }
+    let expected = (producer != Producer::NONE).then_some(producer);
+    handlers.transactions()?.init_producer(id, request.transaction_timeout_ms, expected).await
 }

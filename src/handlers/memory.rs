@@ -159,8 +159,10 @@ fn only_reads(key: ApiKey) -> bool {
             | DescribeProducers
             | DescribeQuorum
             | DescribeTopicPartitions
+            | DescribeTransactions
             | ListConfigResources
             | ListGroups
             | ListPartitionReassignments
+            | ListTransactions
     )
 }

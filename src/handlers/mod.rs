@@ -12,6 +12,7 @@
 //! | `memory.rs` | the memory that requests and responses may hold |
 //! | `produce.rs`, `fetch.rs`, … | one handler each; they never import each other |
 //! | `produce_config.rs`, `record_validation.rs` | typed topic configs, and the checks they set |
+//! | `transactions.rs` | the feature gate of transactions, and the verification of writes |
 //! | `request.rs`, `errors.rs`, `endpoints.rs`, `groups.rs`, `config_changes.rs` | shared helpers |
 //!
 //! # Order
@@ -57,6 +58,8 @@
 //! quotas do not, because a read-only handler may run twice. A request whose connection ends early
 //! may take effect without reaching `finish`, so record attempts and request bytes in `dispatch`.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod add_raft_voter;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -80,8 +83,10 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod dispatch;
 mod elect_leaders;
+mod end_txn;
 mod endpoints;
 mod errors;
 mod fetch;
@@ -97,6 +102,7 @@ mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
+mod list_transactions;
 mod memory;
 mod metadata;
 mod offset_commit;
@@ -110,12 +116,15 @@ mod record_validation;
 mod remove_raft_voter;
 mod request;
 mod sync_group;
+mod transactions;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 use crate::broker::Broker;
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
+use crate::coordinator::transaction::TransactionCoordinator;
 use crate::replica::{ProducerAdmission, ReplicaManager};
 use std::sync::Arc;
 
@@ -129,6 +138,7 @@ pub struct Handlers {
     memory: Arc<memory::Memory>,
     produce_configs: Arc<produce_config::ProduceConfigCache>,
     producers: Option<Arc<ProducerAdmission>>,
+    transactions: Option<Arc<TransactionCoordinator>>,
 }
 
 impl Handlers {
@@ -139,12 +149,17 @@ impl Handlers {
             Arc::new(fetch_sessions::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
         let memory = Arc::new(memory::Memory::new(&limits.memory));
         let produce_configs = Arc::new(produce_config::ProduceConfigCache::new(broker.config.topic_configs.clone()));
-        Self { broker, replicas, groups, fetch_sessions, memory, produce_configs, producers: None }
+        Self { broker, replicas, groups, fetch_sessions, memory, produce_configs, producers: None, transactions: None }
     }
 
     /// Makes Produce refuse the producer ids that `producers` does not admit.
     pub fn with_producer_admission(self, producers: Arc<ProducerAdmission>) -> Self {
         Self { producers: Some(producers), ..self }
+    }
+
+    /// Without a coordinator, the handlers refuse transactions.
+    pub(crate) fn with_transactions(self, coordinator: Arc<TransactionCoordinator>) -> Self {
+        Self { transactions: Some(coordinator), ..self }
     }
 }
 

@@ -5,18 +5,22 @@
 mod dispatch_tests;
 #[path = "produce_tests.rs"]
 mod produce_tests;
+#[path = "transaction_tests.rs"]
+mod transaction_tests;
 
 use super::*;
 use crate::broker::{ControllerChannel, Departures, Metadata, MetadataCell, ProducerIds, QuorumAdmin, Registration};
 use crate::config::{ServerConfig, Settings};
-use crate::coordinator::GroupElections;
 use crate::coordinator::group::GroupConfig;
+use crate::coordinator::transaction::{MarkerWriter, TransactionConfig};
+use crate::coordinator::{Elections, GroupElections};
 use crate::net::{ConnectionInfo, Handled, RequestBudget, RequestHandler};
 use crate::peer::{
     AddressBook, ClosedReason, Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity,
     PeerPool,
 };
 use crate::replica::testing::*;
+use crate::state_budget::{StateBudget, StateKind};
 use crate::storage::MemoryStore;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -220,15 +224,24 @@ impl Fixture {
         let pool = PeerPool::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5));
         let metadata = Arc::new(Standing(watch::Sender::new(log.0)));
         let quorum = QuorumAdmin::new(ME, BTreeMap::new(), MetadataCell::default(), pool.clone());
-        let channel = ControllerChannel::new(ME, metadata.clone(), pool);
+        let channel = ControllerChannel::new(ME, metadata.clone(), pool.clone());
         let (_, registration) = watch::channel(Some(Registration { id: ME, epoch: BrokerEpoch(1) }));
         let producer_ids = ProducerIds::new(channel.clone(), registration);
         let config = Arc::new(ServerConfig::new(Settings::default()).expect("the defaults are sound"));
         let departures = Departures::new();
         let broker = Broker::new(config, quorum, metadata.clone(), channel, producer_ids, departures.clone());
+        let transactions = Arc::new(TransactionCoordinator::new(
+            TransactionConfig::new(&broker.config).unwrap(),
+            MarkerWriter { broker: broker.clone(), replicas: replicas.clone(), groups: groups.clone() },
+            &pool,
+            StateBudget::unlimited(StateKind::Transactions),
+        ));
+        let elections = Arc::new(Elections::new(replicas.clone(), transactions.clone()));
+        elections.on_metadata_update(&Log(metadata.image()).entry(&[]), &metadata.image());
+        tokio::spawn(elections.run(stop.clone()));
         let peer = "127.0.0.1:1".parse().expect("an address");
         Self {
-            handlers: Handlers::new(broker, replicas, groups),
+            handlers: Handlers::new(broker, replicas, groups).with_transactions(transactions),
             connection: Arc::new(ConnectionInfo { id: 1, peer, listener: "PLAINTEXT".into() }),
             metadata,
             departures,
@@ -1060,6 +1073,8 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
     for newest in 0..=10 {
         group(&f, newest).await;
     }
+    let transactional = transaction_tests::every_version().await;
+    f.answered.lock().extend(transactional);
     let answered = f.answered.lock();
     for row in APIS {
         for version in row.accepted.clone() {

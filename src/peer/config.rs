@@ -101,7 +101,8 @@ impl Default for PeerConfig {
                 lane(16 * MIB, 64),  // Control: appends and snapshot chunks
                 lane(16 * MIB, 256), // Controller: a large create-topics is a few MiB
                 lane(64 * KIB, 16),  // Heartbeat
-                lane(REPLICATION_FRAME_BYTES, 64),
+                // Replication: each transaction that starts or ends has a call in flight.
+                lane(REPLICATION_FRAME_BYTES, 1024),
                 lane(4 * KIB, 4), // Probe
             ],
             runtimes: None,

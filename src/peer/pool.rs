@@ -1,4 +1,5 @@
-//! Connections to peers, one per (node, lane), made when first needed.
+//! Connections to peers, one per (node, lane), made when first needed. A
+//! dedicated handle has further connections of its own.
 //!
 //! A slot's states, all behind the slot's lock, which is never held across an await:
 //!
@@ -44,7 +45,10 @@ pub(crate) trait Carrier: Send + Sync {
 
 /// Calls to peers. A cheap handle.
 #[derive(Clone)]
-pub struct PeerPool(Arc<Inner>);
+pub struct PeerPool(Arc<Inner>, Purpose);
+
+/// Handles with the same purpose share their connections.
+type Purpose = Option<&'static str>;
 
 struct Inner {
     identity: LocalIdentity,
@@ -52,7 +56,7 @@ struct Inner {
     config: PeerConfig,
     events: PeerEvents,
     jitter: Jitter,
-    slots: Mutex<BTreeMap<(NodeId, Lane), Arc<Slot>>>,
+    slots: Mutex<BTreeMap<(NodeId, Lane, Purpose), Arc<Slot>>>,
     // `closing` refuses new calls, `abort` ends connections that do not end by themselves.
     closing: CancellationToken,
     abort: CancellationToken,
@@ -93,19 +97,28 @@ impl PeerPool {
         events: PeerEvents,
         jitter: Jitter,
     ) -> Self {
-        Self(Arc::new(Inner {
-            identity,
-            book,
-            config,
-            events,
-            jitter,
-            slots: Mutex::new(BTreeMap::new()),
-            closing: CancellationToken::new(),
-            abort: CancellationToken::new(),
-            tracker: TaskTracker::new(),
-            #[cfg(test)]
-            carrier: None,
-        }))
+        Self(
+            Arc::new(Inner {
+                identity,
+                book,
+                config,
+                events,
+                jitter,
+                slots: Mutex::new(BTreeMap::new()),
+                closing: CancellationToken::new(),
+                abort: CancellationToken::new(),
+                tracker: TaskTracker::new(),
+                #[cfg(test)]
+                carrier: None,
+            }),
+            None,
+        )
+    }
+
+    /// A handle with its own connections and in-flight limits, so that its calls never wait behind
+    /// the lane's other traffic. It shuts down with this pool.
+    pub(crate) fn dedicated(&self, purpose: &'static str) -> Self {
+        Self(self.0.clone(), Some(purpose))
     }
 
     /// A pool over something else than sockets.
@@ -116,9 +129,9 @@ impl PeerPool {
         events: PeerEvents,
         carrier: Arc<dyn Carrier>,
     ) -> Self {
-        let Self(inner) = Self::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5));
+        let Self(inner, _) = Self::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5));
         let inner = Arc::into_inner(inner).expect("nobody else has it yet");
-        Self(Arc::new(Inner { carrier: Some(carrier), ..inner }))
+        Self(Arc::new(Inner { carrier: Some(carrier), ..inner }), None)
     }
 
     /// One request and its response. `segments` are written one after the other without being copied together; on
@@ -181,7 +194,7 @@ impl PeerPool {
 
     /// Drops the connections to a node that has left the cluster.
     pub fn forget(&self, node: NodeId) {
-        self.0.slots.lock().retain(|(slot_node, _), _| *slot_node != node);
+        self.0.slots.lock().retain(|(slot_node, ..), _| *slot_node != node);
     }
 
     /// Refuses new calls, lets those in flight finish for [`PeerConfig::shutdown_grace`], says goodbye and closes.
@@ -224,7 +237,7 @@ impl PeerPool {
         if inner.closing.is_cancelled() {
             return Err(PeerError::ShuttingDown);
         }
-        let slot = slots.entry((node, lane)).or_insert_with(|| {
+        let slot = slots.entry((node, lane, self.1)).or_insert_with(|| {
             Arc::new(Slot {
                 in_flight: Semaphore::new(inner.config.lane(lane).in_flight_max),
                 state: Mutex::new(SlotState { link: Link::Idle, failures: 0 }),

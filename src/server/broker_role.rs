@@ -15,6 +15,7 @@ use super::tasks::{CLOSE_MAX, TaskGroup};
 use crate::broker::topics::InternalTopic;
 use crate::broker::{Broker, BrokerState, ControllerChannel, Lifecycle, Metadata, ProducerIds, Registration};
 use crate::coordinator::group::GroupCoordinator;
+use crate::coordinator::transaction::{MarkerWriter, TransactionConfig, TransactionCoordinator};
 use crate::coordinator::{Coordinator, Elections, ReplicaLog};
 use crate::handlers::Handlers;
 use crate::net::{Admission, ConnectionBounds};
@@ -55,8 +56,8 @@ pub struct BrokerRole {
     /// The connection limits, which follow the dynamic broker configs.
     pub admission: Arc<Admission>,
     pub state: watch::Receiver<BrokerState>,
-    /// The budgets of group state and of producer state.
-    pub state_budgets: [StateBudget; 2],
+    /// The budgets of group, producer and transaction state.
+    pub state_budgets: [StateBudget; 3],
     /// Keeps the channel open after a refused registration. Otherwise the store keeper could end
     /// first, and the node would report that instead of the refusal.
     registration: watch::Sender<Option<Registration>>,
@@ -71,6 +72,9 @@ impl BrokerRole {
         let NodeContext { config, tasks, .. } = node;
         let group_budget = settings::state_budget(config, StateKind::Groups)?;
         let producer_budget = settings::state_budget(config, StateKind::Producers)?;
+        let transaction_budget = settings::state_budget(config, StateKind::Transactions)?;
+        let transaction_config =
+            TransactionConfig::new(config).map_err(|error| StartError::Refused(error.to_string()))?;
         let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
         let replica_config = settings::replicas(config, node.unpackers.clone(), scrub_progress);
         let replicas = ReplicaManager::new(replica_config, logs, Arc::new(node.clock), node.pool.clone(), rng.random());
@@ -83,10 +87,18 @@ impl BrokerRole {
         let group_elections = wiring.start_coordinator("the group coordinator election task", groups.clone());
         tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::group_metadata(&config.groups)));
 
+        tasks.spawn(broker.clone().grow_internal_topic(transaction_config.topic.clone()));
+        let markers = MarkerWriter { broker: broker.clone(), replicas: replicas.clone(), groups: groups.clone() };
+        let transactions =
+            Arc::new(TransactionCoordinator::new(transaction_config, markers, &node.pool, transaction_budget.clone()));
+        let transaction_elections =
+            wiring.start_coordinator("the transaction coordinator election task", transactions.clone());
+        node.transaction_service.open(transactions.clone());
+
         let admission = Admission::new(ConnectionBounds::default());
         let bounds = Arc::new(FollowedBounds::new(config.broker_configs.clone(), admission.clone()));
         node.replica_lane.open(replicas.clone());
-        node.publishers.begin(vec![replicas.clone(), group_elections, bounds]);
+        node.publishers.begin(vec![replicas.clone(), group_elections, transaction_elections, bounds]);
 
         tasks.spawn_vital(
             "the replica manager",
@@ -95,14 +107,16 @@ impl BrokerRole {
         tasks.spawn_vital("the producer id counter", producers.clone().run(replicas.clone(), tasks.stop_token()));
         wiring.start_store_keeper(log_config);
         let state = wiring.start_lifecycle(cluster_id);
-        let handlers = Handlers::new(broker, replicas.clone(), groups.clone()).with_producer_admission(producers);
+        let handlers = Handlers::new(broker, replicas.clone(), groups.clone())
+            .with_producer_admission(producers)
+            .with_transactions(transactions);
         Ok(Self {
             replicas,
             groups,
             handlers: Arc::new(handlers),
             admission,
             state,
-            state_budgets: [group_budget, producer_budget],
+            state_budgets: [group_budget, producer_budget, transaction_budget],
             registration: wiring.registration,
             lifecycle: wiring.lifecycle,
             coordinators: wiring.coordinators,

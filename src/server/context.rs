@@ -4,14 +4,15 @@ use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
 use crate::broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
 use crate::config::ServerConfig;
+use crate::coordinator::transaction::TransactionService;
 use crate::peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool};
 use crate::replica::{ReplicaLane, Unpackers};
 use rookery_raft::ids::QuorumNodeId;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// The handles that exist before any role starts. The roles fill `metadata`, `publishers` and
-/// `replica_lane`, so the peer listener can serve from the start.
+/// The handles that exist before any role starts. The roles fill `metadata`, `publishers`,
+/// `replica_lane` and `transaction_service`, so the peer listener can serve from the start.
 pub struct NodeContext {
     pub config: Arc<ServerConfig>,
     pub clock: NodeClock,
@@ -24,6 +25,7 @@ pub struct NodeContext {
     pub quorum_admin: QuorumAdmin,
     pub publishers: Arc<LatePublishers>,
     pub replica_lane: ReplicaLane,
+    pub transaction_service: Arc<TransactionService>,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
     pub unpackers: Unpackers,
@@ -50,6 +52,7 @@ impl NodeContext {
         Self {
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             unpackers: Unpackers::new(config.limits.memory.unpacking),
+            transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),
             config: Arc::new(config),
             clock: NodeClock::start(),
             publishers: Arc::default(),

@@ -4,6 +4,7 @@ use super::context::NodeContext;
 use crate::broker::{
     ControllerService, KIND_CHANGE_VOTERS, KIND_CONTROLLER, KIND_QUORUM, KIND_TRANSFER_CONTROLLER, QuorumService,
 };
+use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
 use crate::peer::{Lane, PeerServices};
 use crate::replica::{KIND_BATCH, KIND_FETCH};
 use std::sync::Arc;
@@ -18,4 +19,5 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
         .with(Lane::Controller, KIND_CHANGE_VOTERS..=KIND_TRANSFER_CONTROLLER, Arc::new(node.quorum_admin.clone()))
         .with(Lane::Heartbeat, KIND_CONTROLLER..=KIND_CONTROLLER, controller)
         .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))
+        .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())
 }

@@ -108,7 +108,7 @@ pub fn groups(config: &ServerConfig) -> GroupConfig {
         offsets_retention: groups.offsets_retention,
         offsets_retention_check_interval: groups.offsets_retention_check,
         offset_commit_timeout: groups.commit_timeout,
-        memory_bytes: config.limits.memory.coordinators,
+        memory_bytes: config.limits.memory.group_coordinator(),
         ..GroupConfig::default()
     }
 }

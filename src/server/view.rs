@@ -57,7 +57,7 @@ pub struct View {
     pub replicas: OnceLock<Arc<ReplicaManager>>,
     pub groups: OnceLock<Arc<GroupCoordinator<ReplicaLog>>>,
     /// The budgets of groups and of producers.
-    pub state_budgets: OnceLock<[StateBudget; 2]>,
+    pub state_budgets: OnceLock<[StateBudget; 3]>,
     pub gossip: OnceLock<watch::Receiver<Arc<MembershipView>>>,
     pub space: watch::Receiver<SpaceReading>,
     /// Why a store is not open yet, while it waits for something.

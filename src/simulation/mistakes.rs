@@ -92,6 +92,7 @@ impl Row {
             "replicas" => crate::replica::simulate(seed),
             "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
             "lives" => crate::replica::simulate_lives(seed),
+            "transaction_shard" => crate::coordinator::transaction::simulation::simulate(seed).map(drop),
             "cluster" => cluster::run(seed).map(drop),
             "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),

@@ -1,0 +1,140 @@
+//! Sends a transaction's markers to the partition leaders, and retries until all are replicated.
+
+use super::channel::{self, KIND_MARKER, MarkerRequest, Retry};
+use super::marker_fence::Generations;
+use super::marker_writer::MarkerWriter;
+use super::types::{Marker, Partitions};
+use crate::broker::Broker;
+use crate::peer::{PeerError, PeerPool};
+use futures_util::future::join_all;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
+use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition, TopicPartition};
+use rookery_raft::image::MetadataImage;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A transaction whose markers take this long is logged, and again each time the delay doubles.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) struct MarkerSender {
+    broker: Arc<Broker>,
+    local: Arc<MarkerWriter>,
+    pool: PeerPool,
+    generations: Generations,
+}
+
+/// The pending partitions of one leader, in the same order in both lists.
+#[derive(Default)]
+struct LeaderBatch {
+    names: Vec<TopicPartition>,
+    targets: Vec<(TopicIdPartition, LeaderEpoch)>,
+}
+
+impl MarkerSender {
+    pub fn new(broker: Arc<Broker>, local: Arc<MarkerWriter>, pool: PeerPool) -> Self {
+        Self { broker, local, pool, generations: Generations::default() }
+    }
+
+    /// Never fails. The shard, which is partition `shard`, drops the future when it is unloaded.
+    pub async fn send(self: Arc<Self>, shard: i32, marker: Marker, partitions: Partitions) {
+        let started = Instant::now();
+        let mut retry = Retry::new(self.broker.images());
+        // Invariant 6: an image from before the election may lack topics that exist.
+        while coordinator_epoch(&retry.image(), shard) < Some(marker.coordinator_epoch) {
+            retry.pause().await;
+        }
+        let mut pending: Vec<_> = partitions.iter().cloned().collect();
+        let mut warn_after = WARN_AFTER;
+        loop {
+            let batches = by_leader(&retry.image(), pending).into_iter();
+            let failed =
+                join_all(batches.map(|(leader, batch)| self.attempt(&retry, leader, batch, marker))).await.concat();
+            let Some((partition, error)) = failed.first() else { break };
+            if started.elapsed() >= warn_after {
+                warn_after *= 2;
+                let producer_id = marker.producer.id;
+                tracing::warn!(producer_id, %partition, error = error.name(), "cannot write a transaction marker; retrying");
+            }
+            metrics::counter!("rookery_coordinator_transaction_marker_retries_total").increment(failed.len() as u64);
+            pending = failed.into_iter().map(|(partition, _)| partition).collect();
+            retry.pause().await;
+        }
+        metrics::histogram!("rookery_coordinator_transaction_marker_seconds").record(started.elapsed().as_secs_f64());
+    }
+
+    /// Returns the partitions that need another attempt.
+    async fn attempt(
+        &self,
+        retry: &Retry,
+        leader: NodeId,
+        batch: LeaderBatch,
+        marker: Marker,
+    ) -> Vec<(TopicPartition, ErrorCode)> {
+        let LeaderBatch { names, targets } = batch;
+        let has_moved = |image: &MetadataImage| {
+            targets.iter().any(|(id, epoch)| image.partition(*id).is_none_or(|now| now.leader_epoch != *epoch))
+        };
+        let errors = retry.unless(has_moved, self.write_at(leader, &targets, marker)).await.flatten();
+        let errors = errors.unwrap_or_else(|| vec![ErrorCode::LeaderNotAvailable; names.len()]);
+        let mut failed = Vec::new();
+        for (partition, error) in names.into_iter().zip(errors) {
+            match error {
+                ErrorCode::None => {}
+                // Epochs never fall, so no retry can succeed, and the id must not stay blocked.
+                ErrorCode::InvalidProducerEpoch => {
+                    let producer_id = marker.producer.id;
+                    tracing::warn!(producer_id, %partition, "skipping a marker: the partition has a newer producer epoch");
+                }
+                // Also TRANSACTION_COORDINATOR_FENCED: the newer marker may not be replicated yet.
+                _ => failed.push((partition, error)),
+            }
+        }
+        failed
+    }
+
+    /// The result for each target, or `None` if the leader did not respond.
+    async fn write_at(
+        &self,
+        leader: NodeId,
+        targets: &[(TopicIdPartition, LeaderEpoch)],
+        marker: Marker,
+    ) -> Option<Vec<ErrorCode>> {
+        let me = self.broker.config.node_id;
+        if leader == NodeId::NONE {
+            return None;
+        }
+        if leader == me {
+            return Some(join_all(targets.iter().map(|(id, epoch)| self.local.write(*id, *epoch, marker))).await);
+        }
+        let broker_epoch = self.broker.image().cluster.broker(me)?.epoch();
+        let call = self.generations.begin(broker_epoch, leader);
+        let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec() };
+        let response = channel::call::<Vec<i16>>(&self.pool, leader, KIND_MARKER, &request).await;
+        if matches!(response, Ok(_) | Err(PeerError::Overloaded)) {
+            call.finish();
+        }
+        let codes = response.inspect_err(|error| tracing::debug!(%error, "marker request failed")).ok()?;
+        (codes.len() == targets.len()).then(|| codes.into_iter().map(channel::error_code).collect())
+    }
+}
+
+fn coordinator_epoch(image: &MetadataImage, shard: i32) -> Option<i32> {
+    Some(image.topics.by_name(TRANSACTION_STATE_TOPIC)?.partition(shard)?.leader_epoch.0)
+}
+
+/// Leaves out the partitions of deleted topics, which need no marker.
+fn by_leader(image: &MetadataImage, partitions: Vec<TopicPartition>) -> BTreeMap<NodeId, LeaderBatch> {
+    let mut batches = BTreeMap::<NodeId, LeaderBatch>::new();
+    for name in partitions {
+        let Some(topic) = image.topics.by_name(&name.topic) else { continue };
+        let Some(registration) = topic.partition(name.partition) else { continue };
+        let batch = batches.entry(registration.leader).or_default();
+        let id = TopicIdPartition { topic_id: topic.id, partition: name.partition };
+        batch.targets.push((id, registration.leader_epoch));
+        batch.names.push(name);
+    }
+    batches
+}

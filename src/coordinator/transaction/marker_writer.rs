@@ -1,0 +1,56 @@
+//! Writes a marker to a partition that this broker leads.
+
+use super::channel::error_code;
+use super::types::{Marker, TransactionVersion};
+use crate::broker::Broker;
+use crate::coordinator::ReplicaLog;
+use crate::coordinator::group::GroupCoordinator;
+use crate::replica::{ReplicaError, ReplicaManager};
+use crate::storage::MarkerRules;
+use rookery_protocol::batch::TransactionMarker;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_internal};
+use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
+use std::sync::Arc;
+use std::time::Duration;
+
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct MarkerWriter {
+    pub broker: Arc<Broker>,
+    pub replicas: Arc<ReplicaManager>,
+    pub groups: Arc<GroupCoordinator<ReplicaLog>>,
+}
+
+impl MarkerWriter {
+    /// Returns [`ErrorCode::None`] once the marker is below the high watermark. The partition must
+    /// be in `leader_epoch`, unless that is [`LeaderEpoch::NONE`].
+    pub async fn write(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, marker: Marker) -> ErrorCode {
+        match tokio::time::timeout(REPLICATION_TIMEOUT, self.append(id, leader_epoch, marker)).await {
+            Ok(Ok(())) => ErrorCode::None,
+            Ok(Err(error)) => error,
+            Err(_) => ErrorCode::RequestTimedOut,
+        }
+    }
+
+    async fn append(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch, marker: Marker) -> Result<(), ErrorCode> {
+        let Marker { producer, commit, coordinator_epoch, version } = marker;
+        if producer.id < 0 || producer.epoch < 0 {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let marker = TransactionMarker::new(producer.id, producer.epoch, coordinator_epoch, commit);
+        let rules = MarkerRules { bumps_epoch: version == TransactionVersion::V2 };
+        let topic =
+            self.broker.image().topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?.name.clone();
+        if &*topic == GROUP_METADATA_TOPIC {
+            return self.groups.write_marker(id.partition, marker, rules, leader_epoch).await;
+        }
+        if is_internal(&topic) {
+            return Err(ErrorCode::InvalidTopicException);
+        }
+        let code = |error: ReplicaError| error_code(error.kafka_code());
+        let partition = self.replicas.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        partition.append_marker(marker, rules, leader_epoch).map_err(code)?.acknowledged().await.map_err(code)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! The transaction coordinator, for the protocols of KIP-98 (version 1) and KIP-890 (version 2).
+//!
+//! The leader of partition `p` of `__transaction_state` coordinates the transactional ids that hash
+//! to `p`. That partition's leader epoch is the *coordinator epoch*.
+//!
+//! | file | job |
+//! |---|---|
+//! | `transitions.rs` | what each request does to one transactional id; pure functions |
+//! | `shard.rs` | the ids of one partition: timers, parked requests, memory |
+//! | `records.rs` | Kafka's record format |
+//! | `transaction_coordinator.rs` | what the handlers call |
+//! | `verification.rs` | a partition leader's check of a transaction's first write |
+//! | `marker_sender.rs`, `marker_writer.rs` | markers, at the coordinator and at the leader |
+//! | `marker_fence.rs` | refuses delayed copies of markers |
+//! | `channel.rs` | verification and markers between brokers |
+//!
+//! # States of a transactional id
+//!
+//! *Idle* stands for Empty, CompleteCommit and CompleteAbort.
+//!
+//! | state | event | becomes | producer epoch |
+//! |---|---|---|---|
+//! | unknown, idle | InitProducerId | Empty | + 1 |
+//! | idle, Ongoing | partitions are added | Ongoing | |
+//! | Ongoing | EndTxn | PrepareCommit, PrepareAbort | + 1 in version 2 |
+//! | Ongoing | timeout, InitProducerId | PrepareAbort | + 1 |
+//! | idle | version 2 abort | PrepareAbort | + 1 |
+//! | Prepare | all markers are replicated | CompleteCommit, CompleteAbort | |
+//! | idle | `transactional.id.expiration.ms` | unknown | |
+//!
+//! EndTxn returns once Prepare is committed. A request for the next transaction is *parked* until
+//! the markers are written, and its record shares a batch with Complete.
+//!
+//! # Invariants
+//!
+//! 1. A response waits until the state that it reflects is committed. So data is appended only
+//!    after its partition's membership in the transaction is committed.
+//! 2. Markers follow a Prepare that was committed **in the sender's coordinator epoch**. A loaded
+//!    Prepare is written again, because another replica may hold an uncommitted Complete. If that
+//!    replica were elected, it would start the next transaction under these markers.
+//! 3. Complete follows a marker below the high watermark of every partition that still exists.
+//! 4. EndTxn and InitProducerId succeed only through a write, even when retried, so a deposed
+//!    coordinator never confirms them.
+//! 5. No producer receives epoch 32,767, which is reserved for markers. It gets a new id instead.
+//! 6. A partition is added under a metadata image that shows the current coordinator epoch. Every
+//!    later coordinator therefore knows the topic, and a topic that it misses has been deleted.
+//! 7. Each record holds the whole state of its id, so keys replay in any order.
+//!
+//! # Delayed EndTxn
+//!
+//! In version 1, consecutive transactions share a producer epoch, so a delayed EndTxn could end the
+//! next one (KAFKA-17754). A client retries only on a new connection. The coordinator therefore
+//! refuses an EndTxn from a connection that is older than one that added partitions. This misses a
+//! connection that is itself accepted late, and the coordinator forgets connections when it moves.
+
+mod channel;
+mod config;
+mod marker_fence;
+mod marker_sender;
+mod marker_writer;
+mod records;
+mod shard;
+#[cfg(test)]
+pub(crate) mod simulation;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+mod transaction_coordinator;
+mod transitions;
+mod types;
+mod verification;
+
+pub(crate) use channel::{KIND_MARKER, KIND_VERIFY, TransactionService};
+pub(crate) use config::TransactionConfig;
+pub(crate) use marker_writer::MarkerWriter;
+pub(crate) use transaction_coordinator::TransactionCoordinator;
+pub(crate) use types::{Marker, Producer, Refusal, TransactionMetadata, TransactionState, TransactionVersion};
+pub(crate) use verification::{Verification, Verified};

@@ -1,0 +1,186 @@
+//! [`TransactionCoordinator`]: checks each request and routes it to the shard of its id.
+
+use super::config::TransactionConfig;
+use super::marker_sender::MarkerSender;
+use super::marker_writer::MarkerWriter;
+use super::records::ID_BYTES_MAX;
+use super::shard::{SendMarkers, TransactionShard};
+use super::types::{
+    Accepted, Operation, Producer, Refusal, TransactionMetadata, TransactionRequest, TransactionState,
+    TransactionVersion,
+};
+use crate::broker::Broker;
+use crate::coordinator::group::partition_of;
+use crate::coordinator::{Access, Coordinator, CoordinatorRuntime, ReplicaLog, RuntimeConfig};
+use crate::peer::PeerPool;
+use crate::state_budget::StateBudget;
+use futures_util::FutureExt;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
+use rookery_raft::ids::{LeaderEpoch, NodeId, TopicPartition};
+use rookery_raft::image::MetadataImage;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Bounds a parked request while the shard's timers are stopped because its lease has expired.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Small, so that the shards of a failed broker load side by side within their share of memory.
+const LOAD_BYTES: usize = 256 << 10;
+
+/// One broker's part in transactions: as a coordinator, and as a partition leader.
+pub(crate) struct TransactionCoordinator {
+    runtime: CoordinatorRuntime<TransactionShard, ReplicaLog>,
+    config: TransactionConfig,
+    pub(super) broker: Arc<Broker>,
+    /// For verifications. They may wait for markers, so the two never share a connection.
+    pub(super) pool: PeerPool,
+    pub markers: Arc<MarkerWriter>,
+}
+
+impl TransactionCoordinator {
+    pub fn new(config: TransactionConfig, markers: MarkerWriter, pool: &PeerPool, budget: StateBudget) -> Self {
+        let broker = markers.broker.clone();
+        let markers = Arc::new(markers);
+        let sender = Arc::new(MarkerSender::new(broker.clone(), markers.clone(), pool.dedicated("markers")));
+        let id_expiration = config.id_expiration;
+        let factory = move |shard| {
+            let sender = sender.clone();
+            let send: SendMarkers =
+                Box::new(move |marker, partitions| sender.clone().send(shard, marker, partitions).boxed());
+            TransactionShard::new(id_expiration, &budget, send)
+        };
+        let memory = broker.config.limits.memory.transaction_coordinator();
+        let runtime = RuntimeConfig { load_bytes: LOAD_BYTES, ..RuntimeConfig::new(TRANSACTION_STATE_TOPIC, memory) };
+        let runtime = CoordinatorRuntime::new(factory, runtime);
+        Self { runtime, config, broker, pool: pool.dedicated("verifications"), markers }
+    }
+
+    /// Begins to create `__transaction_state`. Does not wait.
+    pub fn create_topic(&self) {
+        self.broker.ensure_internal_topic(&self.config.topic);
+    }
+
+    /// Fences the id's previous producer and aborts its open transaction.
+    pub async fn init_producer(
+        &self,
+        id: &str,
+        timeout_ms: i32,
+        expected: Option<Producer>,
+    ) -> Result<Producer, ErrorCode> {
+        if !(1..=self.config.timeout_max_ms).contains(&timeout_ms) {
+            return Err(ErrorCode::InvalidTransactionTimeout);
+        }
+        Ok(self.request(id, Operation::Init { timeout_ms, expected }).await?.producer)
+    }
+
+    /// Adds partitions, which the caller has found in `image`.
+    pub async fn add_partitions(
+        &self,
+        image: &MetadataImage,
+        id: &str,
+        producer: Producer,
+        partitions: Vec<TopicPartition>,
+        version: TransactionVersion,
+        connection: Option<u64>,
+    ) -> Result<Accepted, ErrorCode> {
+        let (_, LeaderEpoch(coordinator_epoch)) = coordinator_of(image, id).ok_or(ErrorCode::NotCoordinator)?;
+        Ok(self.request(id, Operation::Add { producer, partitions, version, coordinator_epoch, connection }).await?)
+    }
+
+    /// Finds the partitions that are not in the open transaction.
+    pub async fn check_partitions(
+        &self,
+        id: &str,
+        producer: Producer,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<Accepted, ErrorCode> {
+        Ok(self.request(id, Operation::Verify { producer, partitions }).await?)
+    }
+
+    /// Commits or aborts. Returns the producer of the next transaction once the result is durable.
+    pub async fn end(
+        &self,
+        id: &str,
+        producer: Producer,
+        commit: bool,
+        version: TransactionVersion,
+        connection: u64,
+    ) -> Result<Producer, Refusal> {
+        Ok(self.request(id, Operation::End { producer, commit, version, connection }).await?.producer)
+    }
+
+    pub async fn describe(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {
+        let partition = self.partition_of(id)?;
+        let id = id.to_owned();
+        let found = self.runtime.call(partition, Access::StableRead, move |shard, _, _| shard.get(&id).cloned());
+        found.await?.ok_or(ErrorCode::TransactionalIdNotFound)
+    }
+
+    /// The transactional id, producer id and state of each id on this broker that passes `filter`.
+    /// The filter's second argument is the current Unix time in milliseconds.
+    pub async fn list(
+        &self,
+        filter: impl Fn(&TransactionMetadata, i64) -> bool + Send + Sync + 'static,
+    ) -> Result<Vec<(Arc<str>, i64, TransactionState)>, ErrorCode> {
+        let filter = Arc::new(filter);
+        let mut listed = Vec::new();
+        // By the metadata, so that a shard that is not loaded yet fails the request.
+        let Some(topic) = self.broker.image().topics.by_name(TRANSACTION_STATE_TOPIC).cloned() else {
+            return Ok(listed);
+        };
+        let led: Vec<_> = topic.iter().filter(|(_, p)| p.leader == self.broker.config.node_id).collect();
+        for (partition, _) in led {
+            let filter = filter.clone();
+            let found = self.runtime.call(partition, Access::StableRead, move |shard, now, _| {
+                let matching = shard.iter().filter(|(_, metadata)| filter(metadata, now.unix_ms));
+                matching.map(|(id, metadata)| (id.clone(), metadata.producer.id, metadata.state)).collect::<Vec<_>>()
+            });
+            // The one error on which Kafka's admin client repeats the request.
+            listed.extend(found.await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?);
+        }
+        Ok(listed)
+    }
+
+    fn partition_of(&self, id: &str) -> Result<i32, ErrorCode> {
+        check_id(id)?;
+        Ok(partition_of(id, self.runtime.partition_count().ok_or(ErrorCode::NotCoordinator)?))
+    }
+
+    async fn request(&self, id: &str, operation: Operation) -> Result<Accepted, Refusal> {
+        let partition = self.partition_of(id)?;
+        let request = TransactionRequest { id: id.into(), operation, spare_producer_id: None };
+        match self.submit(partition, request.clone()).await {
+            Err(Refusal::NeedsProducerId) => {
+                let spare = self.broker.next_producer_id().await.map_err(|_| Refusal::NeedsProducerId)?;
+                self.submit(partition, TransactionRequest { spare_producer_id: Some(spare), ..request }).await
+            }
+            response => response,
+        }
+    }
+
+    async fn submit(&self, partition: i32, request: TransactionRequest) -> Result<Accepted, Refusal> {
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.runtime.request(partition, request)).await;
+        response.map_err(|_| ErrorCode::CoordinatorNotAvailable)?.map_err(ErrorCode::from)?
+    }
+}
+
+impl Coordinator for TransactionCoordinator {
+    type Shard = TransactionShard;
+
+    const NAME: &'static str = "transaction coordinator";
+
+    fn runtime(&self) -> &CoordinatorRuntime<TransactionShard, ReplicaLog> {
+        &self.runtime
+    }
+}
+
+pub(super) fn check_id(id: &str) -> Result<(), ErrorCode> {
+    (1..=ID_BYTES_MAX).contains(&id.len()).then_some(()).ok_or(ErrorCode::InvalidRequest)
+}
+
+/// The id's coordinator and its epoch, if there is one.
+pub(super) fn coordinator_of(image: &MetadataImage, id: &str) -> Option<(NodeId, LeaderEpoch)> {
+    let topic = image.topics.by_name(TRANSACTION_STATE_TOPIC)?;
+    let partition = topic.partition(partition_of(id, i32::try_from(topic.partitions.len()).ok()?))?;
+    partition.has_leader().then_some((partition.leader, partition.leader_epoch))
+}

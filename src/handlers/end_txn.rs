@@ -1,0 +1,30 @@
+//! EndTxn (key 26): commits or aborts. Version 5 returns the next producer epoch (KIP-890).
+
+use super::Handlers;
+use super::context::RequestContext;
+use super::outcome::{Completion, Outcome};
+use super::transactions::response_code;
+use crate::coordinator::transaction::{Producer, Refusal, TransactionVersion};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::{EndTxnRequest, EndTxnResponse};
+
+pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: EndTxnRequest) -> Outcome {
+    let result = match end(handlers, context, &request).await {
+        // If the client does still use this connection, it retries on a new one and succeeds.
+        Err(Refusal::ReplacedConnection) => {
+            let reason = "delayed EndTxn: the producer has since used a newer connection";
+            return Outcome::Done(Completion::Close(reason.to_owned()));
+        }
+        result => result.map_err(ErrorCode::from),
+    };
+    let next = result.unwrap_or(Producer::NONE);
+    let error_code = response_code(&result, context.version >= 2);
+    EndTxnResponse { error_code, producer_id: next.id, producer_epoch: next.epoch, ..Default::default() }.into()
+}
+
+async fn end(handlers: &Handlers, context: &RequestContext, request: &EndTxnRequest) -> Result<Producer, Refusal> {
+    let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
+    let version = TransactionVersion::new(context.version >= 5);
+    let id = &request.transactional_id;
+    handlers.transactions()?.end(id, producer, request.committed, version, context.connection.id).await
+}

@@ -1,0 +1,36 @@
+//! Shared by the handlers that take part in transactions.
+
+use super::Handlers;
+use crate::coordinator::transaction::{TransactionCoordinator, TransactionVersion, Verification, Verified};
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::record::FeatureLevel;
+
+impl Handlers {
+    /// The coordinator, once `transaction.version` is finalized. Until then the error is the only
+    /// one that every client treats as fatal.
+    pub(super) fn transactions(&self) -> Result<&TransactionCoordinator, ErrorCode> {
+        let is_enabled = self.broker.image().features.is_finalized(FeatureLevel::TRANSACTION_1);
+        self.transactions.as_deref().filter(|_| is_enabled).ok_or(ErrorCode::TransactionalIdAuthorizationFailed)
+    }
+
+    /// The protocol of a request, or `None` while transactions are disabled. As in Kafka, only the
+    /// request's version decides: the client may learn of a finalization before this broker does.
+    pub(super) fn transaction_version(&self, request_is_v2: bool) -> Option<TransactionVersion> {
+        self.transactions().is_ok().then_some(TransactionVersion::new(request_is_v2))
+    }
+
+    /// See [`TransactionCoordinator::verify`].
+    pub(super) async fn verify_transaction(&self, verification: Verification) -> Result<Verified, ErrorCode> {
+        // Boxed, so that a plain Produce does not pay for the size of this future.
+        Box::pin(self.transactions()?.verify(verification)).await
+    }
+}
+
+/// The error code of a result. Versions from before KIP-588 do not know PRODUCER_FENCED.
+pub fn response_code<T>(result: &Result<T, ErrorCode>, knows_fenced: bool) -> i16 {
+    match result {
+        Ok(_) => ErrorCode::None.code(),
+        Err(ErrorCode::ProducerFenced) if !knows_fenced => ErrorCode::InvalidProducerEpoch.code(),
+        Err(error) => error.code(),
+    }
+}
