@@ -13,6 +13,7 @@
 //! | `produce.rs`, `fetch.rs`, … | one handler each; they never import each other |
 //! | `produce_config.rs`, `record_validation.rs` | typed topic configs, and the checks they set |
 //! | `transactions.rs` | the feature gate of transactions, and the verification of writes |
+//! | `produce_verification.rs` | verifies transactional batches with their coordinator |
 //! | `request.rs`, `errors.rs`, `endpoints.rs`, `groups.rs`, `config_changes.rs` | shared helpers |
 //!
 //! # Order
@@ -112,6 +113,7 @@ mod offset_for_leader_epoch;
 mod outcome;
 mod produce;
 mod produce_config;
+mod produce_verification;
 mod record_validation;
 mod remove_raft_voter;
 mod request;

@@ -16,10 +16,11 @@ use super::endpoints::{alive_endpoint, leader_of};
 use super::memory::WAITING_BYTES;
 use super::outcome::{Completion, Outcome};
 use super::produce_config::ProduceConfig;
+use super::produce_verification::{Unverified, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
 use crate::broker::Broker;
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
-use crate::storage::{AppendInfo, AppendOrigin};
+use crate::storage::{AppendInfo, AppendOrigin, CheckedAppendError};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rookery_protocol::batch::{
@@ -111,6 +112,32 @@ impl From<ReplicaError> for Refusal {
     }
 }
 
+impl From<CheckedAppendError<ReplicaError>> for Refusal {
+    fn from(error: CheckedAppendError<ReplicaError>) -> Self {
+        match error {
+            CheckedAppendError::Other(error) => error.into(),
+            CheckedAppendError::InvalidTxnState(why) => Self::new(ErrorCode::InvalidTxnState, why),
+            CheckedAppendError::StaleVerification => Self::new(ErrorCode::NotEnoughReplicas, error),
+        }
+    }
+}
+
+impl From<Unverified> for Refusal {
+    fn from(unverified: Unverified) -> Self {
+        match unverified {
+            Unverified::Partition(error) => error.into(),
+            Unverified::Transaction(code, why) => Self::new(code, why),
+        }
+    }
+}
+
+/// What the appends of one request share.
+struct Shared<'a> {
+    version: i16,
+    validator: RecordValidator<'a>,
+    verifications: Verifications,
+}
+
 /// A histogram with the label `durability`. Only literals make a key that is not allocated each time.
 macro_rules! by_durability {
     ($name:literal, $fsync:expr) => {
@@ -132,7 +159,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let mut topics = Vec::with_capacity(request.topic_data.len());
     // That of the slowest topic.
     let mut fsync = false;
-    let mut validator = RecordValidator::new(handlers.replicas.unpackers());
+    let verifications = Verifications::of(handlers, &image, &request, version, by_id).await;
+    let mut shared = Shared { version, validator: RecordValidator::new(handlers.replicas.unpackers()), verifications };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
@@ -148,7 +176,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
                     Err(unknown.clone().into())
                 }
                 (Ok(acks), Ok((known, config))) => {
-                    append(handlers, config, &mut validator, version, (known, &named), *acks, data).await
+                    append(handlers, config, &mut shared, (known, &named), *acks, data).await
                 }
             };
             if let Err(Refusal { records, .. }) = &mut appended {
@@ -228,8 +256,7 @@ fn without_replica(
 async fn append(
     handlers: &Handlers,
     config: &ProduceConfig,
-    validator: &mut RecordValidator<'_>,
-    version: i16,
+    shared: &mut Shared<'_>,
     (topic, named): (&TopicImage, &NamedTopic),
     acks: RequiredAcks,
     data: PartitionProduceData,
@@ -249,10 +276,8 @@ async fn append(
     let records = data.records.map(|r| r.into_bytes()).unwrap_or_default();
     let header_rules = ProduceRules { batch_bytes_max: config.batch_bytes_max, ..Default::default() };
     let batch = RecordBatch::from_produce(records, &header_rules)?;
-    if batch.header().is_transactional() {
-        return Err(Refusal::new(ErrorCode::InvalidTxnState, "this version has no transactions yet"));
-    }
-    if version < ZSTD_FROM && matches!(batch.header().compression(), Ok(Compression::Zstd)) {
+    let check = shared.verifications.check_for(&partition, batch.header())?;
+    if shared.version < ZSTD_FROM && matches!(batch.header().compression(), Ok(Compression::Zstd)) {
         return Err(ErrorCode::UnsupportedCompressionType.into());
     }
     if timestamp_type == TimestampType::LogAppendTime && batch.header().timestamp_type() == timestamp_type {
@@ -262,7 +287,7 @@ async fn append(
         ));
     }
     let rules = RecordRules::new(config);
-    let batch = validator.validate(batch, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
+    let batch = shared.validator.validate(batch, rules).await.ok_or(ErrorCode::NotLeaderOrFollower)??;
     let how = AppendRequest { acks, timestamp_type, origin: AppendOrigin::Client, leader_epoch: LeaderEpoch::NONE };
     let header = *batch.header();
     if handlers.producers.as_ref().is_some_and(|producers| !producers.admit(&partition, header.producer_id)) {
@@ -270,7 +295,7 @@ async fn append(
         let message = "the broker accepts no new producer ids: it has reached producer.state.max.bytes";
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
-    let appended = partition.append_as_leader(batch.into_bytes(), how)?;
+    let appended = partition.append_checked(batch.into_bytes(), how, check)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
     Ok(appended)
 }

@@ -46,7 +46,10 @@ impl Partition {
     /// Records that a batch could not be verified. If `error` is retriable, the batches that its
     /// producer has pipelined behind it get the same error.
     pub(crate) fn note_unverified(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
-        self.refused.note(batch.into(), error);
+        // As in an append, a retry of the refused batch starts a new count of those behind it.
+        if self.refused.refusal_before(batch.into(), || self.log()).is_none() {
+            self.refused.note(batch.into(), error);
+        }
     }
 
     /// `None` unless this replica leads and has an open transaction.
