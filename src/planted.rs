@@ -146,7 +146,7 @@ mod switch {
     }
 
     thread_local! {
-        static PLANTED: Cell<u64> = const { Cell::new(0) };
+        static PLANTED: Cell<u128> = const { Cell::new(0) };
     }
 
     /// Whether this mistake is planted on this thread.
