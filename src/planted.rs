@@ -47,6 +47,36 @@ mod switch {
         LeadAgainAfterLostTail,
         /// What a follower said in one leader epoch counts in another.
         RememberAnotherTerm,
+        /// The cleaner passes the last stable offset.
+        CleanOpenTransaction,
+        /// An aborted record supersedes a committed one.
+        MapAbortedRecords,
+        /// The cleaner treats aborted records as committed.
+        KeepAbortedRecords,
+        /// A cleaned batch still depends on its marker.
+        KeepTransactionalFlag,
+        /// An aborted index entry outlives its marker.
+        KeepEntryOfRemovedMarker,
+        /// The clean offset passes keys that did not fit the offset map.
+        SkipUnmappedKeys,
+        /// The clean offset advances before the last write of a pass.
+        AdvanceCleanOffsetEarly,
+        /// Tombstones and markers go before delete.retention.ms.
+        IgnoreDeleteRetention,
+        /// Tombstones and markers go by time alone.
+        ExpireAboveHorizon,
+        /// The cleaner deletes the first batch of a leader epoch.
+        DropFirstBatchOfEpoch,
+        /// The cleaner deletes the last batch of a pass.
+        DropLastCleanedBatch,
+        /// The cleaner deletes batches that the producer state remembers.
+        DropRememberedBatch,
+        /// A cleaner step reads the log while the previous step is in flight.
+        CleanDuringOwnWrite,
+        /// The tail cache keeps batches that the cleaner has changed.
+        ServeCleanedFromTail,
+        /// A log keeps its cleaned prefix after losing the records that superseded it.
+        TruncateCleanedLog,
         /// A diverged follower keeps its tail.
         SkipTruncation,
         /// A fetch that does not match the leader's log counts all the same.

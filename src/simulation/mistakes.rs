@@ -97,6 +97,7 @@ impl Row {
             "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),
             "deposed" => cluster::schedules::deposed(seed).map(drop),
+            "cleaner" => crate::storage::compaction_model::simulate(seed),
             "moves" => cluster::schedules::moving(seed).map(drop),
             "voting" => cluster::schedules::voting(seed).map(drop),
             "caching" => cluster::schedules::caching(seed).map(drop),

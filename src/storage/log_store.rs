@@ -144,6 +144,31 @@ pub enum ExtendedOp {
     PutAborted(AbortedTransaction),
     /// Removes the entries of that index whose marker offset is in the range.
     DeleteAborted(Range<i64>),
+    /// Like [`StoreOp::PutBatch`], for a result of [`LogStore::stage_batches`].
+    PutStaged {
+        /// The column family of its extent.
+        class: LogClass,
+        /// The key.
+        last_offset: i64,
+        /// Staged by this store, in this generation.
+        batch: StagedBatch,
+    },
+    /// Removes one batch. Many small [`StoreOp::DeleteBatches`] would slow down every read.
+    DeleteBatch {
+        /// The column family of its extent.
+        class: LogClass,
+        /// The key.
+        last_offset: i64,
+    },
+}
+
+/// A batch that is on disk, but not part of any log yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StagedBatch {
+    pub(super) location: [u8; 16],
+    /// The store does not reclaim the batch's space while this is held.
+    pub(super) lease: Arc<()>,
 }
 
 impl ExtendedWrite {
@@ -265,6 +290,17 @@ pub trait LogStore: Send + Sync + 'static {
         _marker_offsets: Range<i64>,
         _max_entries: usize,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        Ok(Vec::new())
+    }
+
+    /// Writes batches durably, outside the commit queue, for [`ExtendedOp::PutStaged`]. Returns one
+    /// for each, or none if the caller should use [`StoreOp::PutBatch`] instead. An error does not
+    /// take the store offline. Blocks.
+    fn stage_batches(
+        &self,
+        _generation: StoreGeneration,
+        _batches: &[Bytes],
+    ) -> Result<Vec<StagedBatch>, StorageError> {
         Ok(Vec::new())
     }
 

@@ -215,6 +215,16 @@ impl MemoryStore {
         });
     }
 
+    /// A separate store with the same data and all queued writes.
+    #[cfg(test)]
+    pub(super) fn image(&self) -> Arc<Self> {
+        let image = Self::new(self.identity.directory_id, self.identity.cluster_id, self.clock.clone());
+        let inner = self.inner.lock();
+        image.inner.lock().data = inner.data.clone();
+        inner.queue.iter().for_each(|queued| image.inner.lock().apply_write(queued.write.clone()));
+        image
+    }
+
     /// Bounds the queue.
     pub fn set_queued_bytes_max(&self, bytes: usize) {
         self.inner.lock().queued_bytes_max = bytes;
@@ -357,6 +367,8 @@ impl Inner {
         for op in ops {
             match op {
                 ExtendedOp::RaiseFormat => {}
+                ExtendedOp::PutStaged { .. } => unreachable!("this store stages no batches"),
+                ExtendedOp::DeleteBatch { class, last_offset } => drop(data.batches.remove(&(class, last_offset))),
                 ExtendedOp::PutAborted(entry) => _ = data.aborted.insert(entry.marker_offset, entry),
                 ExtendedOp::DeleteAborted(range) => data.aborted.retain(|marker, _| !range.contains(marker)),
             }

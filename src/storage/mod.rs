@@ -22,6 +22,7 @@
 //! | `verification` | a leader's checks of transactional batches and markers (KIP-890) |
 //! | `aborted_index` | one entry per aborted transaction, for `read_committed` consumers |
 //! | [`time_index`] | one entry per 64 KiB: timestamps and byte positions |
+//! | `cleaner_meta` | the persistent state of log compaction (`partition_log/compaction`) |
 //! | [`tail_cache`] | recent batches of every log under one byte budget |
 //! | [`log_class`] | groups logs with similar retention into one column family |
 //! | `journal` | the append-only files that hold commits and their batches |
@@ -49,6 +50,9 @@ mod aborted_index;
 mod batch_header;
 mod blocking;
 mod checksum;
+mod cleaner_meta;
+#[cfg(test)]
+pub(crate) mod compaction_model;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;
@@ -82,6 +86,7 @@ pub use aborted_index::AbortedTransaction;
 pub(crate) use blocking::blocking;
 #[cfg(test)]
 pub(crate) use blocking::inline;
+pub(crate) use cleaner_meta::CompactionState;
 pub use error::{AppendError, StorageError};
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};
 pub use log_class::LogClass;
@@ -92,4 +97,5 @@ pub use partition_log::{
     AppendInfo, AppendOrigin, Damage, LeaderAppend, LogListener, LogOffsets, LogRead, PartitionLog, ReadLimit,
     RepairError, Scrubbed, TimestampType,
 };
+pub(crate) use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub(crate) use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

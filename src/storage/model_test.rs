@@ -27,9 +27,13 @@ pub trait TestDisk {
     fn queued(&self) -> usize;
     /// Crashes, keeping so many of the queued writes (a real disk: closes), and opens again.
     fn crash(&mut self, log: &Arc<PartitionLog>, kept: usize);
+    /// A separate disk with what a crash right after the queued writes would leave.
+    fn image(&self) -> Option<Arc<dyn LogStore>> {
+        None
+    }
 }
 
-struct MemoryDisk(Arc<MemoryStore>);
+pub struct MemoryDisk(pub Arc<MemoryStore>);
 
 impl TestDisk for MemoryDisk {
     fn store(&self) -> Arc<dyn LogStore> {
@@ -45,6 +49,9 @@ impl TestDisk for MemoryDisk {
     fn crash(&mut self, _: &Arc<PartitionLog>, kept: usize) {
         self.0.crash(kept);
         self.0.reopen().unwrap();
+    }
+    fn image(&self) -> Option<Arc<dyn LogStore>> {
+        Some(self.0.image())
     }
 }
 

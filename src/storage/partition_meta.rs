@@ -1,5 +1,6 @@
 //! What the store keeps of a partition besides its batches: one small value, replaced whole.
 
+use super::cleaner_meta::CleanerMeta;
 use super::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
 use super::log_class::LogClass;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -8,6 +9,9 @@ use uuid::Uuid;
 
 /// Version 1, which is read too, has no `acks_from_cache`.
 const FORMAT: u8 = 2;
+/// Adds `cleaner`. It is written only if that is not the default, so that a release without
+/// compaction can read every other log.
+const CLEANER_FORMAT: u8 = 3;
 
 /// From this offset on the batches are in this class's column family.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,12 +35,14 @@ pub struct PartitionMeta {
     /// Ascending, never empty.
     pub extents: Vec<Extent>,
     pub epochs: LeaderEpochCache,
+    pub(crate) cleaner: CleanerMeta,
 }
 
 impl PartitionMeta {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + self.extents.len() * 9 + self.epochs.entries().len() * 12);
-        out.put_u8(FORMAT);
+        let has_cleaner = self.cleaner != CleanerMeta::default();
+        out.put_u8(if has_cleaner { CLEANER_FORMAT } else { FORMAT });
         out.put_u128(self.partition.topic_id.0.as_u128());
         out.put_i32(self.partition.partition);
         out.put_i64(self.log_start);
@@ -54,13 +60,16 @@ impl PartitionMeta {
             out.put_i64(entry.start_offset);
         }
         out.put_u8(self.acks_from_cache.into());
+        if has_cleaner {
+            self.cleaner.encode(&mut out);
+        }
         out.freeze()
     }
 
     /// `None` if the bytes are not a partition's metadata of this format.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let input = &mut bytes;
-        let format = input.try_get_u8().ok().filter(|format| (1..=FORMAT).contains(format))?;
+        let format = input.try_get_u8().ok().filter(|format| (1..=CLEANER_FORMAT).contains(format))?;
         let topic_id = TopicId(Uuid::from_u128(input.try_get_u128().ok()?));
         let partition = TopicIdPartition { topic_id, partition: input.try_get_i32().ok()? };
         let log_start = input.try_get_i64().ok()?;
@@ -78,6 +87,7 @@ impl PartitionMeta {
             entries.push(EpochEntry { epoch, start_offset: input.try_get_i64().ok()? });
         }
         let acks_from_cache = format > 1 && input.try_get_u8().ok()? != 0;
+        let cleaner = if format == CLEANER_FORMAT { CleanerMeta::decode(input)? } else { CleanerMeta::default() };
         let ascending = extents.windows(2).all(|w| w[0].from_offset < w[1].from_offset);
         let epochs = LeaderEpochCache::from_entries(entries)?;
         let sane = input.is_empty() && !extents.is_empty() && ascending && log_start >= 0 && end_floor >= 0;
@@ -90,6 +100,7 @@ impl PartitionMeta {
             acks_from_cache,
             extents,
             epochs,
+            cleaner,
         })
     }
 }
@@ -118,9 +129,11 @@ mod tests {
             acks_from_cache: true,
             extents,
             epochs,
+            cleaner: CleanerMeta::default(),
         };
         let bytes = meta.encode();
         assert_eq!(PartitionMeta::decode(&bytes), Some(meta.clone()));
+        assert_eq!(bytes[0], FORMAT);
         let earlier = [&[1], &bytes[1..bytes.len() - 1]].concat();
         assert_eq!(PartitionMeta::decode(&earlier), Some(PartitionMeta { acks_from_cache: false, ..meta }));
         for len in 0..bytes.len() {

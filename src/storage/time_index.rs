@@ -5,6 +5,10 @@
 //! begin" by binary search (the running maximum ascends); the chunk's **own** maximum decides retention by time, so that
 //! one record from the future delays its own chunk only; the byte position decides retention by size.
 //! Retention reads single batches only in the first chunk of a log.
+//!
+//! Compaction builds the entries of the cleaned range again, and may end that range with a smaller
+//! chunk. In the entries above it, timestamps are upper bounds, and positions still count the
+//! removed bytes (see `cleaner_meta`).
 
 use rookery_protocol::batch::RecordBatchHeader;
 
@@ -89,7 +93,12 @@ impl OpenChunk {
     /// Adds a batch; returns the entry if that closed the chunk. A batch without timestamps counts as written at `now_ms`,
     /// so that retention by time reaches it.
     pub fn add(&mut self, batch: &RecordBatchHeader, now_ms: i64) -> Option<TimeIndexEntry> {
-        let timestamp = if batch.max_timestamp >= 0 { batch.max_timestamp } else { now_ms };
+        let timestamp = match batch.max_timestamp {
+            // Compaction has removed the records that had this timestamp.
+            _ if batch.records_count == 0 => -1,
+            ..0 => now_ms,
+            timestamp => timestamp,
+        };
         self.bytes += batch.size() as u64;
         self.position += batch.size() as u64;
         self.max_timestamp = self.max_timestamp.max(timestamp);
@@ -100,16 +109,26 @@ impl OpenChunk {
         if self.bytes < CHUNK_BYTES {
             return None;
         }
-        let entry = TimeIndexEntry {
-            last_offset: batch.last_offset(),
+        let entry = self.entry_at(batch.last_offset());
+        self.bytes = 0;
+        self.max_timestamp = -1;
+        Some(entry)
+    }
+
+    /// The entry that the chunk would have if it ended at `last_offset`.
+    pub(super) fn entry_at(&self, last_offset: i64) -> TimeIndexEntry {
+        TimeIndexEntry {
+            last_offset,
             chunk_max_timestamp: self.max_timestamp,
             running_max_timestamp: self.running_max_timestamp,
             running_max_offset: self.running_max_offset,
             end_position: self.position,
-        };
-        self.bytes = 0;
-        self.max_timestamp = -1;
-        Some(entry)
+        }
+    }
+
+    /// Counts bytes that compaction has removed, as the positions after them do.
+    pub(super) fn shift(&mut self, bytes: i64) {
+        self.position = self.position.saturating_add_signed(bytes);
     }
 
     /// Largest timestamp of the open chunk; −1 if it is empty.

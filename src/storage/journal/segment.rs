@@ -1,7 +1,7 @@
 //! The files that hold batches. They lie beside the index's own, so that whoever moves one away moves both.
 //!
-//! `<even number>.journal` holds records; `<odd number>.moved` holds nothing but batches, which `reclaim` has copied out of others. Numbers are used again only
-//! where nothing points to them.
+//! `<even number>.journal` holds records. `<odd number>.moved` holds only batches, which `reclaim`
+//! has copied or compaction has rewritten. A number is reused only if nothing points to it.
 
 use super::appender::{Appender, takes_direct_io};
 use super::buffer::BLOCK;

@@ -52,6 +52,8 @@ impl PartitionLog {
         state.check_online()?;
         let replicated_end = high_watermark.min(state.synced_end);
         state.producers.forget_replicated(replicated_end);
+        // A lower one would let go of the producer snapshot that compaction relies on.
+        let high_watermark = high_watermark.max(state.cleaner.stored.committed_end);
         let moved = high_watermark != state.high_watermark;
         if !moved && state.bytes_since_snapshot == 0 {
             return Ok(());

@@ -29,13 +29,14 @@
 //! 7. What a follower does to the log's end names the end that it was decided for ([`OffsetAndEpoch`]), and is refused if the log ends
 //!    elsewhere by then. Both are compared under the lock that covers the change, so what comes late never meets another log than its own.
 //!
-//! `transactions.rs` has the invariants of the last stable offset and of aborted transactions.
+//! `transactions.rs` has the invariants of the last stable offset and of aborted transactions,
+//! and `compaction` those of the log cleaner.
 //!
 //! # Locks
 //!
 //! | lock | guards | held over disk reads |
 //! |---|---|---|
-//! | `removal` | the log start, and the end against truncation: one removal of records at a time | yes |
+//! | `removal` | one truncation, new log start or compaction step at a time | yes |
 //! | `state` | all state; appends and the commit thread take it | only by a repair, to look up one key |
 //!
 //! The order is `removal`, then `state`. While `removal` is held, every batch of the log stays
@@ -46,6 +47,7 @@
 mod append;
 mod arrivals;
 mod checkpoint;
+mod compaction;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
@@ -87,6 +89,7 @@ use tokio::sync::oneshot;
 
 pub use super::producer_state::AppendOrigin;
 pub use append::{AppendInfo, LeaderAppend};
+pub(crate) use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use damage::{Damage, RepairError, Scrubbed};
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
@@ -156,6 +159,7 @@ struct LogState {
     chunk: OpenChunk,
     arrivals: arrivals::Arrivals,
     first_kept: Option<retention::FirstKept>,
+    cleaner: compaction::CleanerState,
     tail: Tail,
     in_flight: VecDeque<InFlight>,
     next_ticket: u64,
@@ -208,6 +212,7 @@ impl LogState {
             chunk: OpenChunk::at_position(meta.start_position),
             arrivals: arrivals::Arrivals::default(),
             first_kept: None,
+            cleaner: compaction::CleanerState::new(meta.cleaner),
             tail: Tail::new(log_end),
             in_flight: VecDeque::new(),
             next_ticket: 0,
@@ -415,8 +420,7 @@ impl PartitionLog {
     /// Bytes of the batches between log start and log end. Known without a look at the disk, from the positions of the time index: too
     /// large by less than a chunk of it (64 KiB, or one larger batch) where the log starts inside of one, else exact.
     pub fn size_bytes(&self) -> u64 {
-        let state = self.state.lock();
-        state.chunk.position().saturating_sub(state.start_position)
+        self.state.lock().size_bytes()
     }
 
     /// The class that new batches go to.
@@ -438,6 +442,7 @@ impl PartitionLog {
             acks_from_cache: state.durability == Durability::Os,
             extents: state.extents.clone(),
             epochs,
+            cleaner: state.cleaner.stored.clone(),
         }
     }
 

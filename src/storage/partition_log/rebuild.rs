@@ -1,5 +1,6 @@
 //! What is kept in memory only, made again from the store: at open, and for a truncation.
 
+use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_config::LogConfig;
@@ -7,6 +8,7 @@ use super::super::log_store::{LocalPartitionId, LogStore, StoredPartition};
 use super::super::partition_meta::{Extent, PartitionMeta};
 use super::super::producer_state::ProducerState;
 use super::super::time_index::{OpenChunk, TimeIndexEntry};
+use super::compaction::StepWrite;
 use super::transactions::load_aborted;
 use super::{LeaderEpochCache, LogState, PartitionLog};
 use bytes::Bytes;
@@ -31,6 +33,8 @@ pub(super) struct Replay {
     snapshot: Option<(i64, Bytes)>,
     /// A transaction may be open at `end`, and may have begun anywhere in the log.
     has_transactions: bool,
+    cleaner: CleanerMeta,
+    step_in_flight: Option<StepWrite>,
 }
 
 /// What is kept in memory only, of a log with a certain end.
@@ -49,6 +53,8 @@ impl LogState {
             log_start: self.log_start,
             start_position: self.start_position,
             settled_end: self.settled_end(),
+            cleaner: self.cleaner.stored.clone(),
+            step_in_flight: self.step_in_flight().cloned(),
             snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
             has_transactions: self.producers.has_transactions() || self.aborted.may_have(&(end..i64::MAX)),
         }
@@ -81,6 +87,7 @@ impl PartitionLog {
             acks_from_cache: false,
             extents: vec![Extent { from_offset: 0, class }],
             epochs: LeaderEpochCache::default(),
+            cleaner: CleanerMeta::default(),
         };
         let id = store.allocate_partition();
         Self::with_state(store, id, config, LogState::new(meta, 0), partition)
@@ -154,6 +161,9 @@ impl PartitionLog {
     pub(super) fn rebuilt(&self, replay: &Replay, now_ms: i64) -> Result<Rebuilt, StorageError> {
         let last_entry = self.last_entry_before(replay, replay.end)?;
         let mut chunk = last_entry.map_or(OpenChunk::at_position(replay.start_position), |e| OpenChunk::after(Some(e)));
+        chunk.shift(
+            replay.cleaner.shift_at(i64::MAX) - last_entry.map_or(0, |e| replay.cleaner.shift_at(e.last_offset)),
+        );
         let chunk_from = last_entry.map_or(replay.log_start, |e| e.last_offset + 1);
         let (producers_from, mut producers) = match &replay.snapshot {
             Some((offset, bytes)) => {
@@ -229,7 +239,16 @@ impl PartitionLog {
         replay: &Replay,
         offset: i64,
     ) -> Result<Option<TimeIndexEntry>, StorageError> {
-        let entry = self.store.last_time_entry_before(self.id, offset.min(replay.settled_end))?;
+        let mut entry = self.store.last_time_entry_before(self.id, offset.min(replay.settled_end))?;
+        // The log's sizes already assume the entries of a queued compaction step.
+        if let Some(step) = &replay.step_in_flight
+            && entry.is_none_or(|e| e.last_offset < step.last_offsets.end)
+        {
+            entry = match step.entries.iter().rfind(|e| e.last_offset < offset) {
+                Some(queued) => Some(*queued),
+                None => self.store.last_time_entry_before(self.id, offset.min(step.last_offsets.start))?,
+            };
+        }
         Ok(entry.filter(|e| e.last_offset >= replay.log_start))
     }
 

@@ -13,6 +13,7 @@
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
+use super::super::time_index::TimeIndexEntry;
 use super::PartitionLog;
 use super::arrivals::RECENT_MS;
 use super::read::DiskBatch;
@@ -115,6 +116,8 @@ impl PartitionLog {
         let log_end = state.log_end;
         let bound = high_watermark.min(state.synced_end).min(state.settled_end());
         let open_chunk = state.chunk.clone();
+        let cleaner = state.cleaner.stored.clone();
+        let being_cleaned = state.step_in_flight().map_or(0..0, |step| step.last_offsets.clone());
         let first_kept = state.first_kept.filter(|first| first.log_start == log_start);
         let expiry = (retention_ms >= 0).then(|| Expiry {
             oldest_kept: now_ms.saturating_sub(retention_ms),
@@ -126,14 +129,16 @@ impl PartitionLog {
         let is_expired = |last_offset, timestamp| {
             expiry.is_some_and(|expiry| expiry.covers(BatchAge { last_offset, max_timestamp: Some(timestamp) }))
         };
-        let is_spare = |end_position: u64| {
-            u64::try_from(retention_bytes).is_ok_and(|keep| open_chunk.position().saturating_sub(end_position) >= keep)
+        let end_position = cleaner.net_position(open_chunk.position(), i64::MAX);
+        let is_spare = |entry: &TimeIndexEntry| {
+            let rest = end_position.saturating_sub(cleaner.net_position(entry.end_position, entry.last_offset));
+            u64::try_from(retention_bytes).is_ok_and(|keep| rest >= keep) && !being_cleaned.contains(&entry.last_offset)
         };
         let mut start = log_start;
         let kept_chunk_end = 'chunks: loop {
             let page = self.index_entries(start..bound, PAGE)?;
             for entry in &page {
-                if !is_expired(entry.last_offset, entry.chunk_max_timestamp) && !is_spare(entry.end_position) {
+                if !is_expired(entry.last_offset, entry.chunk_max_timestamp) && !is_spare(entry) {
                     break 'chunks entry.last_offset + 1;
                 }
                 start = entry.last_offset + 1;

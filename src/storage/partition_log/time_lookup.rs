@@ -8,10 +8,21 @@ use super::super::time_index::TimeIndexEntry;
 use super::{PartitionLog, ReadLimit};
 use bytes::Bytes;
 use rookery_protocol::batch::RecordBatchHeader;
+use std::cmp::Reverse;
 use std::ops::Range;
 
 const PAGE: usize = 256;
 const SCAN_BYTES: usize = 256 * 1024;
+/// Chunks that a search for the largest timestamp may read. Compaction overstates the timestamp of
+/// one chunk where the last pass ended, and of one for each unfinished pass since.
+const LATEST_CHUNKS: usize = 16;
+
+/// The best batch so far in a search for the largest timestamp.
+struct LatestBatch {
+    /// Its largest timestamp, then its last offset: the first of equals wins.
+    rank: (i64, Reverse<i64>),
+    batch: Bytes,
+}
 
 /// Where lookups begin and end, taken under the lock.
 #[derive(Clone, Copy)]
@@ -58,34 +69,55 @@ impl PartitionLog {
         Ok(found)
     }
 
+    /// The base offset of the first batch in `offsets` with a later timestamp, or whose header has
+    /// none. **Blocks.**
+    pub(super) fn first_batch_after(
+        &self,
+        timestamp_ms: i64,
+        offsets: Range<i64>,
+    ) -> Result<Option<i64>, StorageError> {
+        let bounds = self.bounds(offsets)?;
+        let from = self.first_chunk_reaching(timestamp_ms.saturating_add(1), bounds)?;
+        let mut found = None;
+        self.scan(from, bounds.upper, |header, _| {
+            found = (!(0..=timestamp_ms).contains(&header.max_timestamp)).then_some(header.base_offset);
+            found.is_none()
+        })?;
+        Ok(found)
+    }
+
     /// The first batch below `upper_bound` with the largest timestamp (KIP-734). **Blocks.**
     pub fn find_batch_of_max_timestamp(&self, upper_bound: i64) -> Result<Option<Bytes>, StorageError> {
         let bounds = self.bounds(0..upper_bound)?;
-        let remembered = self.state.lock().chunk.running_max_offset();
-        // The index counts a batch without a timestamp at the time of its append, so the batch that
-        // it remembers may not be the one.
-        if (bounds.start..bounds.upper).contains(&remembered)
-            && let Some(batch) = self.batch_of_max_timestamp_in(remembered..remembered + 1)?
-        {
-            return Ok(Some(batch));
+        let state = self.state.lock();
+        let remembered = state.chunk.running_max_offset();
+        let unchanged = bounds.start.max(state.cleaner.stored.committed_end)..bounds.upper;
+        drop(state);
+        let mut best: Option<LatestBatch> = None;
+        if unchanged.contains(&remembered) {
+            self.keep_latest_in(remembered..remembered + 1, &mut best)?;
         }
-        let from = self.chunk_with_max_timestamp(bounds)?;
-        // From the chunk with the largest timestamp it is enough to read that chunk; the rest of the log is read only
-        // where the index does not reach yet.
-        let chunk_end = self.index_entries(from..bounds.settled, 1)?.first().map(|e| e.last_offset + 1);
-        self.batch_of_max_timestamp_in(from..chunk_end.unwrap_or(bounds.upper).min(bounds.upper))
+        // The index counts a batch without a timestamp at the time of its append, and may count
+        // records that compaction has removed. So its timestamps are only upper bounds.
+        if best.is_none() {
+            for (timestamp, offsets) in self.latest_chunks(bounds)? {
+                if best.as_ref().is_none_or(|best| (timestamp, Reverse(offsets.start)) > best.rank) {
+                    self.keep_latest_in(offsets, &mut best)?;
+                }
+            }
+        }
+        Ok(best.map(|best| best.batch))
     }
 
-    fn batch_of_max_timestamp_in(&self, offsets: Range<i64>) -> Result<Option<Bytes>, StorageError> {
-        let mut best: Option<(i64, Bytes)> = None;
+    fn keep_latest_in(&self, offsets: Range<i64>, best: &mut Option<LatestBatch>) -> Result<(), StorageError> {
         self.scan(offsets.start, offsets.end, |header, batch| {
             let largest = header.max_timestamp.max(header.record_timestamp(0));
-            if best.as_ref().is_none_or(|(timestamp, _)| largest > *timestamp) {
-                best = Some((largest, batch.clone()));
+            let rank = (largest, Reverse(header.last_offset()));
+            if largest >= 0 && best.as_ref().is_none_or(|best| rank > best.rank) {
+                *best = Some(LatestBatch { rank, batch: batch.clone() });
             }
             true
-        })?;
-        Ok(best.filter(|(timestamp, _)| *timestamp >= 0).map(|(_, batch)| batch))
+        })
     }
 
     /// Entries of the time index.
@@ -133,33 +165,28 @@ impl PartitionLog {
         }
     }
 
-    /// Offset where the chunk with the largest timestamp begins, or what the index does not cover if that has a larger one.
-    fn chunk_with_max_timestamp(&self, bounds: Bounds) -> Result<i64, StorageError> {
-        let mut best: Option<(i64, i64)> = None;
-        let mut before: Option<TimeIndexEntry> = None;
+    /// What the index does not cover, then the chunks with the largest timestamps, descending. Each
+    /// comes with an upper bound of its timestamps.
+    fn latest_chunks(&self, bounds: Bounds) -> Result<Vec<(i64, Range<i64>)>, StorageError> {
+        let mut chunks = Vec::new();
+        let mut from = bounds.start;
         loop {
-            let from = before.map_or(bounds.start, |e| e.last_offset + 1);
             let page = self.index_entries(from..bounds.settled.min(bounds.upper), PAGE)?;
             for entry in &page {
-                if best.is_none_or(|(timestamp, _)| entry.chunk_max_timestamp > timestamp) {
-                    best = Some((entry.chunk_max_timestamp, before.map_or(bounds.start, |e| e.last_offset + 1)));
-                }
-                before = Some(*entry);
+                chunks.push((entry.chunk_max_timestamp, from..entry.last_offset + 1));
+                from = entry.last_offset + 1;
             }
+            chunks.sort_by_key(|(timestamp, _)| Reverse(*timestamp));
+            chunks.truncate(LATEST_CHUNKS);
             if page.len() < PAGE {
                 break;
             }
         }
-        let uncovered = before.map_or(bounds.start, |e| e.last_offset + 1);
-        let mut tail_max = -1;
-        self.scan(uncovered, bounds.upper, |header, _| {
-            tail_max = tail_max.max(header.max_timestamp);
-            true
-        })?;
-        Ok(best.filter(|(timestamp, _)| *timestamp >= tail_max).map_or(uncovered, |(_, from)| from))
+        chunks.insert(0, (i64::MAX, from..bounds.upper));
+        Ok(chunks)
     }
 
-    /// Goes through batches until the visitor has enough.
+    /// Visits the batches that have records, until the visitor returns `false`.
     fn scan(
         &self,
         from: i64,
@@ -181,7 +208,7 @@ impl PartitionLog {
             }
             for batch in &read.batches {
                 let header = header_of(batch)?;
-                if !go_on(&header, batch) {
+                if header.records_count != 0 && !go_on(&header, batch) {
                     return Ok(());
                 }
             }

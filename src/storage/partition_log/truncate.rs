@@ -4,6 +4,7 @@
 //! `state`. A read that fails leaves the log as it was: the operation can be tried again, and the
 //! replica can lead or be deleted meanwhile.
 
+use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
 use super::super::leader_epoch_cache::OffsetAndEpoch;
 use super::super::log_store::StoreOp;
@@ -61,6 +62,9 @@ impl PartitionLog {
     /// Removes everything at or above `offset`, and a batch that spans it, with the epochs, index
     /// entries and producer snapshots above, in one write. A transaction that loses its marker is
     /// open again. Returns the new end. Refused unless the log ends at `expected`. **Blocks.**
+    ///
+    /// If compaction has relied on a record that this removes, the log is emptied instead: it lacks
+    /// the values that the record superseded. That takes an unclean leader election.
     pub fn truncate_to(
         self: &Arc<Self>,
         offset: i64,
@@ -74,7 +78,9 @@ impl PartitionLog {
         if offset >= state.log_end {
             return Ok(state.log_end);
         }
-        if offset < state.log_start {
+        let undoes_cleaning = offset < state.cleaner.stored.committed_end && !planted!(TruncateCleanedLog);
+        if offset < state.log_start || undoes_cleaning {
+            let offset = offset.min(state.log_start);
             drop(state);
             drop(removal);
             self.truncate_fully_and_start_at(offset, expected)?;
@@ -144,6 +150,7 @@ impl PartitionLog {
         ops.extend(state.snapshots.iter().map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
         let mut meta = self.meta(&state);
         meta.epochs.clear();
+        meta.cleaner = CleanerMeta::default();
         meta.log_start = offset;
         meta.end_floor = offset;
         meta.high_watermark = offset;
@@ -163,6 +170,7 @@ impl PartitionLog {
         state.snapshots.clear();
         state.aborted.truncate(0);
         state.damaged.clear();
+        state.cleaner.reset();
         state.producers = super::ProducerState::default();
         state.bytes_since_snapshot = 0;
         state.chunk = OpenChunk::at_position(meta.start_position);
@@ -182,12 +190,12 @@ impl PartitionLog {
             return Ok(0);
         }
         state.check_range(offset)?;
-        let start_position = if offset == state.log_end {
-            state.chunk.position()
+        let (start_position, last_counted) = if offset == state.log_end {
+            (state.chunk.position(), i64::MAX)
         } else {
             let replay = state.replay_to(offset);
             let below = MutexGuard::unlocked(&mut state, || self.last_entry_before(&replay, offset))?;
-            below.map_or(state.start_position, |entry| entry.end_position)
+            below.map_or((state.start_position, -1), |entry| (entry.end_position, entry.last_offset))
         };
         // What is about to go can no longer be replayed: one snapshot at or above the new start must hold it, and older
         // ones, which lead up to a hole, must go.
@@ -208,6 +216,7 @@ impl PartitionLog {
         let mut meta = self.meta(&state);
         meta.log_start = offset;
         meta.start_position = start_position;
+        meta.cleaner.forget_shifts(last_counted);
         meta.end_floor = meta.end_floor.max(offset);
         meta.high_watermark = meta.high_watermark.max(offset);
         meta.epochs.truncate_from_start(offset);
@@ -217,7 +226,8 @@ impl PartitionLog {
         let aborted = state.delete_aborted(state.log_start..offset);
         self.submit_extended(&mut state, ops, aborted, None, None)?;
 
-        let freed = meta.start_position.saturating_sub(state.start_position);
+        let size_before = state.size_bytes();
+        state.cleaner.stored = meta.cleaner;
         state.snapshots = snapshots;
         state.aborted.advance_log_start(offset);
         state.log_start = meta.log_start;
@@ -227,7 +237,7 @@ impl PartitionLog {
         state.high_watermark = meta.high_watermark;
         state.epochs.truncate_from_start(offset);
         state.extents = meta.extents;
-        Ok(freed)
+        Ok(size_before.saturating_sub(state.size_bytes()))
     }
 
     /// The producers that are still known, as they were when the log ended at `offset`. Releases

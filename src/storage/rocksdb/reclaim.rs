@@ -14,6 +14,7 @@
 //! 1. **No stored count decides what is removed.** A segment, or its end, goes only if a walk
 //!    through the whole index, begun after the segment was sealed, found nothing there that has
 //!    not been moved since. Nothing new points into a sealed segment (`writer`, invariant 4).
+//!    A segment with staged batches is not sealed until they are committed (`moved_files`).
 //! 2. **Removal follows a checkpoint that follows the walk.** So no crash brings back a location in
 //!    the segment, and no replay needs it. Removal also waits for reads in progress.
 //! 3. **A copy counts only if its batch is still where it was copied from.** The commit thread
@@ -28,6 +29,7 @@
 
 mod damaged_block;
 mod illegible;
+mod moved_files;
 mod relocation;
 mod selection;
 mod tables;
@@ -36,12 +38,15 @@ mod walk;
 use super::super::disk_space::{FileSystemSpace, SpacePressure};
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
+use super::super::log_store::StagedBatch;
 use super::commit::CommitQueue;
 use super::writer::{Engine, Writer};
 use super::{keys, properties};
 use crate::storage::fs::io_error;
 use crate::storage::journal::{Location, SegmentId};
 use ::rocksdb::BoundColumnFamily;
+use bytes::Bytes;
+use moved_files::MovedFiles;
 use parking_lot::Mutex;
 use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -57,6 +62,8 @@ const TABLE_BYTES: &str = "rocksdb.live-sst-files-size";
 const SEALED_PER_ACTIVE: u64 = 64;
 /// Bytes copied in one pass. Retention waits meanwhile.
 const PORTION: u64 = 256 * MIB;
+/// Fewer bytes of survivors go through the journal: they are not worth a sync of their own.
+const STAGED_BYTES_MIN: u64 = 16 << 10;
 /// After a walk of more than a second, the next one waits this many times as long.
 const REST_PER_WALK: u32 = 10;
 
@@ -76,6 +83,8 @@ pub struct Reclaimer {
     due: Mutex<Due>,
     /// Held by the pass that is under way.
     history: Mutex<History>,
+    /// Held while batches are staged. It may be taken under `history`.
+    moved_files: Mutex<MovedFiles>,
     pinned_bytes: AtomicU64,
 }
 
@@ -108,7 +117,14 @@ impl Reclaimer {
     /// It will look at what an earlier open has left.
     pub fn new(engine: Arc<Engine>, queue: Arc<CommitQueue>) -> Self {
         let due = Due { at: Some(Instant::now() + AGE_MIN), changes: GARBAGE_MIN, was_short: false };
-        Self { engine, queue, due: Mutex::new(due), history: Mutex::default(), pinned_bytes: AtomicU64::new(0) }
+        Self {
+            engine,
+            queue,
+            due: Mutex::new(due),
+            history: Mutex::default(),
+            moved_files: Mutex::default(),
+            pinned_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Whether another pass is wanted.
@@ -122,6 +138,21 @@ impl Reclaimer {
     /// Bytes of pinned segments that the last pass could neither free nor attribute to a batch.
     pub fn pinned_bytes(&self) -> u64 {
         self.pinned_bytes.load(Ordering::Relaxed)
+    }
+
+    /// See [`LogStore::stage_batches`](crate::storage::LogStore::stage_batches). Does not wait for
+    /// a pass. **Blocks.**
+    pub fn stage(&self, batches: &[Bytes], pressure: SpacePressure) -> Result<Vec<StagedBatch>, StorageError> {
+        let bytes: u64 = batches.iter().map(|batch| batch.len() as u64).sum();
+        if bytes < STAGED_BYTES_MIN {
+            return Ok(Vec::new());
+        }
+        // Compaction has to go on during a shortage, but relocation needs space to finish its work.
+        let free = FileSystemSpace::of(self.engine.db.path()).map_err(io_error)?.available;
+        if free.saturating_sub(bytes) <= pressure.refused_below / 2 {
+            return Err(StorageError::DiskFull("too little free space for compacted batches".into()));
+        }
+        self.moved_files.lock().stage(&self.engine.segments, batches).map_err(io_error)
     }
 
     /// Runs one pass. Returns an error only if the store has failed; other failures are logged and
@@ -164,8 +195,6 @@ struct Pass<'a> {
     pauses: Pauses,
     /// See invariant 4. Walks add to it.
     pinned: BTreeSet<SegmentId>,
-    /// The segments that the index points to, including those whose file is missing.
-    referenced: HashSet<SegmentId>,
     /// Garbage in tables that were not purged because they have another hard link.
     linked_table_bytes: u64,
 }
@@ -179,17 +208,7 @@ impl<'a> Pass<'a> {
     ) -> Self {
         let engine = &reclaimer.engine;
         let (pauses, pinned) = (Pauses::default(), BTreeSet::new());
-        Self {
-            reclaimer,
-            engine,
-            history,
-            damaged,
-            pressure,
-            pauses,
-            pinned,
-            referenced: HashSet::new(),
-            linked_table_bytes: 0,
-        }
+        Self { reclaimer, engine, history, damaged, pressure, pauses, pinned, linked_table_bytes: 0 }
     }
 
     /// Returns how soon there is more to do.
@@ -254,14 +273,19 @@ impl<'a> Pass<'a> {
     /// Counts what is live in each sealed segment and in each column family.
     fn count(&mut self, active: SegmentId) -> Result<(Files, FamilyKeys), StorageError> {
         let mut sealed = self.engine.segments.list().map_err(io_error)?;
-        sealed.retain(|segment| !segment.id.is_journal() || segment.id < active);
+        let newest_moved = sealed.iter().map(|segment| segment.id).rfind(|id| !id.is_journal());
+        // After the listing, so that no listed segment can get a lease later.
+        let leased = self.reclaimer.moved_files.lock().seal();
+        sealed.retain(
+            |segment| if segment.id.is_journal() { segment.id < active } else { !leased.contains(&segment.id) },
+        );
         let mut live = HashMap::<SegmentId, u64>::new();
         let mut keys = FamilyKeys::new();
         for family in LogClass::ALL.map(LogClass::column_family) {
             let add = |_: &[u8], at: Location| *live.entry(at.segment).or_default() += u64::from(at.length);
             keys.insert(family, self.walk(family, add)?);
         }
-        self.referenced.extend(live.keys());
+        self.reclaimer.moved_files.lock().set_taken(newest_moved, live.keys().chain(&self.pinned).copied());
         keys.insert(keys::TIME, self.count_keys(keys::TIME)?);
         let index: u64 = keys.keys().map(|family| self.number(family, TABLE_BYTES)).sum();
         let sealed = sealed.iter().map(|segment| File {
@@ -310,6 +334,8 @@ impl<'a> Pass<'a> {
     }
 }
 
+#[cfg(test)]
+mod compaction_tests;
 #[cfg(test)]
 mod damage_tests;
 #[cfg(test)]

@@ -17,8 +17,8 @@ use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{
-    ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, Loss, StoreGeneration, StoreHealth, StoreIdentity,
-    StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
+    ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration, StoreHealth,
+    StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
 use super::super::time_index::TimeIndexEntry;
 use super::commit::{CommitQueue, CommitThread};
@@ -575,6 +575,12 @@ impl LogStore for RocksDbStore {
             self.raise_format_first(&queue)?;
         }
         queue.push(write, done, ticket)
+    }
+
+    fn stage_batches(&self, generation: StoreGeneration, batches: &[Bytes]) -> Result<Vec<StagedBatch>, StorageError> {
+        let open = self.open.read();
+        self.commit_queue(generation)?;
+        online(&open)?.reclaimer.stage(batches, self.space_pressure())
     }
 
     fn allocate_partition(&self) -> LocalPartitionId {

@@ -269,7 +269,7 @@ fn retention_frees_the_disk() {
     }
 }
 
-struct RealDisk(Arc<RocksDbStore>);
+pub(super) struct RealDisk(pub Arc<RocksDbStore>);
 
 impl TestDisk for RealDisk {
     fn store(&self) -> Arc<dyn LogStore> {

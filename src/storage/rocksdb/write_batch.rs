@@ -41,6 +41,12 @@ pub fn add<'a>(db: &Database, batch: &mut WriteBatch, record: &mut Record<'a>, e
         match op {
             // The store has queued that ahead of this write.
             ExtendedOp::RaiseFormat => {}
+            ExtendedOp::PutStaged { class, last_offset, batch: staged } => {
+                batch.put_cf(&class_family(db, *class), offset_key(id, *last_offset), staged.location);
+            }
+            ExtendedOp::DeleteBatch { class, last_offset } => {
+                batch.delete_cf(&class_family(db, *class), offset_key(id, *last_offset));
+            }
             ExtendedOp::PutAborted(entry) => batch.put(aborted_key(id, entry.marker_offset), entry.encode()),
             // Compaction deletes entries one by one, and range tombstones slow down every read.
             ExtendedOp::DeleteAborted(range) if range.end - range.start == 1 => {
@@ -66,17 +72,18 @@ pub fn is_well_formed(changes: &[u8]) -> bool {
 fn skip_operation(rest: &mut &[u8]) -> Option<()> {
     const DELETE: u8 = 0x0;
     const PUT: u8 = 0x1;
+    const FAMILY_DELETE: u8 = 0x4;
     const FAMILY_PUT: u8 = 0x5;
     const FAMILY_DELETE_RANGE: u8 = 0xe;
     const DELETE_RANGE: u8 = 0xf;
     let tag = *rest.split_off_first()?;
-    if matches!(tag, FAMILY_PUT | FAMILY_DELETE_RANGE) {
+    if matches!(tag, FAMILY_DELETE | FAMILY_PUT | FAMILY_DELETE_RANGE) {
         varint(rest)?;
     }
     let mut string = || varint(rest).and_then(|length| rest.split_off(..length));
     string()?;
     match tag {
-        DELETE => Some(()),
+        DELETE | FAMILY_DELETE => Some(()),
         PUT | DELETE_RANGE | FAMILY_DELETE_RANGE => string().map(drop),
         // Locations and time index entries are shorter than a batch header.
         FAMILY_PUT => string().filter(|value| value.len() < HEADER_BYTES || matches_its_crc(value)).map(drop),

@@ -11,7 +11,8 @@
 //! 2. **That commit is synced in the journal**, else a loss of power would leave the index pointing at nothing. So RocksDB never flushes by itself (`options`), this
 //!    thread syncs before it asks for a flush, and others flush or compact (which flushes) only while [every commit is synced](Writer::sync_all) before the index gets it.
 //! 3. **An open commits nothing before its own first checkpoint is on disk.** So all that is ever replayed is of one open, and what was left behind a hole stays behind.
-//! 4. **New locations point into the active segment, or into the one that `reclaim` has just written**: a sealed segment that nothing points into stays so.
+//! 4. **New locations point into the active segment, one that `reclaim` has just written, or one
+//!    that is leased for staged batches**: any other segment that nothing points into stays so.
 
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;

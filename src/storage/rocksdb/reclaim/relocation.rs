@@ -87,13 +87,7 @@ impl Pass<'_> {
     /// Into one new segment, which is on disk afterwards; notes where.
     fn copy(&mut self, moves: &mut [Move], portion: &Portion) -> Result<(), StorageError> {
         let segments = &self.engine.segments;
-        let newest = segments.list().map_err(io_error)?.into_iter().rfind(|segment| !segment.id.is_journal());
-        let mut id = newest.map_or(SegmentId::FIRST_MOVED, |newest| newest.id.next());
-        // An operator may put a missing file back, which would overwrite a new one of that name.
-        while self.referenced.contains(&id) || self.pinned.contains(&id) {
-            id = id.next();
-        }
-        let file = segments.create(id).map_err(io_error)?;
+        let (id, file) = self.reclaimer.moved_files.lock().create(segments).map_err(io_error)?;
         self.fill(id, file, moves, portion).inspect_err(|_| {
             // It may hold the last free blocks; if it stays, the next pass finds it.
             let _ = segments.remove(id);

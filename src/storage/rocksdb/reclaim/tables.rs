@@ -112,7 +112,9 @@ fn compaction_units(tables: &[LiveFile], family: &str) -> Vec<TableRun> {
 impl Pass<'_> {
     /// Frees the space of a column family's deleted keys. Returns how soon there is more to do.
     pub(super) fn compact(&mut self, family: &'static str, live: LiveKeys) -> Result<Option<Duration>, StorageError> {
-        let stored = self.number(family, "rocksdb.estimate-num-keys");
+        // RocksDB's estimate already subtracts the keys that log compaction deleted one by one.
+        let units = compaction_units(&self.engine.db.live_files().map_err(store_error)?, family);
+        let stored = self.number(family, "rocksdb.estimate-num-keys").max(units.iter().map(|unit| unit.values).sum());
         let is_worthwhile = !live.is_partial && stored * 9 / 10 > live.count;
         let fits = live.bytes.min(self.number(family, TABLE_BYTES)) <= self.free()? / 2;
         if is_worthwhile && fits && !self.damaged.contains(family) && !self.has_linked_table(family)? {

@@ -1,0 +1,191 @@
+//! How much of a log may be cleaned, and whether a pass is due.
+
+use super::super::{LogState, PartitionLog};
+use super::span::READ_BYTES;
+use crate::planted::planted;
+use crate::storage::error::StorageError;
+
+/// Kafka never cleans the active segment, so a small, new topic keeps its history. Here the dirty
+/// ratio counts from this many dirty bytes, or as soon as Kafka would have rolled a segment.
+const DIRTY_BYTES_MIN: u64 = 1 << 20;
+/// Records are spared for this long after they arrive, so that a consumer at the end sees them all.
+const GRACE_MS: i64 = 1000;
+
+/// The settings for cleaning one log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CleanerPolicy {
+    /// `min.cleanable.dirty.ratio`.
+    pub min_dirty_ratio: f64,
+    /// `min.compaction.lag.ms`.
+    pub min_lag_ms: i64,
+    /// `max.compaction.lag.ms`.
+    pub max_lag_ms: i64,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `segment.bytes`.
+    pub segment_bytes: u64,
+    /// `segment.ms`.
+    pub segment_ms: i64,
+    /// `log.cleaner.io.buffer.load.factor`: how full the offset map may get.
+    pub load_factor: f64,
+}
+
+/// What this replica knows to be decided.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CleanerBounds {
+    pub high_watermark: i64,
+    pub last_stable_offset: i64,
+}
+
+/// The work that a log has for the cleaner.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CleanerBacklog {
+    /// Whether the policy calls for a pass.
+    pub is_due: bool,
+    /// Cleanable bytes above the clean offset. Only an upper bound if they do not make a pass due.
+    pub dirty_bytes: u64,
+    /// Their share of the clean and dirty bytes.
+    pub dirty_ratio: f64,
+    /// How far the first dirty record is past `max.compaction.lag.ms`.
+    pub overdue_ms: i64,
+    /// Set if expired tombstones or markers stay only because the horizon is below this offset.
+    pub awaited_horizon: Option<i64>,
+}
+
+/// The first dirty batch. It is cached, so that polling a log that is not due reads nothing.
+#[derive(Clone, Copy)]
+pub(super) struct DirtyStart {
+    /// The cache is valid until one of these two changes or a step is written.
+    log_start: i64,
+    truncations: u64,
+    last_offset: i64,
+    timestamp: Option<i64>,
+    clean_bytes: u64,
+}
+
+impl LogState {
+    /// Everything below is replicated, and visible in the store.
+    pub(super) fn committed_end(&self, bounds: CleanerBounds) -> i64 {
+        bounds.high_watermark.min(self.synced_end).min(self.settled_end())
+    }
+
+    /// The cleanable end, before `min.compaction.lag.ms` is applied.
+    pub(super) fn decided_end(&mut self, policy: &CleanerPolicy, bounds: CleanerBounds, now_ms: i64) -> i64 {
+        let committed_end = self.committed_end(bounds);
+        // A pass can take a snapshot at the log end itself.
+        let mut snapshots = self.snapshots.iter().map(|snapshot| snapshot.0).chain([self.log_end]);
+        let mut end = snapshots.rfind(|offset| *offset <= committed_end).unwrap_or(0);
+        if !planted!(CleanOpenTransaction) {
+            end = end.min(bounds.last_stable_offset).min(self.last_stable_offset(committed_end));
+        }
+        let grace_ms = GRACE_MS.min(policy.segment_ms).min(policy.max_lag_ms);
+        if grace_ms > 0 { end.min(self.arrivals.stored_for(grace_ms, now_ms)) } else { end }
+    }
+
+    /// Tombstones and markers below the result may go.
+    pub(super) fn expiry_end(&self, policy: &CleanerPolicy, now_ms: i64) -> i64 {
+        let stored = &self.cleaner.stored;
+        let retention_ms = if planted!(IgnoreDeleteRetention) { 0 } else { policy.delete_retention_ms };
+        let expired_end = stored.expired_end(retention_ms, now_ms);
+        if planted!(ExpireAboveHorizon) { expired_end } else { expired_end.min(stored.state.horizon) }
+    }
+
+    /// Whether the last pass may have left a tombstone or marker below `end`.
+    pub(super) fn has_expirable_below(&self, end: i64) -> bool {
+        self.cleaner.stored.first_expirable.is_some_and(|first| first.max(self.log_start) < end)
+    }
+}
+
+impl PartitionLog {
+    /// **Blocks**, but repeated calls read nothing until a pass may be due.
+    pub(crate) fn cleaner_backlog(
+        &self,
+        policy: &CleanerPolicy,
+        bounds: CleanerBounds,
+        now_ms: i64,
+    ) -> Result<CleanerBacklog, StorageError> {
+        let _removal = self.removal.lock();
+        let mut state = self.state.lock();
+        state.check_online()?;
+        let expired_end = state.cleaner.stored.expired_end(policy.delete_retention_ms, now_ms);
+        let is_held = expired_end > state.cleaner.stored.state.horizon && state.has_expirable_below(expired_end);
+        let clean = CleanerBacklog {
+            is_due: state.has_expirable_below(state.expiry_end(policy, now_ms)),
+            awaited_horizon: is_held.then_some(expired_end),
+            ..CleanerBacklog::default()
+        };
+        let start = state.dirty_start();
+        let decided_end = state.decided_end(policy, bounds, now_ms);
+        let size = state.size_bytes();
+        drop(state);
+        let Some(first) = self.first_dirty_batch(start, decided_end)? else { return Ok(clean) };
+
+        let age_ms = first.timestamp.map_or(0, |timestamp| now_ms.saturating_sub(timestamp).max(0));
+        let is_as_old = |ms| age_ms >= ms || self.state.lock().arrivals.stored_for(ms, now_ms) > first.last_offset;
+        let with_dirty_up_to = |bytes: u64| {
+            let dirty_bytes = bytes.saturating_sub(first.clean_bytes);
+            let dirty_ratio = dirty_bytes as f64 / bytes.max(1) as f64;
+            let is_rolled = dirty_bytes >= DIRTY_BYTES_MIN.min(policy.segment_bytes) || is_as_old(policy.segment_ms);
+            let is_due = (is_rolled && dirty_ratio > policy.min_dirty_ratio) || is_as_old(policy.max_lag_ms);
+            let overdue_ms = age_ms.saturating_sub(policy.max_lag_ms).max(0);
+            CleanerBacklog { is_due: is_due || clean.is_due, dirty_bytes, dirty_ratio, overdue_ms, ..clean }
+        };
+        let estimate = with_dirty_up_to(size);
+        if !estimate.is_due {
+            return Ok(estimate);
+        }
+        let end = self.cleanable_end(start, decided_end, policy, now_ms)?;
+        Ok(if end > first.last_offset { with_dirty_up_to(self.bytes_below(end)?) } else { clean })
+    }
+
+    /// Applies `min.compaction.lag.ms`. A batch is old enough by its timestamp, as in Kafka, or by
+    /// its arrival, so that a timestamp in the future cannot stop compaction.
+    pub(super) fn cleanable_end(
+        &self,
+        start: i64,
+        decided_end: i64,
+        policy: &CleanerPolicy,
+        now_ms: i64,
+    ) -> Result<i64, StorageError> {
+        if policy.min_lag_ms <= 0 {
+            return Ok(decided_end);
+        }
+        let recent = self.state.lock().arrivals.stored_for(policy.min_lag_ms, now_ms).max(start);
+        let young = self.first_batch_after(now_ms.saturating_sub(policy.min_lag_ms), recent..decided_end)?;
+        Ok(young.unwrap_or(decided_end))
+    }
+
+    fn first_dirty_batch(&self, start: i64, end: i64) -> Result<Option<DirtyStart>, StorageError> {
+        let state = self.state.lock();
+        let log_start = state.log_start;
+        let truncations = state.truncations;
+        let is_valid = |cached: &DirtyStart| cached.log_start == log_start && cached.truncations == truncations;
+        if let Some(cached) = state.cleaner.dirty_start.filter(is_valid) {
+            return Ok((cached.last_offset < end).then_some(cached));
+        }
+        drop(state);
+        let Some(stored) = self.noted(self.batches(start..end, 0).next().transpose())? else { return Ok(None) };
+        let timestamp = stored.header.ok().map(|header| header.record_timestamp(0)).filter(|time| *time >= 0);
+        let clean_bytes = self.bytes_below(start)?;
+        let first = DirtyStart { log_start, truncations, last_offset: stored.last_offset, timestamp, clean_bytes };
+        self.state.lock().cleaner.dirty_start = Some(first);
+        Ok(Some(first))
+    }
+
+    /// Bytes of the batches that end below `offset`. Reads at most one chunk of the time index. The
+    /// caller holds `removal`.
+    fn bytes_below(&self, offset: i64) -> Result<u64, StorageError> {
+        let replay = self.state.lock().replay_to(offset);
+        let entry = self.noted(self.last_entry_before(&replay, offset))?;
+        let state = self.state.lock();
+        let from = entry.map_or(state.log_start, |entry| entry.last_offset + 1);
+        let position =
+            entry.map_or(0, |entry| state.cleaner.stored.net_position(entry.end_position, entry.last_offset));
+        let mut bytes = position.saturating_sub(state.start_position);
+        drop(state);
+        for stored in self.batches(from..offset, READ_BYTES) {
+            bytes += self.noted(stored)?.batch.len() as u64;
+        }
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,73 @@
+//! Decides what stays of each batch. Does no I/O.
+
+use super::offset_map::OffsetMap;
+use crate::planted::planted;
+use crate::storage::producer_state::ProducerState;
+use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
+use rookery_protocol::compression::DecompressionLimits;
+
+/// The rules of one pass. They do not change once its mapping has ended.
+pub(super) struct Filter {
+    pub map: OffsetMap,
+    /// The map has every dirty key below this offset: the next clean offset. It lies inside a batch
+    /// if the map filled up there.
+    pub mapped_end: i64,
+    /// The end of the last batch that was mapped, wholly or in part.
+    pub end: i64,
+    /// Tombstones and markers below it go.
+    pub expiry_end: i64,
+    /// From a committed snapshot at or above `end`. The state at the log end would not do: after a
+    /// truncation, producers are judged by older batches.
+    pub producers: ProducerState,
+}
+
+/// What the filter carries from one batch to the next.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Seen {
+    pub leader_epoch: Option<i32>,
+    /// The first tombstone or marker that stayed only because it has not expired.
+    pub first_expirable: Option<i64>,
+}
+
+impl Filter {
+    /// The batch as it stays, or `None` if it is deleted.
+    pub fn apply(
+        &self,
+        batch: &RecordBatch,
+        is_aborted: bool,
+        limits: DecompressionLimits,
+        seen: &mut Seen,
+    ) -> Result<Option<RecordBatch>, BatchError> {
+        let header = batch.header();
+        let is_needed = self.is_needed_by_copies(header, seen);
+        let mut is_unexpired = |offset: i64| {
+            if offset >= self.expiry_end {
+                seen.first_expirable.get_or_insert(offset);
+            }
+            offset >= self.expiry_end
+        };
+        if header.is_control() {
+            return Ok((is_needed || is_unexpired(header.last_offset())).then(|| batch.clone()));
+        }
+        let filtered = if is_aborted && !planted!(KeepAbortedRecords) {
+            batch.without_records()
+        } else {
+            batch.retain_records(limits, &self.map.hasher(), |record| {
+                // A record without a key predates the topic's `compact` policy. Kafka drops it too.
+                let is_newest = record.key.is_some_and(|key| !self.map.supersedes(&key, record.offset));
+                is_newest && (!record.is_tombstone || is_unexpired(record.offset))
+            })?
+        };
+        let kept = (is_needed || filtered.header().records_count > 0).then_some(filtered);
+        Ok(if planted!(KeepTransactionalFlag) { kept } else { kept.map(RecordBatch::without_transaction) })
+    }
+
+    /// See invariant 4.
+    fn is_needed_by_copies(&self, header: &RecordBatchHeader, seen: &mut Seen) -> bool {
+        let epoch = header.partition_leader_epoch;
+        let begins_epoch = seen.leader_epoch.replace(epoch) != Some(epoch);
+        (begins_epoch && !planted!(DropFirstBatchOfEpoch))
+            || (header.next_offset() == self.end && !planted!(DropLastCleanedBatch))
+            || (self.producers.retains(header) && !planted!(DropRememberedBatch))
+    }
+}

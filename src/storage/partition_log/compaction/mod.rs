@@ -1,0 +1,172 @@
+//! Log compaction: removes superseded and aborted records, and expired tombstones and markers.
+//!
+//! Each replica cleans its own log. This module does not schedule or throttle, and it takes the
+//! horizon as given: the replica layer decides those.
+//!
+//! ```text
+//! log start ──── clean ──── clean offset ──── dirty ──── cleanable end ──── log end
+//! ```
+//!
+//! | a pass is | each step | until |
+//! |---|---|---|
+//! | mapping | adds dirty keys to the offset map | the cleanable end, or the map is full |
+//! | rewriting | filters batches from the log start on, in one write | the last mapped batch |
+//! | done | nothing | |
+//!
+//! Dropping a pass cancels it. Only the batches that change are written.
+//!
+//! | file | job |
+//! |---|---|
+//! | `backlog` | what may be cleaned, and whether a pass is due |
+//! | `pass` | the phases; mapping |
+//! | `span` | reads the batches of one step, and finds the aborted ones |
+//! | `offset_map` | key hash to newest offset, in bounded memory |
+//! | `filter` | decides what stays of a batch |
+//! | `rewrite` | the write of one step, with its time index entries |
+//!
+//! # Invariants
+//!
+//! 1. **A pass relies only on decided records**: below the last stable offset, the high watermark
+//!    and the synced end. A truncation below that high watermark empties the log.
+//! 2. **Aborted records supersede nothing**: they never enter the map.
+//! 3. **Batches are never merged or split**, and keep their offsets, epochs and sequences.
+//! 4. **A copy of a cleaned log has the same end, leader epochs and producers.** So these batches
+//!    stay, empty if need be: the last of a pass, the first of each leader epoch, and those that
+//!    the producer state remembers. Markers stay whole.
+//! 5. **No recovery replays cleaned batches**: a producer snapshot lies between the end of every
+//!    pass and the checkpointed high watermark.
+//! 6. **Nothing below the clean offset needs a tombstone or a marker.** Surviving batches lose
+//!    their transactional flag, and the clean offset advances in the last write of a pass.
+//! 7. **A tombstone or marker expires** only below the horizon, and `delete.retention.ms` after the
+//!    clean offset passed it. A marker's aborted index entry goes in the same write.
+//! 8. **Every write leaves a consistent log**: batches, time index and sizes change together.
+//! 9. **A write revives nothing.** A step holds `removal` from its read until its write is queued,
+//!    and does not start while the previous write is in flight.
+
+mod backlog;
+mod filter;
+mod offset_map;
+mod pass;
+mod rewrite;
+mod span;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use backlog::{CleanerBacklog, CleanerBounds, CleanerPolicy};
+pub(crate) use pass::{CleanerError, CleanerPass, CleanerStep};
+
+use super::{LogOffsets, LogState, PartitionLog};
+use crate::storage::cleaner_meta::{CleanerMeta, CompactionState};
+use crate::storage::error::StorageError;
+use crate::storage::log_store::{Durability, ExtendedOp, ExtendedWrite, StoreOp, StoreWrite};
+use crate::storage::partition_meta::PartitionMeta;
+use crate::storage::time_index::TimeIndexEntry;
+use smallvec::SmallVec;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The cleaner's part of a log's state.
+#[derive(Default)]
+pub(super) struct CleanerState {
+    /// As of the last write that was queued.
+    pub stored: CleanerMeta,
+    /// Counts the passes begun. Only the newest may go on.
+    passes: u64,
+    /// Counts the rewriting steps queued.
+    writes: u64,
+    last_write: Option<StepWrite>,
+    dirty_start: Option<backlog::DirtyStart>,
+}
+
+/// What the store may not show yet while a rewriting step is in flight.
+#[derive(Clone)]
+pub(super) struct StepWrite {
+    ticket: u64,
+    previous_clean_offset: i64,
+    /// The time index entries in this range are replaced by `entries`.
+    pub last_offsets: Range<i64>,
+    pub entries: Vec<TimeIndexEntry>,
+}
+
+impl CleanerState {
+    pub(super) fn new(stored: CleanerMeta) -> Self {
+        Self { stored, ..Self::default() }
+    }
+
+    /// The log was emptied.
+    pub(super) fn reset(&mut self) {
+        *self = Self { passes: self.passes, writes: self.writes, ..Self::default() };
+    }
+}
+
+impl LogState {
+    /// The rewriting step that is not known to be on disk, if there is one.
+    pub(super) fn step_in_flight(&self) -> Option<&StepWrite> {
+        let oldest = self.in_flight.front().map_or(u64::MAX, |write| write.ticket);
+        self.cleaner.last_write.as_ref().filter(|write| write.ticket >= oldest || self.failed.is_some())
+    }
+
+    pub(super) fn compaction_state(&self) -> CompactionState {
+        let stored = self.cleaner.stored.state;
+        let durable = self.step_in_flight().map_or(stored.clean_offset, |write| write.previous_clean_offset);
+        CompactionState { clean_offset: durable, ..stored }
+    }
+
+    /// See [`PartitionLog::size_bytes`].
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.cleaner.stored.net_position(self.chunk.position(), i64::MAX).saturating_sub(self.start_position)
+    }
+
+    fn dirty_start(&self) -> i64 {
+        self.cleaner.stored.state.clean_offset.max(self.log_start)
+    }
+}
+
+impl PartitionLog {
+    /// How far the log is compacted. The clean offset is on disk, and may be below the log start.
+    pub(crate) fn compaction_state(&self) -> CompactionState {
+        self.state.lock().compaction_state()
+    }
+
+    /// Lets `update` change everything but the clean offset, and queues a write if it did. The
+    /// write is ordered before later appends.
+    pub(crate) fn update_compaction_state(
+        self: &Arc<Self>,
+        update: impl FnOnce(&mut CompactionState, LogOffsets),
+    ) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        state.check_online()?;
+        let mut updated = state.compaction_state();
+        update(&mut updated, state.offsets());
+        updated.clean_offset = state.cleaner.stored.state.clean_offset;
+        if updated == state.cleaner.stored.state {
+            return Ok(());
+        }
+        let mut meta = self.meta(&state);
+        meta.cleaner.state = updated;
+        self.submit_cleaner_write(&mut state, meta, SmallVec::new(), Vec::new())
+    }
+
+    /// Changes when a step that rewrites batches is queued, and again when it is on disk.
+    pub(crate) fn cleaner_rewrites(&self) -> u64 {
+        let state = self.state.lock();
+        2 * state.cleaner.writes - u64::from(state.step_in_flight().is_some())
+    }
+
+    /// Queues the operations together with `meta`, and adopts its cleaner state.
+    fn submit_cleaner_write(
+        self: &Arc<Self>,
+        state: &mut LogState,
+        meta: PartitionMeta,
+        mut ops: SmallVec<[StoreOp; 4]>,
+        mut extended: Vec<ExtendedOp>,
+    ) -> Result<(), StorageError> {
+        ops.push(StoreOp::PutMeta(meta.encode()));
+        extended.push(ExtendedOp::RaiseFormat);
+        // Also under `durability=os`: other replicas rely on the clean offset.
+        let write = StoreWrite { partition: self.id, durability: Durability::Fsync, ops };
+        self.submit_write(state, ExtendedWrite { write, ops: extended }, None, None)?;
+        state.cleaner.stored = meta.cleaner;
+        Ok(())
+    }
+}

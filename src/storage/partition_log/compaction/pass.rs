@@ -1,0 +1,196 @@
+//! One pass over a log, as a sequence of bounded steps.
+
+use super::super::PartitionLog;
+use super::backlog::{CleanerBounds, CleanerPolicy};
+use super::filter::Filter;
+use super::offset_map::OffsetMap;
+use super::rewrite::Cursor;
+use crate::planted::planted;
+use crate::storage::error::StorageError;
+use crate::storage::producer_state::ProducerState;
+use rookery_protocol::batch::BatchError;
+use rookery_protocol::compression::DecompressionLimits;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// Why a step failed. It has changed nothing in the log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CleanerError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// Skipping the batch is not safe: it may hold an old value of a deleted key.
+    #[error("cannot read the records of the batch at offset {offset}: {source}")]
+    Records { offset: i64, source: BatchError },
+    #[error("the log was truncated or repaired during the pass, or another pass began")]
+    Superseded,
+}
+
+impl CleanerError {
+    /// Whether the step may succeed with higher decompression limits.
+    pub(crate) fn is_beyond_limit(&self) -> bool {
+        matches!(self, Self::Records { source, .. } if source.is_beyond_limit())
+    }
+}
+
+/// What one step did.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CleanerStep {
+    /// The pass is complete and on disk.
+    pub is_done: bool,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+    pub removed_records: u64,
+    /// Bytes of the batches that were deleted or replaced, which the store can now reclaim.
+    pub garbage_bytes: u64,
+}
+
+pub(super) enum Phase {
+    Mapping { cleanable_end: i64 },
+    Rewriting(Cursor),
+    Done,
+}
+
+/// A pass in progress. Dropping it cancels it, and keeps what its steps have removed.
+pub(crate) struct CleanerPass {
+    pub(super) log: Arc<PartitionLog>,
+    pub(super) filter: Filter,
+    pub(super) phase: Phase,
+    pub(super) delete_retention_ms: i64,
+    /// The log's counters when the pass began.
+    pub(super) truncations: u64,
+    number: u64,
+}
+
+impl PartitionLog {
+    /// Begins a pass, due or not, whose offset map takes at most `map_bytes`. `None` if there is
+    /// nothing to clean. From then on the directory has format 3. **Blocks.**
+    pub(crate) fn begin_cleaning(
+        self: &Arc<Self>,
+        policy: &CleanerPolicy,
+        bounds: CleanerBounds,
+        map_bytes: usize,
+        now_ms: i64,
+    ) -> Result<Option<CleanerPass>, StorageError> {
+        let _removal = self.removal.lock();
+        let mut state = self.state.lock();
+        let start = state.dirty_start();
+        let decided_end = state.decided_end(policy, bounds, now_ms);
+        drop(state);
+        let cleanable_end = self.cleanable_end(start, decided_end, policy, now_ms)?;
+
+        let mut state = self.state.lock();
+        state.check_online()?;
+        // Appends may have replaced snapshots meanwhile.
+        let cleanable_end = cleanable_end.min(state.decided_end(policy, bounds, now_ms));
+        let expiry_end = state.expiry_end(policy, now_ms);
+        if cleanable_end <= start && !state.has_expirable_below(expiry_end) {
+            return Ok(None);
+        }
+        let committed_end = state.committed_end(bounds).max(state.cleaner.stored.committed_end);
+        let mut meta = self.meta(&state);
+        meta.cleaner.committed_end = committed_end;
+        meta.high_watermark = meta.high_watermark.max(committed_end);
+        let snapshot = (committed_end == state.log_end).then(|| state.producer_snapshot());
+        let ops = snapshot.iter().flat_map(|snapshot| snapshot.ops.iter().cloned()).collect();
+        self.submit_cleaner_write(&mut state, meta, ops, Vec::new())?;
+        state.high_watermark = state.high_watermark.max(committed_end);
+        if let Some(snapshot) = snapshot {
+            state.take_snapshot(snapshot);
+        }
+        state.cleaner.passes += 1;
+        let number = state.cleaner.passes;
+        let truncations = state.truncations;
+        let usable = start..=state.high_watermark;
+        let snapshot = state.snapshots.iter().rfind(|snapshot| usable.contains(&snapshot.0)).cloned();
+        drop(state);
+
+        let Some((offset, snapshot)) = snapshot else { return Ok(None) };
+        let damaged = || StorageError::corrupt(format!("{}: the producer snapshot at {offset}", self.partition));
+        let producers = ProducerState::decode(&snapshot).ok_or_else(damaged)?;
+        let map = OffsetMap::new(map_bytes, policy.load_factor, usize::try_from(cleanable_end - start).unwrap_or(0));
+        Ok(Some(CleanerPass {
+            log: self.clone(),
+            filter: Filter { map, mapped_end: start, end: start, expiry_end, producers },
+            phase: Phase::Mapping { cleanable_end },
+            delete_retention_ms: policy.delete_retention_ms,
+            truncations,
+            number,
+        }))
+    }
+}
+
+impl CleanerPass {
+    /// No batch that ends at or above this offset changes. It drops if the map fills up.
+    pub(crate) fn end(&self) -> i64 {
+        match self.phase {
+            Phase::Mapping { cleanable_end } => cleanable_end.max(self.filter.end),
+            Phase::Rewriting(_) | Phase::Done => self.filter.end,
+        }
+    }
+
+    /// Works on about `max_bytes` of batches, and queues at most one write. Does nothing while the
+    /// previous one is in flight: await [`PartitionLog::when_written`] between steps. A step that
+    /// failed may be retried. **Blocks**, but never waits for a commit.
+    pub(crate) fn step(
+        &mut self,
+        max_bytes: usize,
+        limits: DecompressionLimits,
+        now_ms: i64,
+    ) -> Result<CleanerStep, CleanerError> {
+        let log = self.log.clone();
+        let _removal = log.removal.lock();
+        let state = log.state.lock();
+        state.check_online()?;
+        if state.truncations != self.truncations || state.cleaner.passes != self.number {
+            return Err(CleanerError::Superseded);
+        }
+        if state.step_in_flight().is_some() && !planted!(CleanDuringOwnWrite) {
+            return Ok(CleanerStep::default());
+        }
+        let start = Cursor::at_log_start(&state);
+        drop(state);
+        match &self.phase {
+            &Phase::Mapping { cleanable_end } => self.map(start, cleanable_end, max_bytes, limits),
+            Phase::Rewriting(cursor) => {
+                let cursor = cursor.or_later(start);
+                self.rewrite(cursor, max_bytes, limits, now_ms)
+            }
+            Phase::Done => Ok(CleanerStep { is_done: true, ..CleanerStep::default() }),
+        }
+    }
+
+    fn map(
+        &mut self,
+        log_start: Cursor,
+        cleanable_end: i64,
+        max_bytes: usize,
+        limits: DecompressionLimits,
+    ) -> Result<CleanerStep, CleanerError> {
+        let filter = &mut self.filter;
+        let from = filter.mapped_end.max(log_start.offset);
+        let span = self.log.read_span(from..cleanable_end, max_bytes)?;
+        let mut refused = None;
+        for batch in &span.batches {
+            let is_aborted = span.is_aborted(batch.header()) && !planted!(MapAbortedRecords);
+            if !batch.header().is_control() && !is_aborted {
+                let scanned = batch.scan_keys(limits, &filter.map.hasher(), |record| {
+                    if record.offset < from || record.key.is_none_or(|key| filter.map.put(&key, record.offset)) {
+                        return ControlFlow::Continue(());
+                    }
+                    refused = Some(record.offset);
+                    ControlFlow::Break(())
+                });
+                scanned.map_err(|source| CleanerError::Records { offset: batch.base_offset(), source })?;
+            }
+            filter.end = batch.next_offset();
+            filter.mapped_end = refused.filter(|_| !planted!(SkipUnmappedKeys)).unwrap_or(filter.end);
+            if refused.is_some() {
+                break;
+            }
+        }
+        if refused.is_some() || span.end().is_none_or(|end| end == cleanable_end) {
+            self.phase = Phase::Rewriting(log_start);
+        }
+        Ok(CleanerStep { read_bytes: span.bytes as u64, ..CleanerStep::default() })
+    }
+}

@@ -1,0 +1,210 @@
+//! A rewriting step: filters a span of batches and queues the result as one write.
+//!
+//! The step also builds the span's time index again from the survivors, so the index shrinks with
+//! the log. Its last chunk is closed provisionally, and the next step replaces that entry. The
+//! entries above the span are left alone: the partition's metadata records by how much their
+//! positions are too large.
+
+use super::super::LogState;
+use super::StepWrite;
+use super::filter::Seen;
+use super::pass::{CleanerError, CleanerPass, CleanerStep, Phase};
+use super::span::Span;
+use crate::planted::planted;
+use crate::storage::LogClass;
+use crate::storage::cleaner_meta::CleanerMeta;
+use crate::storage::error::StorageError;
+use crate::storage::log_store::{ExtendedOp, StoreOp};
+use crate::storage::partition_meta::Extent;
+use crate::storage::time_index::{OpenChunk, TimeIndexEntry};
+use bytes::Bytes;
+use rookery_protocol::batch::TransactionMarker;
+use rookery_protocol::compression::DecompressionLimits;
+use smallvec::SmallVec;
+
+/// How far a pass has rewritten the log.
+#[derive(Clone)]
+pub(super) struct Cursor {
+    /// Batches that end below it are done.
+    pub offset: i64,
+    /// The survivors from `chunk_start` on.
+    chunk: OpenChunk,
+    chunk_start: i64,
+    seen: Seen,
+}
+
+impl Cursor {
+    pub fn at_log_start(state: &LogState) -> Self {
+        let chunk = OpenChunk::at_position(state.start_position);
+        Self { offset: state.log_start, chunk, chunk_start: state.log_start, seen: Seen::default() }
+    }
+
+    /// Retention may overtake a pass.
+    pub fn or_later(&self, log_start: Self) -> Self {
+        if log_start.offset >= self.offset { log_start } else { self.clone() }
+    }
+}
+
+/// What a step changes. Batches are named by their last offsets.
+#[derive(Default)]
+struct Changes {
+    deleted: Vec<i64>,
+    /// The deleted batches that are abort markers.
+    abort_markers: Vec<i64>,
+    replaced: Vec<i64>,
+    /// One for each of `replaced`.
+    survivors: Vec<Bytes>,
+    entries: Vec<TimeIndexEntry>,
+    step: CleanerStep,
+}
+
+impl CleanerPass {
+    /// The caller holds `removal`.
+    pub(super) fn rewrite(
+        &mut self,
+        from: Cursor,
+        max_bytes: usize,
+        limits: DecompressionLimits,
+        now_ms: i64,
+    ) -> Result<CleanerStep, CleanerError> {
+        let log = &self.log;
+        let span = log.read_span(from.offset..self.filter.end, max_bytes)?;
+        let mut cursor = from.clone();
+        let changes = self.filter_span(&span, &mut cursor, limits, now_ms)?;
+        let shift = self.old_position_after(&span, cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
+        let (mut ops, extended) = self.batch_ops(&changes)?;
+        let last_offsets = from.chunk_start..cursor.offset;
+        if !last_offsets.is_empty() {
+            ops.push(StoreOp::DeleteTimeEntries(last_offsets.clone()));
+            ops.extend(changes.entries.iter().copied().map(StoreOp::PutTimeEntry));
+        }
+
+        let mut state = log.state.lock();
+        state.check_online()?;
+        if state.truncations != self.truncations {
+            return Err(CleanerError::Superseded);
+        }
+        // Its repair could be queued behind this write.
+        if let Some((offset, _)) = state.damaged.range(from.offset..cursor.offset).next() {
+            let what = format!("{}: the batch that ends at offset {offset} awaits repair", log.partition);
+            return Err(StorageError::corrupt(what).into());
+        }
+        let mut meta = log.meta(&state);
+        let previous_clean_offset = meta.cleaner.state.clean_offset;
+        meta.cleaner.set_shift(cursor.offset, shift);
+        raise_basis(&state, &mut meta.cleaner);
+        let is_last = span.end().is_none_or(|end| end == self.filter.end);
+        if is_last || planted!(AdvanceCleanOffsetEarly) {
+            // The basis is lower only if retention has deleted everything that was mapped.
+            let clean_offset = self.filter.mapped_end.min(meta.cleaner.state.basis_offset);
+            meta.cleaner.advance_clean_offset(clean_offset, self.delete_retention_ms, now_ms);
+            meta.cleaner.first_expirable = cursor.seen.first_expirable;
+        }
+        let ticket = state.next_ticket;
+        log.submit_cleaner_write(&mut state, meta, ops, extended)?;
+
+        for marker in changes.abort_markers {
+            state.aborted.remove(marker);
+        }
+        if !planted!(ServeCleanedFromTail) {
+            let synced_end = state.synced_end;
+            state.tail.evict(cursor.offset - 1, synced_end);
+        }
+        state.first_kept = None;
+        state.cleaner.dirty_start = None;
+        state.cleaner.writes += 1;
+        state.cleaner.last_write =
+            Some(StepWrite { ticket, previous_clean_offset, last_offsets, entries: changes.entries });
+        self.phase = if is_last { Phase::Done } else { Phase::Rewriting(cursor) };
+        Ok(changes.step)
+    }
+
+    fn filter_span(
+        &self,
+        span: &Span,
+        cursor: &mut Cursor,
+        limits: DecompressionLimits,
+        now_ms: i64,
+    ) -> Result<Changes, CleanerError> {
+        let mut changes = Changes::default();
+        changes.step.read_bytes = span.bytes as u64;
+        for batch in &span.batches {
+            let kept = self.filter.apply(batch, span.is_aborted(batch.header()), limits, &mut cursor.seen);
+            let kept = kept.map_err(|source| CleanerError::Records { offset: batch.base_offset(), source })?;
+            cursor.offset = batch.next_offset();
+            if let Some(entry) = kept.as_ref().and_then(|kept| cursor.chunk.add(kept.header(), now_ms)) {
+                changes.entries.push(entry);
+                cursor.chunk_start = cursor.offset;
+            }
+            let kept_records = kept.as_ref().map_or(0, |kept| kept.header().records_count);
+            match kept {
+                Some(kept) if kept.header() == batch.header() => continue,
+                Some(kept) => {
+                    changes.step.written_bytes += kept.size() as u64;
+                    changes.replaced.push(batch.last_offset());
+                    changes.survivors.push(kept.into_bytes());
+                }
+                None => {
+                    changes.deleted.push(batch.last_offset());
+                    let is_abort = TransactionMarker::parse(batch.bytes()).is_some_and(|marker| !marker.committed);
+                    if is_abort && !planted!(KeepEntryOfRemovedMarker) {
+                        changes.abort_markers.push(batch.last_offset());
+                    }
+                }
+            }
+            changes.step.garbage_bytes += batch.size() as u64;
+            changes.step.removed_records += u64::from(batch.header().records_count.abs_diff(kept_records));
+        }
+        if cursor.chunk_start < cursor.offset {
+            changes.entries.push(cursor.chunk.entry_at(cursor.offset - 1));
+        }
+        Ok(changes)
+    }
+
+    /// The position of the span's `end` as the entries above it count. Deriving it from the index,
+    /// instead of adding up removed bytes, also corrects sizes that a repair has changed.
+    fn old_position_after(&self, span: &Span, end: i64) -> Result<u64, StorageError> {
+        let replay = self.log.state.lock().replay_to(end);
+        let entry = self.log.noted(self.log.last_entry_before(&replay, end))?;
+        let covered = entry.map_or(-1, |entry| entry.last_offset);
+        let rest = span.batches.iter().filter(|batch| batch.last_offset() > covered);
+        let rest_bytes: u64 = rest.map(|batch| batch.size() as u64).sum();
+        let state = self.log.state.lock();
+        let position = entry.map_or(state.start_position, |entry| entry.end_position) + rest_bytes;
+        Ok(position.saturating_add_signed(state.cleaner.stored.shift_at(end) - state.cleaner.stored.shift_at(covered)))
+    }
+
+    /// Stages the survivors, and returns the operations on batches and on the aborted index.
+    fn batch_ops(&self, changes: &Changes) -> Result<(SmallVec<[StoreOp; 4]>, Vec<ExtendedOp>), StorageError> {
+        let extents = self.log.state.lock().extents.clone();
+        let mut staged = self.log.store.stage_batches(self.log.generation, &changes.survivors)?.into_iter();
+        let mut ops = SmallVec::new();
+        let mut extended = Vec::new();
+        for (&last_offset, batch) in changes.replaced.iter().zip(&changes.survivors) {
+            let class = class_at(&extents, last_offset);
+            match staged.next() {
+                Some(batch) => extended.push(ExtendedOp::PutStaged { class, last_offset, batch }),
+                None => ops.push(StoreOp::PutBatch { class, last_offset, batch: batch.clone() }),
+            }
+        }
+        for &last_offset in &changes.deleted {
+            extended.push(ExtendedOp::DeleteBatch { class: class_at(&extents, last_offset), last_offset });
+        }
+        extended.extend(changes.abort_markers.iter().map(|&marker| ExtendedOp::DeleteAborted(marker..marker + 1)));
+        Ok((ops, extended))
+    }
+}
+
+/// The basis is the high watermark, not the end of the pass: the pass also relies on later markers.
+fn raise_basis(state: &LogState, meta: &mut CleanerMeta) {
+    if meta.committed_end > meta.state.basis_offset
+        && let Some(epoch) = state.epochs.epoch_of(meta.committed_end - 1)
+    {
+        meta.state.basis_offset = meta.committed_end;
+        meta.state.basis_epoch = epoch.0;
+    }
+}
+
+fn class_at(extents: &[Extent], last_offset: i64) -> LogClass {
+    extents[extents.partition_point(|extent| extent.from_offset <= last_offset).saturating_sub(1)].class
+}

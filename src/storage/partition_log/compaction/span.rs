@@ -1,0 +1,68 @@
+//! The batches that one step works on.
+
+use super::super::PartitionLog;
+use crate::storage::AbortedTransaction;
+use crate::storage::error::StorageError;
+use rookery_protocol::batch::{RecordBatch, RecordBatchHeader};
+use std::ops::Range;
+
+/// Bytes of batches read at once.
+pub(super) const READ_BYTES: usize = 256 << 10;
+/// Bounds the index changes of one step, for which producers wait on the commit thread.
+const BATCHES_MAX: usize = 1024;
+
+/// Consecutive, intact batches.
+#[derive(Default)]
+pub(super) struct Span {
+    pub batches: Vec<RecordBatch>,
+    pub bytes: usize,
+    /// Ascending by producer id, then by offset.
+    aborted: Vec<AbortedTransaction>,
+}
+
+impl Span {
+    /// The offset after the last batch.
+    pub fn end(&self) -> Option<i64> {
+        self.batches.last().map(RecordBatch::next_offset)
+    }
+
+    /// Whether a data batch of this span belongs to an aborted transaction.
+    pub fn is_aborted(&self, header: &RecordBatchHeader) -> bool {
+        let batch = (header.producer_id, header.last_offset());
+        let next = self.aborted.partition_point(|aborted| (aborted.producer_id, aborted.marker_offset) < batch);
+        let contains = |aborted: &AbortedTransaction| {
+            aborted.producer_id == header.producer_id && aborted.first_offset <= header.last_offset()
+        };
+        header.is_transactional() && self.aborted.get(next).is_some_and(contains)
+    }
+}
+
+impl PartitionLog {
+    /// Reads the first batches of a range: about `max_bytes`, and one if there is any. A damaged
+    /// batch is noted for repair and fails the read. The caller holds `removal`. **Blocks.**
+    pub(super) fn read_span(&self, last_offsets: Range<i64>, max_bytes: usize) -> Result<Span, StorageError> {
+        let mut span = Span::default();
+        for stored in self.batches(last_offsets.clone(), READ_BYTES.min(max_bytes)).take(BATCHES_MAX) {
+            let stored = self.noted(stored)?;
+            if let Err(what) = stored.header {
+                let is_new = self.state.lock().note(stored.last_offset, &what);
+                if is_new {
+                    self.tell_damage(&what);
+                }
+                return Err(StorageError::corrupt(what));
+            }
+            span.bytes += stored.batch.len();
+            let batch = RecordBatch::parse(stored.batch).map_err(|error| StorageError::corrupt(error.to_string()))?;
+            span.batches.push(batch);
+            if span.bytes >= max_bytes {
+                break;
+            }
+        }
+        let needs_marker = |batch: &&RecordBatch| batch.header().is_transactional() && !batch.header().is_control();
+        if let Some(last) = span.batches.iter().rfind(needs_marker) {
+            span.aborted = self.aborted_transactions(last_offsets.start..last.next_offset())?;
+            span.aborted.sort_unstable_by_key(|aborted| (aborted.producer_id, aborted.marker_offset));
+        }
+        Ok(span)
+    }
+}

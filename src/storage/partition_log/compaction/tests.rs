@@ -1,0 +1,217 @@
+//! The policy, and the failures that `storage::compaction_model` does not inject.
+
+use super::*;
+use crate::storage::batch_header::testing::TestBatch;
+use crate::storage::compaction_model::{
+    EAGER, LIMITS, PARTITION, as_leader, memory_store, open_log, read_all, records_of,
+};
+use crate::storage::{LogStore, MemoryStore};
+use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::compression::{Compression, DecompressionLimits};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+struct Fixture {
+    store: Arc<MemoryStore>,
+    log: Arc<PartitionLog>,
+    policy: CleanerPolicy,
+    map_bytes: usize,
+    now_ms: i64,
+}
+
+impl Fixture {
+    fn new(policy: CleanerPolicy) -> Self {
+        let store = memory_store();
+        Self { log: open_log(store.clone(), 0), store, policy, map_bytes: 1 << 20, now_ms: 1_000_000 }
+    }
+
+    fn append(&self, builder: RecordBatchBuilder) {
+        self.log.append_as_leader(builder.build().unwrap().into_bytes(), as_leader(0, self.now_ms)).unwrap();
+        self.store.commit();
+    }
+
+    /// One batch with a record for each letter. A capital is a tombstone, and `-` has no key.
+    fn put_at(&self, keys: &str, timestamp: i64) {
+        let mut builder = RecordBatchBuilder::new();
+        for letter in keys.bytes() {
+            let key = [letter.to_ascii_lowercase()];
+            let value = (!letter.is_ascii_uppercase()).then_some(&[0; 10_000][..]);
+            builder.push(timestamp, (letter != b'-').then_some(&key[..]), value, &[]);
+        }
+        self.append(builder);
+    }
+
+    fn put(&self, keys: &str) {
+        self.put_at(keys, self.now_ms);
+    }
+
+    fn bounds(&self) -> CleanerBounds {
+        let end = self.log.offsets().log_end;
+        CleanerBounds { high_watermark: end, last_stable_offset: end }
+    }
+
+    fn backlog(&self) -> CleanerBacklog {
+        self.log.cleaner_backlog(&self.policy, self.bounds(), self.now_ms).unwrap()
+    }
+
+    fn begin(&self) -> CleanerPass {
+        self.log.begin_cleaning(&self.policy, self.bounds(), self.map_bytes, self.now_ms).unwrap().unwrap()
+    }
+
+    fn finish(&self, pass: &mut CleanerPass) -> Result<(), CleanerError> {
+        while !pass.step(0, LIMITS, self.now_ms)?.is_done {
+            self.store.commit();
+        }
+        Ok(())
+    }
+
+    /// Runs the passes that are due, and returns the offsets of the records that are left.
+    fn clean(&self) -> Vec<i64> {
+        for _ in 0..20 {
+            if !self.backlog().is_due {
+                return read_all(&self.log).iter().flat_map(records_of).map(|record| record.offset).collect();
+            }
+            self.finish(&mut self.begin()).unwrap();
+        }
+        panic!("the log stays due");
+    }
+}
+
+#[test]
+fn a_pass_is_due_above_the_dirty_ratio_and_polling_below_it_reads_nothing() {
+    let f = Fixture::new(CleanerPolicy { min_dirty_ratio: 0.5, ..EAGER });
+    f.put("ab-ca");
+    assert_eq!(f.clean(), [1, 3, 4]);
+    f.put("ab");
+    assert!((0.39..0.41).contains(&f.backlog().dirty_ratio));
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counter = reads.clone();
+    f.store.before_each_read(move || _ = counter.fetch_add(1, Ordering::Relaxed));
+    assert!(!f.backlog().is_due);
+    assert_eq!(reads.load(Ordering::Relaxed), 0);
+    f.put("ab");
+    assert_eq!(f.clean(), [3, 7, 8]);
+}
+
+#[test]
+fn a_small_log_keeps_its_history_until_segment_ms_or_the_maximum_lag() {
+    let lazy = CleanerPolicy { segment_bytes: 1 << 30, segment_ms: i64::MAX, ..EAGER };
+    let by_lag = CleanerPolicy { max_lag_ms: 5000, min_dirty_ratio: 1.0, ..lazy };
+    for policy in [CleanerPolicy { segment_ms: 5000, ..lazy }, by_lag] {
+        let mut f = Fixture::new(policy);
+        f.put("aa");
+        f.now_ms += 4999;
+        assert_eq!(f.clean(), [0, 1]);
+        f.now_ms += 1;
+        f.put("aa");
+        assert_eq!(f.clean(), [1, 2, 3], "records that have just arrived are spared");
+    }
+}
+
+#[test]
+fn the_minimum_lag_counts_from_the_timestamp_or_else_from_the_arrival() {
+    let mut f = Fixture::new(CleanerPolicy { min_lag_ms: 10_000, ..EAGER });
+    f.put_at("aa", f.now_ms - 10_000);
+    f.put_at("a", f.now_ms - 9999);
+    f.put_at("a", -1);
+    f.put_at("a", i64::MAX);
+    assert_eq!(f.clean(), [1, 2, 3, 4]);
+    f.now_ms += 9999;
+    assert_eq!(f.clean(), [2, 3, 4]);
+    f.now_ms += 1;
+    assert_eq!(f.clean(), [4]);
+}
+
+#[test]
+fn a_tombstone_waits_for_its_retention_across_a_restart_and_then_for_the_horizon() {
+    let mut f = Fixture::new(EAGER);
+    f.put_at("abA", 1);
+    assert_eq!(f.clean(), [1, 2]);
+    f.now_ms += EAGER.delete_retention_ms - 1;
+    f.store.reopen().unwrap();
+    f.log = open_log(f.store.clone(), f.now_ms);
+    assert_eq!(f.backlog().awaited_horizon, None);
+    f.now_ms += 1;
+    f.log.update_compaction_state(|state, _| state.horizon = 2).unwrap();
+    assert_eq!((f.clean(), f.backlog().awaited_horizon), (vec![1, 2], Some(3)));
+    f.log.update_compaction_state(|state, _| state.horizon = 3).unwrap();
+    assert_eq!((f.clean(), f.backlog().awaited_horizon), (vec![1], None));
+}
+
+#[test]
+fn a_batch_with_more_keys_than_the_map_takes_several_passes() {
+    let f = Fixture { map_bytes: 72, ..Fixture::new(EAGER) };
+    f.put("abcdeabcde");
+    f.finish(&mut f.begin()).unwrap();
+    assert_eq!(f.log.compaction_state().clean_offset, 2);
+    assert_eq!(f.clean(), [5, 6, 7, 8, 9]);
+}
+
+#[test]
+fn the_time_index_shrinks_with_the_log_and_retention_sees_only_the_survivors() {
+    let f = Fixture::new(EAGER);
+    f.put_at("z", 1000);
+    for _ in 0..10 {
+        (0..5).for_each(|_| f.put("aaaa"));
+        f.clean();
+    }
+    assert_eq!(f.log.index_entries(0..i64::MAX, 100).unwrap().len(), 1);
+    assert!((20_000..21_000).contains(&f.log.size_bytes()));
+    assert_eq!(f.log.retention_candidate(f.now_ms, -1, 30_000, 201), Ok(None));
+    assert_eq!(f.log.retention_candidate(f.now_ms + 300_000, 400_000, -1, 201), Ok(Some(1)));
+    assert_eq!(f.log.retention_candidate(f.now_ms + 500_000, 400_000, -1, 201), Ok(Some(201)));
+}
+
+#[test]
+fn a_damaged_batch_stops_the_pass_and_is_noted_for_repair() {
+    let f = Fixture::new(EAGER);
+    f.put("a");
+    f.clean();
+    f.put("A");
+    f.store.rot(PARTITION, 0, 100);
+    assert!(matches!(f.finish(&mut f.begin()), Err(CleanerError::Storage(StorageError::Corrupt(_)))));
+    assert_eq!((f.log.damaged().len(), f.log.compaction_state().clean_offset), (1, 1));
+}
+
+#[test]
+fn malformed_records_stop_the_pass_before_it_removes_anything() {
+    let f = Fixture::new(EAGER);
+    f.put("aa");
+    f.log.append_as_leader(TestBatch::default().build(), as_leader(0, f.now_ms)).unwrap();
+    f.store.commit();
+    assert!(matches!(f.finish(&mut f.begin()), Err(CleanerError::Records { offset: 2, .. })));
+    assert_eq!(f.log.cleaner_rewrites(), 0);
+}
+
+#[test]
+fn a_step_can_be_retried_with_higher_limits_and_after_a_full_queue() {
+    let f = Fixture::new(EAGER);
+    let mut builder = RecordBatchBuilder::new().compression(Compression::Zstd);
+    builder.push(1, Some(b"a"), Some(&[0; 5000]), &[]).push(1, Some(b"a"), Some(b""), &[]);
+    f.append(builder);
+    let mut pass = f.begin();
+    assert!(pass.step(0, DecompressionLimits::of(100), f.now_ms).unwrap_err().is_beyond_limit());
+    f.store.set_queued_bytes_max(0);
+    assert!(matches!(f.finish(&mut pass), Err(CleanerError::Storage(StorageError::QueueFull { .. }))));
+    f.store.set_queued_bytes_max(usize::MAX);
+    f.finish(&mut pass).unwrap();
+    assert!(!f.backlog().is_due);
+    assert_eq!(f.clean(), [1]);
+}
+
+#[test]
+fn the_clean_offset_is_reported_only_after_an_fsync_even_under_durability_os() {
+    let f = Fixture::new(EAGER);
+    f.log.set_durability(Durability::Os).unwrap();
+    f.put("aa");
+    let mut older = f.begin();
+    let mut pass = f.begin();
+    assert!(matches!(f.finish(&mut older), Err(CleanerError::Superseded)));
+    f.store.commit();
+    for _ in 0..5 {
+        assert!(!pass.step(0, LIMITS, f.now_ms).unwrap().is_done);
+        f.store.write();
+    }
+    assert_eq!((f.log.compaction_state().clean_offset, f.log.cleaner_rewrites()), (0, 1));
+    f.store.commit();
+    assert_eq!((f.log.compaction_state().clean_offset, f.log.cleaner_rewrites()), (2, 2));
+}
