@@ -77,6 +77,24 @@ mod switch {
         ServeCleanedFromTail,
         /// A log keeps its cleaned prefix after losing the records that superseded it.
         TruncateCleanedLog,
+        /// A member receives a partition that another member holds.
+        AssignHeldPartition,
+        /// A partition is released before its member confirms the revocation.
+        ReleaseBeforeRevocation,
+        /// A heartbeat returns an assignment that is not committed.
+        AssignBeforeCommit,
+        /// A member that repeats its previous epoch is fenced.
+        FenceAfterLostResponse,
+        /// An old member epoch may commit a partition that has moved since.
+        CommitMovedPartition,
+        /// A loaded member no longer holds the partitions that it is revoking.
+        LoadWithoutRevocations,
+        /// A loaded consumer group has no session or revocation deadlines.
+        LoadGroupWithoutTimers,
+        /// A change of the subscribed topics starts no group epoch.
+        IgnoreTopicChanges,
+        /// An upgrade frees the partitions that classic members are still revoking.
+        UpgradeWithoutRevocations,
         /// A diverged follower keeps its tail.
         SkipTruncation,
         /// A fetch that does not match the leader's log counts all the same.

@@ -35,6 +35,7 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
         clamp(s, "connections.max.idle.ms", &(1_000..=i64::MAX))?;
     }
     resolve_connection_overrides(s)?;
+    super::group_protocols::adjust(s)?;
     // A session must survive two lost heartbeats.
     let session: i64 = s.number("broker.session.timeout.ms")?;
     clamp(s, "broker.heartbeat.interval.ms", &(10..=session / 3))

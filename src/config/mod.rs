@@ -23,6 +23,7 @@ mod adjustments;
 pub mod definitions;
 mod environment;
 mod file;
+mod group_protocols;
 mod host;
 pub mod listeners;
 pub mod memory;

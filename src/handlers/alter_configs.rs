@@ -2,12 +2,14 @@
 
 use super::Handlers;
 use super::config_changes::{
-    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, invalid, is_offsets_topic, no_value,
+    OFFSETS_POLICY, Refusal, Wanted, change, check_group_bounds, check_offsets_policy, invalid, is_offsets_topic,
+    no_value,
 };
 use super::context::RequestContext;
 use rookery_protocol::messages::alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse};
 use rookery_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use rookery_raft::controller::{AlterConfigsRequest as Alter, ControllerRequest};
+use rookery_raft::image::config_def::GROUP_CONFIGS;
 use std::collections::BTreeMap;
 
 pub async fn handle(
@@ -19,7 +21,7 @@ pub async fn handle(
     let wanted = request.resources.iter().map(|resource| Wanted {
         resource_type: resource.resource_type,
         name: &resource.resource_name,
-        changes: configs(resource),
+        changes: configs(handlers, resource),
     });
     let outcomes = change(handlers, wanted.collect(), |resources| {
         ControllerRequest::AlterConfigs(Alter { resources, validate_only })
@@ -32,7 +34,7 @@ pub async fn handle(
     AlterConfigsResponse { responses: responses.collect(), ..Default::default() }
 }
 
-fn configs(resource: &AlterConfigsResource) -> Result<BTreeMap<String, String>, Refusal> {
+fn configs(handlers: &Handlers, resource: &AlterConfigsResource) -> Result<BTreeMap<String, String>, Refusal> {
     let mut configs = BTreeMap::new();
     for config in &resource.configs {
         let Some(value) = &config.value else { return no_value(&config.name) };
@@ -44,5 +46,8 @@ fn configs(resource: &AlterConfigsResource) -> Result<BTreeMap<String, String>, 
         let policy = configs.entry(OFFSETS_POLICY.0.to_owned()).or_insert_with(|| OFFSETS_POLICY.1.to_owned());
         check_offsets_policy(Some(policy)).map_err(|(code, why)| (code, why.to_owned()))?;
     }
+    let values: Vec<_> =
+        GROUP_CONFIGS.iter().map(|def| (def.name, configs.get(def.name).map(String::as_str))).collect();
+    check_group_bounds(handlers, resource.resource_type, &resource.resource_name, &values)?;
     Ok(configs)
 }

@@ -34,6 +34,20 @@ pub fn check_offsets_policy(value: Option<&str>) -> Result<(), (ErrorCode, &'sta
     }
 }
 
+/// Refuses group configs outside this broker's bounds. `None` deletes a value.
+pub fn check_group_bounds(
+    handlers: &Handlers,
+    resource_type: i8,
+    name: &str,
+    changes: &[(&str, Option<&str>)],
+) -> Result<(), Refusal> {
+    if u8::try_from(resource_type).ok().and_then(ConfigResourceType::from_id) != Some(ConfigResourceType::Group) {
+        return Ok(());
+    }
+    let checked = handlers.groups.protocol_configs().validate_changes(&handlers.broker.image(), name, changes);
+    checked.map_err(|why| (ErrorCode::InvalidConfig, why))
+}
+
 /// One resource of a request.
 pub struct Wanted<'r, C> {
     /// Kafka's `ConfigResource.Type`.

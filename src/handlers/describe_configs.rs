@@ -41,7 +41,7 @@ pub async fn handle(
             }
             Some(ConfigResourceType::Topic) => topic(&handlers.broker.config.topic_configs, &image, resource),
             Some(ConfigResourceType::Broker) => broker(handlers, &image, resource),
-            Some(ConfigResourceType::Group) => group(&image, resource),
+            Some(ConfigResourceType::Group) => group(handlers, &image, resource),
             Some(ConfigResourceType::ClientMetrics) => client_metrics(&image, resource),
             None if resource.resource_type == BROKER_LOGGER => loggers(handlers, resource),
             None => invalid(&format!("Unsupported resource type: {}", resource.resource_type)),
@@ -154,14 +154,15 @@ fn loggers(handlers: &Handlers, resource: &DescribeConfigsResource) -> Outcome {
 }
 
 /// All configs that a group has, whether there is such a group or not.
-fn group(image: &MetadataImage, resource: &DescribeConfigsResource) -> Outcome {
+fn group(handlers: &Handlers, image: &MetadataImage, resource: &DescribeConfigsResource) -> Outcome {
     let name = resource.resource_name.to_string();
     if name.is_empty() {
         return invalid("Group name must not be empty");
     }
     let set = image.configs.of(&ConfigResource { kind: ConfigResourceType::Group, name });
     let configs = GROUP_CONFIGS.iter().filter(|def| is_asked(resource, def.name)).map(|def| {
-        let default = SourcedValue { source: ConfigSource::Default, name: def.name, value: def.default };
+        let value = handlers.groups.protocol_configs().group_default(image, def.name);
+        let default = SourcedValue { source: ConfigSource::Default, name: def.name, value };
         let mut described = entry(def, def.name, &[default]);
         if let Some(own) = set.and_then(|set| set.get(def.name)) {
             let config = &mut described.config;

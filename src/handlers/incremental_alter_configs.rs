@@ -3,8 +3,8 @@
 use super::Handlers;
 use super::broker_loggers::{self, BROKER_LOGGER};
 use super::config_changes::{
-    OFFSETS_POLICY, Refusal, Wanted, change, check_offsets_policy, code_and_message, invalid, is_offsets_topic,
-    no_value, repeated,
+    OFFSETS_POLICY, Refusal, Wanted, change, check_group_bounds, check_offsets_policy, code_and_message, invalid,
+    is_offsets_topic, no_value, repeated,
 };
 use super::context::RequestContext;
 use super::request::named_twice;
@@ -24,7 +24,7 @@ pub async fn handle(
     let wanted = stored.iter().map(|resource| Wanted {
         resource_type: resource.resource_type,
         name: &resource.resource_name,
-        changes: changes(resource),
+        changes: bounded_changes(handlers, resource),
     });
     let outcomes = change(handlers, wanted.collect(), |resources| {
         ControllerRequest::IncrementalAlterConfigs(Alter { resources, validate_only })
@@ -42,6 +42,17 @@ pub async fn handle(
         AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
     });
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() }
+}
+
+fn bounded_changes(handlers: &Handlers, resource: &AlterConfigsResource) -> Result<Vec<ConfigChange>, Refusal> {
+    let changes = changes(resource)?;
+    let values = changes.iter().filter_map(|change| match &change.op {
+        ConfigOp::Set(value) => Some((change.name.as_str(), Some(value.as_str()))),
+        ConfigOp::Delete => Some((change.name.as_str(), None)),
+        ConfigOp::Append(_) | ConfigOp::Subtract(_) => None,
+    });
+    check_group_bounds(handlers, resource.resource_type, &resource.resource_name, &values.collect::<Vec<_>>())?;
+    Ok(changes)
 }
 
 fn changes(resource: &AlterConfigsResource) -> Result<Vec<ConfigChange>, Refusal> {

@@ -155,6 +155,7 @@ fn only_reads(key: ApiKey) -> bool {
             | DescribeCluster
             | DescribeConfigs
             | DescribeGroups
+            | ConsumerGroupDescribe
             | DescribeLogDirs
             | DescribeProducers
             | DescribeQuorum

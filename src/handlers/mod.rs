@@ -71,6 +71,8 @@ mod authorized_operations;
 mod broker_loggers;
 mod commit_outcomes;
 mod config_changes;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod context;
 mod create_partitions;
 mod create_topics;

@@ -83,7 +83,12 @@ impl BrokerRole {
 
         let rng = Mutex::new(rng);
         let random = move || rng.lock().random::<u64>();
-        let groups = Arc::new(GroupCoordinator::with_budget(settings::groups(config), random, group_budget.clone()));
+        let groups = Arc::new(GroupCoordinator::with_protocol_configs(
+            settings::groups(config),
+            settings::group_protocols(config),
+            random,
+            group_budget.clone(),
+        ));
         let group_elections = wiring.start_coordinator("the group coordinator election task", groups.clone());
         tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::group_metadata(&config.groups)));
 

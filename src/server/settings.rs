@@ -4,7 +4,7 @@ use super::error::StartError;
 use crate::broker::LifecycleConfig;
 use crate::config::ServerConfig;
 use crate::config::listeners::HostPort;
-use crate::coordinator::group::GroupConfig;
+use crate::coordinator::group::{GroupConfig, ProtocolConfigs};
 use crate::replica::fetcher::FetcherConfig;
 use crate::replica::{AnswerBudget, ReplicaConfig, ReplicaManagerConfig, ScrubConfig, Unpackers};
 use crate::state_budget::{StateBudget, StateKind};
@@ -111,6 +111,10 @@ pub fn groups(config: &ServerConfig) -> GroupConfig {
         memory_bytes: config.limits.memory.group_coordinator(),
         ..GroupConfig::default()
     }
+}
+
+pub(crate) fn group_protocols(config: &ServerConfig) -> ProtocolConfigs {
+    ProtocolConfigs::new(config.node_id, config.settings.iter().map(|(name, value, _)| (name, value)))
 }
 
 pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: IncarnationId) -> RegisterBrokerRequest {

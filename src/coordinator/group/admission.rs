@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | JoinGroup | a group, a member, or larger member metadata | GROUP_MAX_SIZE_REACHED |
 //! | the leader's SyncGroup | larger assignments | GROUP_MAX_SIZE_REACHED |
+//! | a modern heartbeat | a group, a member, or a larger subscription | GROUP_MAX_SIZE_REACHED |
 //! | OffsetCommit | a group | INVALID_COMMIT_OFFSET_SIZE |
 //! | OffsetCommit | an offset, or larger metadata | INVALID_COMMIT_OFFSET_SIZE, for that partition only |
 
@@ -46,6 +47,8 @@ impl GroupShard {
     pub(super) fn admit_join(&self, join: &JoinGroupRequest) -> bool {
         let joining = Member::joining_bytes(join);
         let (growth, bytes) = match self.groups.get(&join.group_id) {
+            // It replaces an empty modern group.
+            None if self.groups.contains(&join.group_id) => (Growth::Member, ACTIVE_GROUP_BYTES + joining),
             None => (Growth::New, GroupTable::empty_group_bytes(&join.group_id) + ACTIVE_GROUP_BYTES + joining),
             Some(group) => {
                 let instance = join.group_instance_id.as_deref();

@@ -3,17 +3,19 @@
 use super::records::GroupChange;
 use super::*;
 use crate::coordinator::{
-    Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, EventLoop, LoopLimits, Now, RequestId, Rewriting,
-    decode_batches, encode_batch,
+    Access, Appended, CoordinatorError, CoordinatorRecord, CoordinatorShard, EventLoop, LoopLimits, Now, RequestId,
+    Rewriting, ShardOutput, decode_batches, encode_batch,
 };
 use crate::state_budget::{StateBudget, StateKind};
 use bytes::{Bytes, BytesMut};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rookery_raft::ids::TopicId;
+use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 pub(super) type Answered = Result<GroupResponse, CoordinatorError>;
 
@@ -23,6 +25,11 @@ pub(super) struct Bench {
     pub limits: LoopLimits,
     /// Of the current shard. The next failover keeps it, unless the test replaces it.
     pub budget: StateBudget,
+    /// Takes effect with the next failover.
+    pub protocol_configs: Arc<ProtocolConfigs>,
+    pub image: Arc<MetadataImage>,
+    /// While set, [`settle`](Self::settle) runs no effects.
+    pub effects_held: bool,
     pub now: Now,
     /// Base offset, last offset, bytes.
     pub log: Vec<(i64, i64, Bytes)>,
@@ -64,6 +71,9 @@ impl Bench {
             config,
             limits,
             budget,
+            protocol_configs: Arc::default(),
+            image: MetadataImage::empty(),
+            effects_held: false,
             now,
             log: Vec::new(),
             log_start: 0,
@@ -94,6 +104,9 @@ impl Bench {
     /// Appends and commits until nothing moves.
     pub fn settle(&mut self) {
         loop {
+            if !self.effects_held {
+                self.event_loop.run_effects(self.now);
+            }
             let batch = self.event_loop.next_append(self.now);
             let quiet = batch.is_none();
             if let Some(batch) = batch {
@@ -146,6 +159,38 @@ impl Bench {
         self.take(id).expect("answered at once")
     }
 
+    pub fn set_image(&mut self, image: &Arc<MetadataImage>) {
+        self.image = image.clone();
+        self.event_loop.metadata_changed(self.now, image);
+    }
+
+    /// Runs `operation` as [`GroupCoordinator::call`] does.
+    pub fn start_call<T: Send + 'static>(
+        &mut self,
+        access: Access,
+        operation: impl FnOnce(&mut GroupShard, Now, &mut ShardOutput<GroupShard>) -> T + Send + 'static,
+    ) -> oneshot::Receiver<Result<T, CoordinatorError>> {
+        let (reply, result) = oneshot::channel();
+        let counted = move |shard: &mut GroupShard, now, out: &mut ShardOutput<GroupShard>| {
+            let result = operation(shard, now, out);
+            shard.report_usage();
+            result
+        };
+        self.event_loop.call(self.now, access, counted, reply);
+        self.collect();
+        result
+    }
+
+    /// Runs a write, commits it, and returns its result.
+    pub fn call<T: Send + 'static>(
+        &mut self,
+        operation: impl FnOnce(&mut GroupShard, Now, &mut ShardOutput<GroupShard>) -> T + Send + 'static,
+    ) -> T {
+        let mut result = self.start_call(Access::Write { bytes: 0 }, operation);
+        self.settle();
+        result.try_recv().expect("the records are committed").expect("the call is admitted")
+    }
+
     pub fn take(&mut self, id: RequestId) -> Option<Answered> {
         self.answers.remove(&id)
     }
@@ -179,7 +224,8 @@ impl Bench {
         self.seed += 1;
         self.fail_overs += 1;
         let shard =
-            GroupShard::with_budget(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed), &self.budget);
+            GroupShard::with_budget(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed), &self.budget)
+                .with_protocol_configs(self.protocol_configs.clone());
         let old = std::mem::replace(&mut self.event_loop, EventLoop::new(shard, self.limits.clone()));
         for answer in old.end(CoordinatorError::NotCoordinator) {
             assert!(self.answers.insert(answer.request, answer.result).is_none(), "answered twice");
@@ -191,6 +237,7 @@ impl Bench {
         }
         self.event_loop.high_watermark(self.now, known_high_watermark);
         self.event_loop.loaded(self.now);
+        self.event_loop.metadata_changed(self.now, &self.image);
         self.settle();
     }
 

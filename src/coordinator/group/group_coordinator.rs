@@ -1,6 +1,7 @@
 //! The front of all groups this broker coordinates: finds the partition, asks its shard.
 
 use super::config::GroupConfig;
+use super::modern::{GroupError, GroupType, ProtocolConfigs};
 use super::record_limit::RecordLimit;
 use super::shard::GroupShard;
 use super::types::*;
@@ -28,10 +29,11 @@ pub fn partition_of(group_id: &str, partitions: i32) -> i32 {
     hash.checked_abs().unwrap_or(0) % partitions.max(1)
 }
 
-/// All classic groups this broker coordinates. Cheap to share behind an `Arc`.
+/// All groups that this broker coordinates. Cheap to share behind an `Arc`.
 pub struct GroupCoordinator<L> {
     pub(super) runtime: CoordinatorRuntime<GroupShard, L>,
     record_limit: RecordLimit,
+    protocol_configs: Arc<ProtocolConfigs>,
 }
 
 /// Unpacks the response of one kind; a shard answers each request with its own kind.
@@ -56,16 +58,38 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         random: impl Fn() -> u64 + Send + Sync + 'static,
         budget: StateBudget,
     ) -> Self {
+        Self::with_protocol_configs(config, ProtocolConfigs::default(), random, budget)
+    }
+
+    /// Like [`with_budget`](Self::with_budget), with the broker's settings for modern groups.
+    pub(crate) fn with_protocol_configs(
+        config: GroupConfig,
+        protocol_configs: ProtocolConfigs,
+        random: impl Fn() -> u64 + Send + Sync + 'static,
+        budget: StateBudget,
+    ) -> Self {
         let mut runtime = RuntimeConfig::new(GROUP_METADATA_TOPIC, config.memory_bytes);
         runtime.limits.write_timeout = config.offset_commit_timeout;
         let config = Arc::new(config);
         let record_limit = RecordLimit::default();
         let shared = record_limit.clone();
+        let protocol_configs = Arc::new(protocol_configs);
+        let shared_configs = protocol_configs.clone();
         let factory = move |_partition| {
             GroupShard::with_budget(config.clone(), StdRng::seed_from_u64(random()), &budget)
                 .with_record_limit(shared.clone())
+                .with_protocol_configs(shared_configs.clone())
         };
-        Self { runtime: CoordinatorRuntime::new(factory, runtime), record_limit }
+        Self { runtime: CoordinatorRuntime::new(factory, runtime), record_limit, protocol_configs }
+    }
+
+    pub(crate) fn protocol_configs(&self) -> &ProtocolConfigs {
+        &self.protocol_configs
+    }
+
+    /// UNSUPPORTED_VERSION unless the protocol is finalized in the cluster and enabled here.
+    pub(crate) fn check_enabled(&self, image: &MetadataImage, group_type: GroupType) -> Result<(), GroupError> {
+        self.protocol_configs.check_enabled(image, group_type)
     }
 
     /// Applies `max.message.bytes` of `__consumer_offsets` to the records that groups write next.

@@ -2,13 +2,15 @@
 //!
 //! Most groups have no members and only keep their offsets until these expire. Such a group is
 //! stored as an [`IdleGroup`] of 32 bytes, and expanded to a [`ClassicGroup`] for each access,
-//! which allocates nothing.
+//! which allocates nothing. Methods that take or return a [`ClassicGroup`] ignore modern groups.
 //!
 //! # Invariants
 //! - A group is stored as idle exactly when [`ClassicGroup::to_idle`] accepts it.
-//! - `bytes` is the sum of [`Slot::memory_bytes`] over all groups.
+//! - No id names both a classic and a modern group.
+//! - `bytes` is the memory of all groups.
 
 use super::classic::{ClassicGroup, IdleGroup};
+use super::modern::ModernGroup;
 use super::records::group_key_bytes;
 use super::types::GroupId;
 use crate::coordinator::LiveKeys;
@@ -22,6 +24,12 @@ enum Slot {
     Active(Box<ClassicGroup>),
 }
 
+#[derive(Debug)]
+struct ModernSlot {
+    group: Box<dyn ModernGroup>,
+    incarnation: u64,
+}
+
 /// Read access to a group in either form.
 #[expect(clippy::large_enum_variant, reason = "it lives on the stack; a box would allocate on every read")]
 pub(super) enum GroupRef<'a> {
@@ -33,12 +41,14 @@ pub(super) enum GroupRef<'a> {
 #[derive(Debug, Default)]
 pub(super) struct GroupTable {
     slots: BTreeMap<GroupId, Slot>,
+    modern: BTreeMap<GroupId, ModernSlot>,
+    next_incarnation: u64,
     bytes: usize,
 }
 
 impl GroupTable {
     pub fn len(&self) -> usize {
-        self.slots.len()
+        self.slots.len() + self.modern.len()
     }
 
     /// Estimated memory of all groups and members, without offsets.
@@ -52,24 +62,25 @@ impl GroupTable {
     }
 
     pub fn contains(&self, id: &str) -> bool {
-        self.slots.contains_key(id)
+        self.slots.contains_key(id) || self.modern.contains_key(id)
     }
 
     /// The table's own copy of `id` if it has one, so that long-lived copies share one allocation.
     pub fn shared_id(&self, id: &GroupId) -> GroupId {
-        self.slots.get_key_value(id).map_or(id, |(shared, _)| shared).clone()
+        let classic = self.slots.get_key_value(id).map(|(shared, _)| shared);
+        classic.or_else(|| self.modern(id).map(ModernGroup::id)).unwrap_or(id).clone()
     }
 
     pub fn get(&self, id: &str) -> Option<GroupRef<'_>> {
         self.slots.get_key_value(id).map(|(id, slot)| slot.read(id))
     }
 
-    /// All groups, in order of their ids.
+    /// All classic groups, in order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = GroupRef<'_>> {
         self.slots.iter().map(|(id, slot)| slot.read(id))
     }
 
-    /// The groups that have members, or expect some.
+    /// The classic groups that have members, or expect some.
     pub fn active_ids(&self) -> Vec<GroupId> {
         self.slots.iter().filter(|(_, slot)| matches!(slot, Slot::Active(_))).map(|(id, _)| id.clone()).collect()
     }
@@ -118,12 +129,67 @@ impl GroupTable {
         Some(result)
     }
 
+    pub fn modern(&self, id: &str) -> Option<&(dyn ModernGroup + 'static)> {
+        self.modern.get(id).map(|slot| &*slot.group)
+    }
+
+    /// All modern groups, in order of their ids.
+    pub fn iter_modern(&self) -> impl Iterator<Item = &(dyn ModernGroup + 'static)> {
+        self.modern.values().map(|slot| &*slot.group)
+    }
+
+    /// The shared id of a modern group, and a number that no other group of this table ever has.
+    pub fn incarnation(&self, id: &str) -> Option<(GroupId, u64)> {
+        self.modern.get_key_value(id).map(|(id, slot)| (id.clone(), slot.incarnation))
+    }
+
+    /// The incarnation of the next modern group that is inserted.
+    pub fn next_incarnation(&self) -> u64 {
+        self.next_incarnation
+    }
+
+    /// Adds a modern group, or replaces the group of any type with its id.
+    pub fn insert_modern(&mut self, group: Box<dyn ModernGroup>) {
+        let id = group.id().clone();
+        self.remove(&id);
+        self.remove_modern(&id);
+        self.bytes += modern_bytes(&*group);
+        self.modern.insert(id, ModernSlot { group, incarnation: self.next_incarnation });
+        self.next_incarnation += 1;
+    }
+
+    pub fn remove_modern(&mut self, id: &str) {
+        if let Some(slot) = self.modern.remove(id) {
+            self.bytes -= modern_bytes(&*slot.group);
+        }
+    }
+
+    /// Runs `change` on a modern group; `None` if there is no such group.
+    pub fn update_modern<R>(
+        &mut self,
+        id: &str,
+        change: impl FnOnce(&mut (dyn ModernGroup + 'static)) -> R,
+    ) -> Option<R> {
+        let group = &mut *self.modern.get_mut(id)?.group;
+        self.bytes -= group.memory_bytes();
+        let result = change(group);
+        self.bytes += group.memory_bytes();
+        Some(result)
+    }
+
     /// Panics unless the running totals equal a full recount.
     #[cfg(test)]
     pub fn check_counts(&self) {
         self.iter().for_each(|group| group.check_counts());
-        assert_eq!(self.bytes, self.slots.iter().map(|(id, slot)| slot.memory_bytes(id)).sum::<usize>());
+        self.iter_modern().for_each(ModernGroup::check_counts);
+        assert!(self.modern.keys().all(|id| !self.slots.contains_key(id)), "a group has two types");
+        let classic: usize = self.slots.iter().map(|(id, slot)| slot.memory_bytes(id)).sum();
+        assert_eq!(self.bytes, classic + self.iter_modern().map(modern_bytes).sum::<usize>());
     }
+}
+
+fn modern_bytes(group: &dyn ModernGroup) -> usize {
+    GroupTable::empty_group_bytes(group.id()) + group.memory_bytes()
 }
 
 impl Slot {

@@ -4,7 +4,10 @@
 //! |---|---|
 //! | `group_coordinator` | routes each request to the shard of its group |
 //! | `shard`, `group_table` | the groups of one partition |
-//! | `classic` | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
+//! | `classic`, `classic_requests` | JoinGroup, SyncGroup, Heartbeat and LeaveGroup |
+//! | `modern` | what groups with broker-side assignment share; how to add a group type |
+//! | `consumer` | consumer groups (KIP-848), with their own states and invariants |
+//! | `administration` | lists, describes and deletes groups |
 //! | `offsets`, `offset_*` | offset commits, fetches and expiry |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
 //! | `records` | the record formats of `__consumer_offsets` |
@@ -58,11 +61,15 @@
 //!   Kafka writes both and returns one.
 //! - Deleting a topic keeps the offsets of a later topic with the same name.
 
+mod administration;
 mod admission;
 mod classic;
+mod classic_requests;
 mod config;
+mod consumer;
 mod group_coordinator;
 mod group_table;
+mod modern;
 mod offset_calls;
 mod offset_rules;
 mod offset_store;
@@ -86,6 +93,7 @@ mod tests;
 pub use classic::GroupState;
 pub use config::GroupConfig;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
+pub(crate) use modern::{GroupError, GroupType, ProtocolConfigs};
 pub(crate) use offsets::{FetchedOffsets, FetchingMember};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;

@@ -1,6 +1,8 @@
 //! The rules for offsets that depend on the type and state of their group.
 
 use super::classic::{ClassicGroup, GroupState};
+use super::group_table::GroupRef;
+use super::modern::ModernGroup;
 use super::records::OffsetAndMetadata;
 use super::shard::GroupShard;
 use super::types::{GroupId, OffsetCommitRequest, OffsetDeleteRequest};
@@ -20,6 +22,9 @@ impl GroupShard {
     /// Whether the client may commit to a group that exists.
     pub(super) fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
         let commit = committer.commit;
+        if let Some(group) = self.groups.modern(&commit.group_id) {
+            return group.validate_commit(committer);
+        }
         let group = self.groups.get(&commit.group_id).ok_or(ErrorCode::GroupIdNotFound)?;
         if commit.generation < 0 && group.state == GroupState::Empty {
             return Ok(());
@@ -42,15 +47,18 @@ impl GroupShard {
     /// Whether the client may fetch offsets. A classic or unknown group accepts every client.
     pub(super) fn validate_fetch(
         &self,
-        _group_id: &str,
-        _member_id: Option<&str>,
-        _member_epoch: i32,
+        group_id: &str,
+        member_id: Option<&str>,
+        member_epoch: i32,
     ) -> Result<(), ErrorCode> {
-        Ok(())
+        self.groups.modern(group_id).map_or(Ok(()), |group| group.validate_fetch(member_id, member_epoch))
     }
 
     /// For each topic of an OffsetDelete, whether a member reads it.
     pub(super) fn topics_in_use(&self, delete: &OffsetDeleteRequest) -> Result<Vec<bool>, CoordinatorError> {
+        if let Some(group) = self.groups.modern(&delete.group_id) {
+            return Ok(delete.topics.iter().map(|(topic, _)| group.uses_topic(topic)).collect());
+        }
         let group = self.groups.get(&delete.group_id).ok_or(CoordinatorError::GroupIdNotFound)?;
         let empty = group.state == GroupState::Empty;
         if !empty && !group.is_consumer_group() {
@@ -66,7 +74,7 @@ impl GroupShard {
         self.groups.insert(group);
     }
 
-    /// A commit counts as a heartbeat.
+    /// In a classic group, a commit counts as a heartbeat.
     pub(super) fn commit_keeps_session(&mut self, now: Now, commit: &OffsetCommitRequest, out: &mut Out) {
         self.with_group(now, &commit.group_id, out, |group, cx| group.restart_session(cx, &commit.member_id));
     }
@@ -76,7 +84,7 @@ impl GroupShard {
     pub(super) fn expire(&mut self, now: Now, out: &mut Out) {
         let retention = i64::try_from(self.config().offsets_retention.as_millis()).unwrap_or(i64::MAX);
         let max = self.config().expirations_per_pass_max;
-        let is_expired = |group: &ClassicGroup, topic: &str, value: &OffsetAndMetadata| {
+        let is_expired = |group: &AnyGroup<'_>, topic: &str, value: &OffsetAndMetadata| {
             let Some(since) = group.offset_unused_since(topic, value) else { return false };
             match value.expire_unix_ms {
                 Some(at) => now.unix_ms >= at,
@@ -84,8 +92,8 @@ impl GroupShard {
             }
         };
         let (mut expired, mut emptied) = (Vec::new(), Vec::new());
-        for group in self.groups.iter() {
-            let group_id = &group.group_id;
+        for group in self.groups.iter().map(AnyGroup::Classic).chain(self.groups.iter_modern().map(AnyGroup::Modern)) {
+            let group_id = group.id();
             if expired.len() + emptied.len() >= max {
                 break;
             }
@@ -100,7 +108,7 @@ impl GroupShard {
                     all = false;
                 }
             }
-            if all && group.state == GroupState::Empty && group.pending_join().is_empty() {
+            if all && group.is_unused() {
                 emptied.push(group_id.clone());
             }
         }
@@ -112,8 +120,39 @@ impl GroupShard {
             self.delete_offset(&group_id, &topic, partition, out);
         }
         for group_id in emptied {
-            self.remove_group(&group_id, out);
+            self.remove_group(now, &group_id, out);
             out.allow_split();
+        }
+    }
+}
+
+/// A group of any type, as retention sees it.
+#[expect(clippy::large_enum_variant, reason = "it lives on the stack; a box would allocate for every group")]
+enum AnyGroup<'a> {
+    Classic(GroupRef<'a>),
+    Modern(&'a (dyn ModernGroup + 'static)),
+}
+
+impl AnyGroup<'_> {
+    fn id(&self) -> &GroupId {
+        match self {
+            Self::Classic(group) => &group.group_id,
+            Self::Modern(group) => group.id(),
+        }
+    }
+
+    /// When the retention of an offset began, in milliseconds since 1970; `None` while it is in use.
+    fn offset_unused_since(&self, topic: &str, value: &OffsetAndMetadata) -> Option<i64> {
+        match self {
+            Self::Classic(group) => group.offset_unused_since(topic, value),
+            Self::Modern(group) => (!group.uses_topic(topic)).then_some(value.commit_unix_ms),
+        }
+    }
+
+    fn is_unused(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.state == GroupState::Empty && group.pending_join().is_empty(),
+            Self::Modern(group) => group.is_empty(),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! |---|---|---|---|
 //! | 0, 1 | a committed offset | 0–4 | key 1; value 4, or 1 when the commit carries its own retention |
 //! | 2 | a classic group | 0–4 | key 2; value 3 |
-//! | 3 and above | KIP-848, share and streams groups | – | kept, not understood |
+//! | 3 and above | other group types | see `modern/records.rs` | unknown types are kept |
 //!
 //! From version 4 on a value has tagged fields: unknown ones are skipped, so that a newer broker may add some (KIP-915).
 

@@ -3,20 +3,19 @@
 use super::classic::{ClassicGroup, Context, GroupState};
 use super::config::GroupConfig;
 use super::group_table::GroupTable;
+use super::modern::{LoadedRecords, ProtocolConfigs};
 use super::offset_store::OffsetStore;
 use super::record_limit::RecordLimit;
 use super::records::{self, GroupChange};
 use super::timer_key::TimerKey;
-use super::types::{
-    DescribedGroup, DescribedMember, GroupId, GroupRequest, GroupResponse, JoinGroupRequest, JoinGroupResponse,
-    ListGroupsFilter, ListedGroup,
-};
+use super::types::{GroupId, GroupRequest, GroupResponse};
 use crate::coordinator::{
-    CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, Timers,
+    CoordinatorError, CoordinatorRecord, CoordinatorShard, DecodeError, Effects, Now, Output, RequestId, Timers,
 };
 use crate::state_budget::{StateAccount, StateBudget, StateKind};
-use bytes::Bytes;
 use rand::rngs::StdRng;
+use rookery_raft::image::MetadataImage;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,12 +28,23 @@ type Out = Output<GroupChange, GroupResponse>;
 pub struct GroupShard {
     config: Arc<GroupConfig>,
     record_limit: RecordLimit,
-    random: StdRng,
-    timers: Timers<TimerKey>,
+    pub(super) protocol_configs: Arc<ProtocolConfigs>,
+    /// Empty while the shard loads.
+    pub(super) image: Arc<MetadataImage>,
+    has_image: bool,
+    /// Empty after the load.
+    loaded_records: LoadedRecords,
+    pub(super) random: StdRng,
+    pub(super) timers: Timers<TimerKey>,
+    pub(super) effects: Effects<Self>,
     pub(super) groups: GroupTable,
     pub(super) offsets: OffsetStore,
     pub(super) account: StateAccount,
 }
+
+// As released. Modern groups are trait objects, but have no interior mutability.
+impl UnwindSafe for GroupShard {}
+impl RefUnwindSafe for GroupShard {}
 
 impl GroupShard {
     /// As of an empty log. `random` makes member ids.
@@ -49,8 +59,13 @@ impl GroupShard {
         Self {
             config,
             record_limit: RecordLimit::default(),
+            protocol_configs: Arc::default(),
+            image: MetadataImage::empty(),
+            has_image: false,
+            loaded_records: LoadedRecords::default(),
             random,
             timers: Timers::default(),
+            effects: Effects::default(),
             groups,
             offsets,
             account: budget.account(),
@@ -61,11 +76,20 @@ impl GroupShard {
         Self { record_limit, ..self }
     }
 
+    pub(super) fn with_protocol_configs(self, protocol_configs: Arc<ProtocolConfigs>) -> Self {
+        Self { protocol_configs, ..self }
+    }
+
+    /// The largest value that a record of this group may have.
+    pub(super) fn record_bytes_max(&self, group_id: &str) -> usize {
+        self.record_limit.value_bytes(&self.config, group_id)
+    }
+
     pub(super) fn config(&self) -> &GroupConfig {
         &self.config
     }
 
-    /// Runs `event` on a group; `None` if there is no such group.
+    /// Runs `event` on a classic group; `None` if there is no such group.
     pub(super) fn with_group<R>(
         &mut self,
         now: Now,
@@ -79,30 +103,6 @@ impl GroupShard {
             .update(group_id, |group| event(group, &mut Context { now, config, record_bytes_max, timers, random, out }))
     }
 
-    fn join(&mut self, now: Now, request: RequestId, join: JoinGroupRequest, out: &mut Out) {
-        let session = u64::try_from(join.session_timeout_ms).map(Duration::from_millis);
-        let allowed = self.config.session_timeout_min..=self.config.session_timeout_max;
-        if !session.is_ok_and(|session| allowed.contains(&session)) {
-            let response = JoinGroupResponse::refused(join.member_id, CoordinatorError::InvalidSessionTimeout);
-            return out.answer(request, GroupResponse::Join(response));
-        }
-        let group_id = join.group_id.clone();
-        let is_new_group = !self.groups.contains(&group_id);
-        if is_new_group && !join.member_id.is_empty() {
-            let response = JoinGroupResponse::refused(join.member_id, CoordinatorError::UnknownMemberId);
-            return out.answer(request, GroupResponse::Join(response));
-        }
-        if !self.admit_join(&join) {
-            let response = JoinGroupResponse::refused(join.member_id, CoordinatorError::GroupMaxSizeReached);
-            return out.answer(request, GroupResponse::Join(response));
-        }
-        if is_new_group {
-            self.groups.insert(ClassicGroup::new(group_id.clone(), now.unix_ms));
-        }
-        self.with_group(now, &group_id, out, |group, cx| group.join(cx, request, join));
-        self.forget_if_never_used(&group_id);
-    }
-
     /// A group nobody ever was in leaves no trace: refused joins must not fill the memory.
     pub(super) fn forget_if_never_used(&mut self, group_id: &GroupId) {
         let Some(group) = self.groups.get(group_id) else { return };
@@ -112,65 +112,25 @@ impl GroupShard {
         }
     }
 
-    fn describe(&self, group_id: GroupId) -> DescribedGroup {
-        let Some(group) = self.groups.get(&group_id) else {
-            let error = Some(CoordinatorError::GroupIdNotFound);
-            let (protocol_type, protocol) = ("".into(), "".into());
-            return DescribedGroup { group_id, error, state: "Dead", protocol_type, protocol, members: Vec::new() };
-        };
-        let protocol = group.protocol.clone().filter(|_| group.state == GroupState::Stable);
-        let members = group.members().map(|member| DescribedMember {
-            member_id: member.member_id.clone(),
-            group_instance_id: member.group_instance_id.clone(),
-            client_id: member.client_id.clone(),
-            client_host: member.client_host.clone(),
-            metadata: protocol.as_deref().map_or_else(Bytes::new, |protocol| member.metadata(Some(protocol))),
-            assignment: member.assignment.clone(),
-        });
-        DescribedGroup {
-            group_id,
-            error: None,
-            state: group.state.name(),
-            protocol_type: group.protocol_type.clone().unwrap_or_else(|| "".into()),
-            members: members.collect(),
-            protocol: protocol.unwrap_or_else(|| "".into()),
-        }
-    }
-
-    fn list(&self, filter: &ListGroupsFilter) -> Vec<ListedGroup> {
-        let passes = |wanted: &[String], name: &str| {
-            wanted.is_empty() || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
-        };
-        if !passes(&filter.types, "classic") {
-            return Vec::new();
-        }
-        let groups = self.groups.iter().filter(|group| passes(&filter.states, group.state.name()));
-        groups
-            .map(|group| ListedGroup {
-                group_id: group.group_id.clone(),
-                protocol_type: group.protocol_type.clone().unwrap_or_else(|| "".into()),
-                state: group.state.name(),
-                group_type: "classic",
-            })
-            .collect()
-    }
-
-    fn delete_group(&mut self, group_id: &GroupId, out: &mut Out) -> Result<(), CoordinatorError> {
-        let group = self.groups.get(group_id).ok_or(CoordinatorError::GroupIdNotFound)?;
-        if group.state != GroupState::Empty {
-            return Err(CoordinatorError::NonEmptyGroup);
-        }
-        self.delete_all_offsets(group_id, out);
-        self.remove_group(group_id, out);
-        Ok(())
-    }
-
-    /// → Dead: the group is no more. Its tombstone is written also when it has no record: an older one may exist.
-    pub(super) fn remove_group(&mut self, group_id: &GroupId, out: &mut Out) {
-        if let Some(group) = self.groups.remove(group_id) {
-            group.cancel_timers(&mut self.timers);
+    /// Removes a group of any type, but not its offsets. A classic group gets a tombstone even if it
+    /// has no record, because an older one may exist.
+    pub(super) fn remove_group(&mut self, now: Now, group_id: &GroupId, out: &mut Out) {
+        if self.with_group(now, group_id, out, |group, cx| group.dissolve(cx)).is_some() {
+            self.groups.remove(group_id);
             out.write(GroupChange::Group { group_id: group_id.clone(), value: None });
+        } else {
+            self.with_any_modern(now, group_id, out, |group, cx| group.delete(cx));
+            self.groups.remove_modern(group_id);
         }
+    }
+
+    fn restart_modern_timers(&mut self, now: Now, out: &mut Out) {
+        let active = self.groups.iter_modern().filter(|group| !group.is_empty());
+        for id in active.map(|group| group.id().clone()).collect::<Vec<_>>() {
+            self.with_any_modern(now, &id, out, |group, cx| group.restart_timers(cx));
+            out.allow_split();
+        }
+        self.report_usage();
     }
 
     fn schedule_retention(&mut self, now: Now) {
@@ -191,6 +151,9 @@ impl GroupShard {
             }
             TimerKey::Store(id) => {
                 self.with_group(now, &id, out, |group, cx| group.store_timer(cx));
+            }
+            TimerKey::Modern(id, timer) => {
+                self.with_any_modern(now, &id, out, |group, cx| group.timer(cx, timer));
             }
             TimerKey::Session(id, member) => {
                 self.with_group(now, &id, out, |group, cx| group.session_timer(cx, &member));
@@ -258,7 +221,27 @@ impl CoordinatorShard for GroupShard {
         self.end_transaction(producer_id, commit)
     }
 
+    fn replay_record(&mut self, record: &CoordinatorRecord) -> Result<bool, DecodeError> {
+        self.loaded_records.replay(record)
+    }
+
+    fn metadata_changed(&mut self, now: Now, image: &Arc<MetadataImage>, out: &mut Out) {
+        self.image = image.clone();
+        // Session timeouts are group configs, so the sessions start with the first image.
+        if !std::mem::replace(&mut self.has_image, true) {
+            self.restart_modern_timers(now, out);
+        }
+    }
+
+    fn effects(&mut self) -> Option<&mut Effects<Self>> {
+        Some(&mut self.effects)
+    }
+
     fn loaded(&mut self, now: Now, out: &mut Out) {
+        // Each replaces the simple group that its offsets created.
+        for group in std::mem::take(&mut self.loaded_records).into_groups() {
+            self.groups.insert_modern(group);
+        }
         // A group's tombstone and an offset of it may have changed places when the log was rewritten.
         for (group_id, ..) in self.offsets.iter().chain(self.offsets.iter_pending()) {
             if !self.groups.contains(group_id) {
@@ -278,29 +261,9 @@ impl CoordinatorShard for GroupShard {
         }
         match request {
             GroupRequest::Join(join) => self.join(now, request_id, join, out),
-            GroupRequest::Sync(sync) if !self.admit_sync(&sync) => {
-                out.refuse(request_id, CoordinatorError::GroupMaxSizeReached);
-            }
-            GroupRequest::Sync(sync) => {
-                let group_id = sync.group_id.clone();
-                if self.with_group(now, &group_id, out, |group, cx| group.sync(cx, request_id, sync)).is_none() {
-                    out.refuse(request_id, CoordinatorError::UnknownMemberId);
-                }
-            }
-            GroupRequest::Heartbeat(beat) => {
-                match self.with_group(now, &beat.group_id, out, |group, cx| group.heartbeat(cx, &beat)) {
-                    Some(Ok(())) => out.answer(request_id, GroupResponse::Heartbeat),
-                    Some(Err(error)) => out.refuse(request_id, error),
-                    None => out.refuse(request_id, CoordinatorError::UnknownMemberId),
-                }
-            }
-            GroupRequest::Leave(leave) => {
-                match self.with_group(now, &leave.group_id, out, |group, cx| group.leave(cx, leave.members)) {
-                    Some(left) => out.answer_written(request_id, GroupResponse::Leave(left)),
-                    None => out.refuse(request_id, CoordinatorError::UnknownMemberId),
-                }
-                self.forget_if_never_used(&leave.group_id);
-            }
+            GroupRequest::Sync(sync) => self.sync(now, request_id, sync, out),
+            GroupRequest::Heartbeat(heartbeat) => self.heartbeat(now, request_id, &heartbeat, out),
+            GroupRequest::Leave(leave) => self.leave(now, request_id, leave, out),
             GroupRequest::CommitOffsets(commit) => self.commit_offsets(now, request_id, commit, out),
             GroupRequest::FetchOffsets(fetch) => self.fetch_offsets(request_id, fetch, out),
             GroupRequest::DeleteOffsets(delete) => self.delete_offsets(request_id, delete, out),
@@ -311,7 +274,7 @@ impl CoordinatorShard for GroupShard {
             GroupRequest::List(filter) => out.answer(request_id, GroupResponse::List(self.list(&filter))),
             GroupRequest::DeleteGroups(ids) => {
                 let result = ids.into_iter().map(|id| {
-                    let error = self.delete_group(&id, out).err();
+                    let error = self.delete_group(now, &id, out).err();
                     out.allow_split();
                     (id, error)
                 });
@@ -349,6 +312,7 @@ impl CoordinatorShard for GroupShard {
         for id in self.groups.active_ids() {
             self.with_group(now, &id, out, |group, cx| group.restart_sessions(cx));
         }
+        self.restart_modern_timers(now, out);
     }
 
     fn next_deadline(&self) -> Option<Duration> {

@@ -562,7 +562,7 @@ fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
     let rewrite = RewriteLimits { records_min: 50, live_percent_max: 50, bytes_per_step: 2_000 };
     let limits = LoopLimits { rewrite, ..LoopLimits::default() };
     let mut bench = Bench::with(GroupConfig::default(), limits, 1);
-    let foreign = CoordinatorRecord { key: Bytes::from_static(b"\0\x03later"), value: Some(Bytes::from_static(b"v")) };
+    let foreign = CoordinatorRecord { key: Bytes::from_static(b"\0\x63later"), value: Some(Bytes::from_static(b"v")) };
     bench.append_foreign(foreign.clone());
     bench.fail_over(true);
     assert_eq!(bench.event_loop.unknown_records(), 1);

@@ -1,5 +1,6 @@
 //! The keys of a group shard's timers.
 
+use super::modern::GroupTimer;
 use super::types::{GroupId, MemberId};
 
 /// Identifies a deadline.
@@ -15,4 +16,6 @@ pub enum TimerKey {
     Store(GroupId),
     /// A member's session.
     Session(GroupId, MemberId),
+    /// A deadline of a modern group.
+    Modern(GroupId, GroupTimer),
 }

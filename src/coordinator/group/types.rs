@@ -307,7 +307,7 @@ pub struct DescribedGroup {
 pub struct ListGroupsFilter {
     /// From version 4.
     pub states: Vec<String>,
-    /// From version 5; the type of every group here is `classic`.
+    /// From version 5.
     pub types: Vec<String>,
 }
 
@@ -320,7 +320,7 @@ pub struct ListedGroup {
     pub protocol_type: Arc<str>,
     /// Its state.
     pub state: &'static str,
-    /// `classic`.
+    /// `classic`, `consumer` or `streams`.
     pub group_type: &'static str,
 }
 

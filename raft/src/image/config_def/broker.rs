@@ -27,7 +27,7 @@ pub(super) const SEGMENTS: &str =
     "there are no per-partition segment files; all partitions share one journal, indexed by RocksDB";
 pub(super) const SHARE_GROUPS: &str = "there are no share groups yet";
 const SOCKETS: &str = "the operating system sizes socket buffers";
-pub(super) const STREAMS_GROUPS: &str = "there are no streams groups yet";
+pub(super) const STICKY_ONLY: &str = "the only task assignor is sticky";
 pub(super) const SYNCED: &str =
     "`durability` decides whether records are synced before the acknowledgement or within a second after it";
 pub(super) const TELEMETRY: &str = "client metrics are not collected yet";
@@ -144,7 +144,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("group.share.record.lock.duration.ms", Int(1000, 3600000), "30000", Nothing(SHARE_GROUPS)),
     fixed("group.share.session.timeout.ms", Int(1, INT), "45000", Nothing(SHARE_GROUPS)),
     live("group.streams.assignment.interval.ms", Int(0, INT), "1000", Does("minimum time between two assignments of a large streams group, in milliseconds")),
-    fixed("group.streams.assignors", List, "sticky", Nothing(STREAMS_GROUPS)),
+    fixed("group.streams.assignors", List, "sticky", Nothing(STICKY_ONLY)),
     fixed("group.streams.heartbeat.interval.ms", Int(1, INT), "5000", Does("heartbeat interval of a stable streams group, in milliseconds")),
     fixed("group.streams.initial.rebalance.delay.ms", Int(0, INT), "3000", Does("how long a new streams group waits for more members, in milliseconds")),
     fixed("group.streams.max.assignment.interval.ms", Int(0, INT), "15000", Does("maximum of the group config streams.assignment.interval.ms")),
@@ -156,9 +156,9 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("group.streams.min.heartbeat.interval.ms", Int(1, INT), "1000", Does("minimum of the group config streams.heartbeat.interval.ms")),
     fixed("group.streams.min.session.timeout.ms", Int(1, INT), "45000", Does("minimum of the group config streams.session.timeout.ms")),
     fixed("group.streams.num.standby.replicas", Int(0, INT), "0", Does("number of standby replicas of each stateful task")),
-    fixed("group.streams.rack.aware.assignment.tags", List, "", Nothing(STREAMS_GROUPS)),
+    fixed("group.streams.rack.aware.assignment.tags", List, "", Does("client tags over which the copies of a task are spread")),
     fixed("group.streams.session.timeout.ms", Int(1, INT), "45000", Does("session timeout of a member of a streams group, in milliseconds")),
-    fixed("group.streams.topology.description.plugin.class", Class, "", Nothing(STREAMS_GROUPS)),
+    fixed("group.streams.topology.description.plugin.class", Class, "", Nothing(JVM)),
     fixed("initial.broker.registration.timeout.ms", ANY_INT, "60000", Nothing(PEERS)),
     fixed("inter.broker.listener.name", Text, "", Does("listener that the HTTP API uses to reach this broker; its host is the default host of a broker's peer listener")),
     fixed("kafka.metrics.polling.interval.secs", Int(1, INT), "10", Nothing(JVM)),

@@ -2,7 +2,7 @@
 
 use super::ConfigType::{self, *};
 use super::Effect::{Does, Nothing};
-use super::broker::{SHARE_GROUPS, STREAMS_GROUPS, TELEMETRY};
+use super::broker::{SHARE_GROUPS, STICKY_ONLY, TELEMETRY};
 use super::{ConfigDef, INT};
 
 const fn def(name: &'static str, kind: ConfigType, default: &'static str, why_not: &'static str) -> ConfigDef {
@@ -32,11 +32,11 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     def("share.renew.acknowledge.enable", Boolean, "true", SHARE_GROUPS),
     def("share.session.timeout.ms", Int(45_000, 60_000), "45000", SHARE_GROUPS),
     does("streams.assignment.interval.ms", Int(0, INT), "1000", "minimum time between two assignments of a large streams group, in milliseconds"),
-    def("streams.assignor.name", Text, "", STREAMS_GROUPS),
+    def("streams.assignor.name", Text, "", STICKY_ONLY),
     does("streams.heartbeat.interval.ms", Int(1, INT), "5000", "heartbeat interval of a stable streams group, in milliseconds"),
     does("streams.initial.rebalance.delay.ms", Int(0, INT), "3000", "how long a new streams group waits for more members, in milliseconds"),
     does("streams.num.standby.replicas", Int(0, INT), "0", "number of standby replicas of each stateful task"),
-    def("streams.rack.aware.assignment.tags", List, "", STREAMS_GROUPS),
+    does("streams.rack.aware.assignment.tags", List, "", "client tags over which the copies of a task are spread"),
     does("streams.session.timeout.ms", Int(1, INT), "45000", "session timeout of a member of a streams group, in milliseconds"),
 ];
 

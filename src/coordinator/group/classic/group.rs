@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// What a consumer says as its protocol type.
-const CONSUMER: &str = "consumer";
+pub const CONSUMER: &str = "consumer";
 /// One allocation for the protocol type of all idle consumer groups.
 static SHARED_CONSUMER: LazyLock<Arc<str>> = LazyLock::new(|| CONSUMER.into());
 
@@ -266,9 +266,7 @@ impl ClassicGroup {
                 awaiting_sync: None,
             });
         }
-        if let Some(leader) = record.leader.as_ref().filter(|leader| group.members.contains_key(*leader)) {
-            group.leader = Some(leader.clone());
-        }
+        group.leader = record.leader.clone().filter(|leader| group.members.contains_key(leader));
         group.subscribed_topics = group.compute_subscribed_topics();
         group
     }

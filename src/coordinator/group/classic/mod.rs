@@ -7,5 +7,5 @@ mod group;
 mod rebalance;
 
 pub use group::GroupState;
-pub(super) use group::{ACTIVE_GROUP_BYTES, ClassicGroup, IdleGroup, Member};
-pub(super) use rebalance::Context;
+pub(super) use group::{ACTIVE_GROUP_BYTES, CONSUMER, ClassicGroup, IdleGroup, Member, millis};
+pub(super) use rebalance::{Context, keep_first_of_each_name};

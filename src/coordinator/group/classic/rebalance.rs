@@ -578,21 +578,30 @@ impl ClassicGroup {
         }
     }
 
-    /// After a load: every session begins anew, and a group over a lowered `group.max.size` is shrunk by a rebalance.
+    /// Restarts the sessions after a load or a downgrade. Rebalances if the group has no leader yet,
+    /// or exceeds a lowered `group.max.size`.
     pub fn loaded(&mut self, cx: &mut Context<'_>) {
         self.restart_sessions(cx);
-        if self.size() > cx.config.size_max {
+        if self.size() > cx.config.size_max || (self.size() > 0 && self.leader.is_none()) {
             self.prepare_rebalance(cx);
         }
     }
 
-    /// The group is deleted: its timers go.
-    pub fn cancel_timers(&self, timers: &mut Timers<TimerKey>) {
+    /// Cancels the timers of a group that is deleted or converted, and makes waiting members rejoin.
+    pub fn dissolve(&self, cx: &mut Context<'_>) {
+        for member in self.members() {
+            if let Some(request) = member.awaiting_join {
+                cx.refuse_join(request, member.member_id.clone(), CoordinatorError::RebalanceInProgress);
+            }
+            if let Some(request) = member.awaiting_sync {
+                cx.out.refuse(request, CoordinatorError::RebalanceInProgress);
+            }
+        }
         for id in self.members().map(|m| &m.member_id).chain(self.pending_join()) {
-            timers.cancel(&self.session_key(id));
+            cx.timers.cancel(&self.session_key(id));
         }
         for key in [TimerKey::Join, TimerKey::Sync, TimerKey::Store] {
-            timers.cancel(&key(self.group_id.clone()));
+            cx.timers.cancel(&key(self.group_id.clone()));
         }
     }
 
@@ -607,7 +616,7 @@ impl ClassicGroup {
 }
 
 /// A protocol named twice would be counted twice.
-fn keep_first_of_each_name(protocols: &mut Vec<JoinProtocol>) {
+pub fn keep_first_of_each_name(protocols: &mut Vec<JoinProtocol>) {
     let mut seen = std::collections::BTreeSet::new();
     protocols.retain(|protocol| seen.insert(protocol.name.clone()));
 }

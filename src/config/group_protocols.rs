@@ -1,0 +1,77 @@
+//! Makes the settings of consumer and streams groups usable.
+//!
+//! An unusable value is replaced, with a warning. Earlier releases ignored these settings, and a
+//! node that started with them must still start.
+
+use super::{ConfigError, Settings, Source, definitions};
+use rookery_raft::image::config_def::Effect;
+
+const ASSIGNORS: &str = "group.consumer.assignors";
+const POLICY: &str = "group.consumer.migration.policy";
+const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+
+pub(super) fn adjust(s: &mut Settings) -> Result<(), ConfigError> {
+    let invalid = s.iter().filter(|(name, value, source)| **source != Source::Default && is_invalid(name, value));
+    for name in invalid.map(|(name, ..)| name).collect::<Vec<_>>() {
+        s.reset(name);
+        s.warn(format!("{name} has an invalid value; this node uses {}", s.text(name)));
+    }
+    adjust_assignors(s);
+    for group_type in ["consumer", "streams"] {
+        let heartbeat = format!("group.{group_type}.heartbeat.interval.ms");
+        let session: i64 = s.number(&format!("group.{group_type}.session.timeout.ms"))?;
+        if s.number::<i64>(&heartbeat)? >= session {
+            let used = (session / 3).max(1);
+            s.warn(format!("{heartbeat} is not below the session timeout; this node uses {used}"));
+            s.replace(&heartbeat, &used.to_string());
+        }
+    }
+    Ok(())
+}
+
+fn is_invalid(name: &str, value: &str) -> bool {
+    // Kafka ignores the case of these names.
+    let value = value.to_ascii_lowercase();
+    if name == POLICY {
+        return !["bidirectional", "upgrade", "downgrade", "disabled"].contains(&value.as_str());
+    }
+    (name == PROTOCOLS || name.starts_with("group.consumer.") || name.starts_with("group.streams."))
+        && definitions::find(name)
+            .is_some_and(|def| matches!(def.effect, Effect::Does(_)) && def.kind.check(&value).is_err())
+}
+
+/// Replaces the class names of Kafka's assignors by their short names, and drops other classes.
+fn adjust_assignors(s: &mut Settings) {
+    let short_name = |name: &str| match name.trim_start_matches("org.apache.kafka.coordinator.group.assignor.") {
+        "uniform" | "UniformAssignor" => Some("uniform"),
+        "range" | "RangeAssignor" => Some("range"),
+        _ => None,
+    };
+    let known: Vec<_> = s.list(ASSIGNORS).filter_map(short_name).collect();
+    if known.len() < s.list(ASSIGNORS).count() {
+        s.warn(format!("{ASSIGNORS}: only uniform and range exist; the other entries are ignored"));
+    }
+    if known.is_empty() { s.reset(ASSIGNORS) } else { s.replace(ASSIGNORS, &known.join(",")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unusable_group_settings_are_replaced_with_a_warning() {
+        for (name, given, used, warnings) in [
+            (ASSIGNORS, "org.apache.kafka.coordinator.group.assignor.RangeAssignor, uniform", "range,uniform", 0),
+            (ASSIGNORS, "com.example.Custom", "uniform,range", 1),
+            (POLICY, "UPGRADE", "UPGRADE", 0),
+            (POLICY, "sideways", "bidirectional", 1),
+            ("group.consumer.max.size", "0", "2147483647", 1),
+            ("group.streams.heartbeat.interval.ms", "45000", "15000", 1),
+        ] {
+            let mut settings = Settings::default();
+            settings.set(name, given, Source::Flag("--set".to_owned())).unwrap();
+            adjust(&mut settings).unwrap();
+            assert_eq!((settings.text(name), settings.warnings().len()), (used, warnings), "{name}={given}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Routes JoinGroup, SyncGroup, Heartbeat and LeaveGroup by the type of their group.
+
+use super::classic::ClassicGroup;
+use super::shard::GroupShard;
+use super::types::{
+    GroupResponse, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+};
+use crate::coordinator::{CoordinatorError, Now, RequestId, ShardOutput};
+use std::time::Duration;
+
+type Out = ShardOutput<GroupShard>;
+
+impl GroupShard {
+    pub(super) fn join(&mut self, now: Now, request: RequestId, join: JoinGroupRequest, out: &mut Out) {
+        let member_id = join.member_id.clone();
+        if let Err(error) = self.try_join(now, request, join, out) {
+            out.answer(request, GroupResponse::Join(JoinGroupResponse::refused(member_id, error)));
+        }
+    }
+
+    fn try_join(
+        &mut self,
+        now: Now,
+        request: RequestId,
+        join: JoinGroupRequest,
+        out: &mut Out,
+    ) -> Result<(), CoordinatorError> {
+        let session = u64::try_from(join.session_timeout_ms).map(Duration::from_millis);
+        let allowed = self.config().session_timeout_min..=self.config().session_timeout_max;
+        if !session.is_ok_and(|session| allowed.contains(&session)) {
+            return Err(CoordinatorError::InvalidSessionTimeout);
+        }
+        let group_id = self.groups.shared_id(&join.group_id);
+        if self.groups.modern(&group_id).is_some_and(|group| !group.is_empty()) {
+            let response = self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_join(cx, join));
+            out.answer_stable(
+                request,
+                GroupResponse::Join(response.ok_or(CoordinatorError::InconsistentGroupProtocol)?),
+            );
+            return Ok(());
+        }
+        let is_new_group = self.groups.get(&group_id).is_none();
+        if is_new_group && !join.member_id.is_empty() {
+            return Err(CoordinatorError::UnknownMemberId);
+        }
+        if !self.admit_join(&join) {
+            return Err(CoordinatorError::GroupMaxSizeReached);
+        }
+        if is_new_group {
+            let group = ClassicGroup::new(group_id.clone(), now.unix_ms);
+            if !group.supports(&join.protocol_type, &join.protocols) {
+                return Err(CoordinatorError::InconsistentGroupProtocol);
+            }
+            // It replaces an empty modern group, if there is one.
+            self.remove_group(now, &group_id, out);
+            self.groups.insert(group);
+        }
+        self.with_group(now, &group_id, out, |group, cx| group.join(cx, request, join));
+        self.forget_if_never_used(&group_id);
+        Ok(())
+    }
+
+    pub(super) fn sync(&mut self, now: Now, request: RequestId, sync: SyncGroupRequest, out: &mut Out) {
+        let group_id = sync.group_id.clone();
+        match self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_sync(cx, &sync)) {
+            Some(Ok(response)) => out.answer_stable(request, GroupResponse::Sync(response)),
+            Some(Err(error)) => out.refuse(request, error),
+            None if !self.admit_sync(&sync) => out.refuse(request, CoordinatorError::GroupMaxSizeReached),
+            None => {
+                if self.with_group(now, &group_id, out, |group, cx| group.sync(cx, request, sync)).is_none() {
+                    out.refuse(request, CoordinatorError::UnknownMemberId);
+                }
+            }
+        }
+    }
+
+    pub(super) fn heartbeat(&mut self, now: Now, request: RequestId, heartbeat: &HeartbeatRequest, out: &mut Out) {
+        let classic = self.with_group(now, &heartbeat.group_id, out, |group, cx| group.heartbeat(cx, heartbeat));
+        match classic.or_else(|| self.classic_heartbeat_to_consumer_group(now, heartbeat, out)) {
+            Some(Ok(())) => out.answer(request, GroupResponse::Heartbeat),
+            Some(Err(error)) => out.refuse(request, error),
+            None => out.refuse(request, CoordinatorError::UnknownMemberId),
+        }
+    }
+
+    pub(super) fn leave(&mut self, now: Now, request: RequestId, leave: LeaveGroupRequest, out: &mut Out) {
+        let LeaveGroupRequest { group_id, members } = leave;
+        let left = if self.groups.modern(&group_id).is_some() {
+            self.with_any_modern(now, &group_id, out, |group, cx| group.leave(cx, members)).flatten()
+        } else {
+            self.with_group(now, &group_id, out, |group, cx| group.leave(cx, members))
+        };
+        match left {
+            Some(left) => out.answer_written(request, GroupResponse::Leave(left)),
+            None => out.refuse(request, CoordinatorError::UnknownMemberId),
+        }
+        self.forget_if_never_used(&group_id);
+    }
+}

@@ -1,0 +1,180 @@
+//! ConsumerGroupHeartbeat: a member joins, reports what it owns, gets its assignment, or leaves.
+
+use super::assignor::Assignor;
+use super::group::ConsumerGroup;
+use super::member::{Assignment, LEAVE_EPOCH, MemberMetadata, STATIC_LEAVE_EPOCH, by_topic};
+use super::request::Heartbeat;
+use crate::coordinator::group::modern::{GroupContext, GroupError, GroupType};
+use crate::coordinator::group::types::MemberId;
+use crate::coordinator::group::{GroupCoordinator, GroupShard, GroupState};
+use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
+use crate::planted::planted;
+use rand::RngExt;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::consumer_group_heartbeat::{self as wire, TopicPartitions};
+use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) type HeartbeatResult = Result<ConsumerGroupHeartbeatResponse, GroupError>;
+
+/// Lengthens the short heartbeat interval, so that a group sends at most 1,000 per second.
+const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
+
+/// Even a heartbeat that writes nothing may repeat an assignment that is not committed yet.
+pub(super) fn access() -> Access {
+    if planted!(AssignBeforeCommit) { Access::Read } else { Access::Write { bytes: 0 } }
+}
+
+impl<L: CoordinatorLog> GroupCoordinator<L> {
+    /// ConsumerGroupHeartbeat. Returns once the state that it reports is committed.
+    pub(crate) async fn consumer_group_heartbeat(
+        &self,
+        request: &ConsumerGroupHeartbeatRequest,
+        version: i16,
+        client_id: Arc<str>,
+        client_host: Arc<str>,
+    ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
+        let heartbeat = Heartbeat::new(request, version, client_id, client_host)?;
+        self.call(&request.group_id, access(), move |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out))
+            .await?
+    }
+}
+
+impl GroupShard {
+    pub(super) fn consumer_heartbeat(
+        &mut self,
+        now: Now,
+        mut heartbeat: Heartbeat,
+        out: &mut ShardOutput<Self>,
+    ) -> HeartbeatResult {
+        self.check_enabled(GroupType::Consumer)?;
+        if let Some(name) = heartbeat.assignor.as_deref() {
+            let setting = self.protocol_configs.broker_text(&self.image, Assignor::SETTING);
+            if !Assignor::enabled(setting).iter().any(|assignor| assignor.name() == name) {
+                let message = format!("ServerAssignor must be one of: {setting}.");
+                return Err(GroupError::new(ErrorCode::UnsupportedAssignor, message));
+            }
+        }
+        if heartbeat.member_id.is_empty() {
+            heartbeat.member_id = new_member_id(&mut self.random);
+        }
+        let id = &heartbeat.group_id;
+        let handle = |group: &mut ConsumerGroup, cx: &mut GroupContext<'_>| group.heartbeat(cx, &heartbeat);
+        if heartbeat.epoch != 0 {
+            self.with_modern(now, id, out, handle)
+        } else if self.groups.get(id).is_some_and(|classic| classic.state != GroupState::Empty) {
+            self.upgrade(now, &heartbeat, out)
+        } else {
+            self.join_modern(now, id, out, ConsumerGroup::new, handle)
+        }
+    }
+}
+
+pub(super) fn new_member_id(random: &mut impl RngExt) -> MemberId {
+    uuid::Builder::from_random_bytes(random.random()).into_uuid().to_string().into()
+}
+
+/// A heartbeat that the group has accepted.
+pub(super) struct Accepted {
+    /// The member that it updates or replaces; `None` for a new one.
+    old: Option<MemberId>,
+    metadata: MemberMetadata,
+}
+
+impl ConsumerGroup {
+    fn heartbeat(&mut self, cx: &mut GroupContext<'_>, heartbeat: &Heartbeat) -> HeartbeatResult {
+        if heartbeat.epoch < 0 {
+            return self.leave_by_heartbeat(cx, heartbeat);
+        }
+        let accepted = self.accept(cx, heartbeat)?;
+        Ok(self.apply(cx, heartbeat, accepted))
+    }
+
+    /// Makes every check that can refuse a heartbeat.
+    pub(super) fn accept(&self, cx: &GroupContext<'_>, heartbeat: &Heartbeat) -> Result<Accepted, GroupError> {
+        let id = &heartbeat.member_id;
+        let (old, metadata) = if heartbeat.epoch == 0 {
+            // A join states everything: a restarted static member inherits no subscription.
+            (self.predecessor(heartbeat)?, heartbeat.applied_to(&MemberMetadata::default()))
+        } else {
+            let member = self.sender(id, heartbeat.instance_id.as_deref())?;
+            if member.metadata.classic.is_some() {
+                return Err(GroupError::new(ErrorCode::UnknownMemberId, "The member uses the classic protocol."));
+            }
+            member.current.check_epoch(heartbeat.epoch, heartbeat.owned.as_ref())?;
+            (Some(id.clone()), heartbeat.applied_to(&member.metadata))
+        };
+        self.admit(cx, id, old.as_ref(), &metadata)?;
+        Ok(Accepted { old, metadata })
+    }
+
+    /// The member whose place a joining one takes: itself, or the last one with its instance id.
+    fn predecessor(&self, join: &Heartbeat) -> Result<Option<MemberId>, GroupError> {
+        let is_member = self.roster.members().contains_key(&join.member_id);
+        let owner = join.instance_id.as_deref().and_then(|instance_id| self.roster.static_member(instance_id));
+        let Some(owner_id) = owner.filter(|owner| **owner != join.member_id) else {
+            return Ok(is_member.then(|| join.member_id.clone()));
+        };
+        let owner = self.member(owner_id);
+        // The classic protocol has no way to release an instance id.
+        if is_member || (owner.current.epoch != STATIC_LEAVE_EPOCH && owner.metadata.classic.is_none()) {
+            let message = "Another member has this group.instance.id until it leaves or its session expires.";
+            return Err(GroupError::new(ErrorCode::UnreleasedInstanceId, message));
+        }
+        Ok(Some(owner_id.clone()))
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        cx: &mut GroupContext<'_>,
+        heartbeat: &Heartbeat,
+        accepted: Accepted,
+    ) -> ConsumerGroupHeartbeatResponse {
+        let id = &heartbeat.member_id;
+        self.update_member(cx, id, accepted.old.as_ref(), accepted.metadata);
+        self.advance(cx);
+        let is_retry = heartbeat.epoch != self.member(id).current.epoch;
+        let is_changed = self.reconcile(cx, id, heartbeat.epoch, heartbeat.owned.as_ref());
+        self.restart_session(cx, id);
+        let current = &self.member(id).current;
+        let assignment = (is_changed || is_retry || heartbeat.is_full()).then(|| {
+            let topics = by_topic(current.assigned.keys());
+            let topics = topics.map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
+            wire::Assignment { topic_partitions: topics.collect() }
+        });
+        ConsumerGroupHeartbeatResponse {
+            member_id: Some(SmolStr::new(id)),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: self.heartbeat_interval(cx),
+            assignment,
+            ..Default::default()
+        }
+    }
+
+    fn heartbeat_interval(&self, cx: &GroupContext<'_>) -> i32 {
+        let backoff = HEARTBEAT_BACKOFF_PER_MEMBER * self.roster.members().len() as u32;
+        let quiet = self.progress.changed_at.map_or(Duration::MAX, |at| cx.now.monotonic.saturating_sub(at) + backoff);
+        cx.heartbeat_interval(cx.group_millis("consumer.heartbeat.interval.ms"), quiet)
+    }
+
+    fn leave_by_heartbeat(&mut self, cx: &mut GroupContext<'_>, heartbeat: &Heartbeat) -> HeartbeatResult {
+        let id = &heartbeat.member_id;
+        let current = &self.sender(id, heartbeat.instance_id.as_deref())?.current;
+        if heartbeat.epoch == LEAVE_EPOCH {
+            self.remove_member(cx, id);
+            self.advance(cx);
+        } else {
+            // Its successor starts at epoch 0, and holds these partitions from then on.
+            let assigned = current.assigned.keys().map(|partition| (*partition, 0)).collect();
+            self.store_current(cx, id, Assignment { epoch: STATIC_LEAVE_EPOCH, assigned, ..Assignment::default() });
+            self.restart_revocation_timer(cx, id);
+        }
+        Ok(ConsumerGroupHeartbeatResponse {
+            member_id: Some(SmolStr::new(id)),
+            member_epoch: heartbeat.epoch,
+            ..Default::default()
+        })
+    }
+}

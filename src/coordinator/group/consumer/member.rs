@@ -1,0 +1,110 @@
+//! One member of a consumer group, and the memory that it uses.
+
+use crate::coordinator::group::modern::CurrentAssignment;
+use crate::coordinator::group::types::JoinProtocol;
+use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
+use rookery_raft::ids::{TopicId, TopicIdPartition, TopicName};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use uuid::Uuid;
+
+pub(super) type Partitions = BTreeSet<TopicIdPartition>;
+pub(super) type TopicNames = BTreeSet<TopicName>;
+pub(super) type Assignment = CurrentAssignment<TopicIdPartition>;
+
+/// The epoch with which a member leaves.
+pub(super) const LEAVE_EPOCH: i32 = -1;
+/// The epoch of a static member that left and keeps its partitions until its session expires.
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// The memory of a held partition: its entries in the member and in the roster.
+pub(super) const HELD_BYTES: usize = 2 * map_entry_bytes::<TopicIdPartition, i32>();
+/// The memory of a partition in a target assignment.
+pub(super) const TARGET_BYTES: usize = map_entry_bytes::<TopicIdPartition, ()>();
+
+#[derive(Debug, Default)]
+pub(super) struct Member {
+    pub metadata: MemberMetadata,
+    pub current: Assignment,
+    pub target: Arc<Partitions>,
+    /// Not stored.
+    pub classic_phase: ClassicPhase,
+}
+
+/// What a member says about itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct MemberMetadata {
+    pub instance_id: Option<Arc<str>>,
+    pub rack_id: Option<Arc<str>>,
+    pub client_id: Arc<str>,
+    pub client_host: Arc<str>,
+    pub topics: Arc<TopicNames>,
+    /// Never the empty string.
+    pub pattern: Option<Arc<str>>,
+    pub rebalance_timeout_ms: i32,
+    pub assignor: Option<Arc<str>>,
+    /// Set if the member uses the classic protocol.
+    pub classic: Option<ClassicMetadata>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ClassicMetadata {
+    pub session_timeout_ms: i32,
+    /// In order of preference.
+    pub protocols: Vec<JoinProtocol>,
+}
+
+/// The request that the group expects next from a member of the classic protocol.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ClassicPhase {
+    #[default]
+    Heartbeat,
+    Join,
+    Sync,
+}
+
+impl MemberMetadata {
+    /// Heap memory outside the struct.
+    pub fn memory_bytes(&self) -> usize {
+        let optional = [&self.instance_id, &self.rack_id, &self.pattern, &self.assignor];
+        let texts = optional.into_iter().flatten().chain([&self.client_id, &self.client_host]);
+        let protocol_bytes = |protocol: &JoinProtocol| {
+            size_of::<JoinProtocol>() + shared_text_bytes(&protocol.name) + allocation_bytes(protocol.metadata.len())
+        };
+        texts.map(|text| shared_text_bytes(text)).sum::<usize>()
+            + self.protocols().iter().map(protocol_bytes).sum::<usize>()
+            + topic_names_bytes(&self.topics)
+    }
+
+    /// The protocols of a classic member; empty for others.
+    pub fn protocols(&self) -> &[JoinProtocol] {
+        self.classic.as_ref().map_or(&[], |classic| &classic.protocols)
+    }
+
+    pub fn protocol(&self, name: &str) -> Option<&JoinProtocol> {
+        self.protocols().iter().find(|protocol| *protocol.name == *name)
+    }
+}
+
+pub(super) fn topic_names_bytes(topics: &TopicNames) -> usize {
+    topics.iter().map(|name| map_entry_bytes::<TopicName, ()>() + shared_text_bytes(name)).sum()
+}
+
+/// Groups sorted partitions by topic, as messages and records list them.
+pub(super) fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a TopicIdPartition>,
+) -> std::vec::IntoIter<(Uuid, Vec<i32>)> {
+    let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
+    for partition in partitions {
+        match topics.last_mut() {
+            Some((id, numbers)) if *id == partition.topic_id.0 => numbers.push(partition.partition),
+            _ => topics.push((partition.topic_id.0, vec![partition.partition])),
+        }
+    }
+    topics.into_iter()
+}
+
+/// The inverse of [`by_topic`], for one topic.
+pub(super) fn of_topic(topic_id: Uuid, numbers: &[i32]) -> impl Iterator<Item = TopicIdPartition> {
+    numbers.iter().map(move |&partition| TopicIdPartition { topic_id: TopicId(topic_id), partition })
+}

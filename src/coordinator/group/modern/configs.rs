@@ -1,0 +1,149 @@
+//! Resolves the configs of modern groups on one broker.
+//!
+//! A group config such as `consumer.session.timeout.ms` defaults to the broker's
+//! `group.consumer.session.timeout.ms`. The broker's `group.consumer.min.session.timeout.ms` and
+//! `group.consumer.max.session.timeout.ms` bound it: a new value outside them is refused, and a
+//! stored one is clamped, because the bounds can change with a restart.
+
+use super::{GroupError, GroupType};
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::NodeId;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::image::broker_configs::BrokerConfigs;
+use rookery_raft::image::config_def::{self, ConfigDef};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+
+/// A broker's `group.*` settings.
+#[derive(Debug)]
+pub(crate) struct ProtocolConfigs {
+    /// The settings that only a restart changes.
+    fixed: BTreeMap<String, String>,
+    dynamic: BrokerConfigs,
+}
+
+impl Default for ProtocolConfigs {
+    fn default() -> Self {
+        Self::new(NodeId(0), [])
+    }
+}
+
+impl ProtocolConfigs {
+    /// Takes the `group.*` entries of a node's validated settings.
+    pub fn new<'s>(node: NodeId, settings: impl IntoIterator<Item = (&'s str, &'s str)>) -> Self {
+        let settings = settings.into_iter().filter(|(name, _)| name.starts_with("group."));
+        let (dynamic, fixed): (Vec<_>, Vec<_>) =
+            settings.partition(|(name, _)| definition(name).is_some_and(|def| def.is_dynamic));
+        Self {
+            fixed: fixed.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            dynamic: BrokerConfigs::new(node, dynamic.into_iter().map(|(name, value)| (name, value.to_owned()))),
+        }
+    }
+
+    /// The value of a broker config. Panics if there is no config of that name.
+    pub fn broker_text<'a>(&'a self, image: &'a MetadataImage, name: &str) -> &'a str {
+        self.fixed.get(name).map_or_else(|| self.dynamic.text(image, name), String::as_str)
+    }
+
+    /// Like [`broker_text`](Self::broker_text), for a whole number.
+    pub fn broker_number(&self, image: &MetadataImage, name: &str) -> i64 {
+        self.broker_text(image, name).parse().unwrap_or_else(|_| self.dynamic.number(image, name))
+    }
+
+    /// The value of the group config `name` for groups that do not set it.
+    pub fn group_default<'a>(&'a self, image: &'a MetadataImage, name: &str) -> &'a str {
+        match definition(&format!("group.{name}")) {
+            Some(def) => self.broker_text(image, def.name),
+            None => config_def::definition(ConfigResourceType::Group, name).map_or("", |def| def.default),
+        }
+    }
+
+    /// The value of a group config.
+    pub fn group_text<'a>(&'a self, image: &'a MetadataImage, group_id: &str, name: &str) -> &'a str {
+        set_on_group(image, group_id, name).unwrap_or_else(|| self.group_default(image, name))
+    }
+
+    /// The value of a group config that is a whole number.
+    pub fn group_number(&self, image: &MetadataImage, group_id: &str, name: &str) -> i64 {
+        match set_on_group(image, group_id, name).and_then(|value| value.parse::<i64>().ok()) {
+            Some(value) => {
+                let bounds = self.bounds(image, name);
+                value.max(*bounds.start()).min(*bounds.end())
+            }
+            None => self.broker_number(image, &format!("group.{name}")),
+        }
+    }
+
+    fn bounds(&self, image: &MetadataImage, name: &str) -> RangeInclusive<i64> {
+        let bound = |which: &str| {
+            let (group_type, rest) = name.split_once('.')?;
+            let def = definition(&format!("group.{group_type}.{which}.{}", rest.trim_start_matches("num.")))?;
+            Some(self.broker_number(image, def.name))
+        };
+        bound("min").unwrap_or(0)..=bound("max").unwrap_or(i32::MAX.into())
+    }
+
+    /// Checks new values of a group's configs against this broker's bounds. `None` deletes a value.
+    /// The controller checks the names and types.
+    pub fn validate_changes(
+        &self,
+        image: &MetadataImage,
+        group_id: &str,
+        changes: &[(&str, Option<&str>)],
+    ) -> Result<(), String> {
+        let mut numbers = BTreeMap::new();
+        for &(name, value) in changes {
+            let Some(def) = config_def::definition(ConfigResourceType::Group, name) else { continue };
+            let text = def.normalize(value.unwrap_or_else(|| self.group_default(image, name)));
+            if name == "streams.assignor.name" && !matches!(&*text, "" | "sticky") {
+                return Err(format!("{name} must be sticky"));
+            }
+            let (config_def::Effect::Does(_), Ok(number)) = (def.effect, text.parse::<i64>()) else { continue };
+            let bounds = self.bounds(image, name);
+            if value.is_some() && !bounds.contains(&number) {
+                return Err(format!("{name} must be between {} and {}", bounds.start(), bounds.end()));
+            }
+            numbers.insert(name, number);
+        }
+        for group_type in [GroupType::Consumer, GroupType::Streams] {
+            let heartbeat = format!("{}.heartbeat.interval.ms", group_type.name());
+            let session = format!("{}.session.timeout.ms", group_type.name());
+            let value =
+                |name: &str| numbers.get(name).copied().unwrap_or_else(|| self.group_number(image, group_id, name));
+            let is_changed = numbers.contains_key(&*heartbeat) || numbers.contains_key(&*session);
+            if is_changed && value(&heartbeat) >= value(&session) {
+                return Err(format!("{session} must be greater than {heartbeat}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// UNSUPPORTED_VERSION unless the protocol is finalized in the cluster and enabled here.
+    pub fn check_enabled(&self, image: &MetadataImage, group_type: GroupType) -> Result<(), GroupError> {
+        let name = group_type.name();
+        let feature = match group_type {
+            GroupType::Consumer => FeatureLevel::GROUP_1,
+            GroupType::Streams => FeatureLevel::STREAMS_1,
+        };
+        let remedy = if !image.features.is_finalized(feature) {
+            "upgrade all nodes, then run `rookery cluster finalize-upgrade`".to_owned()
+        } else if !self.broker_text(image, PROTOCOLS).split(',').any(|item| item.trim().eq_ignore_ascii_case(name)) {
+            format!("add it to {PROTOCOLS}")
+        } else {
+            return Ok(());
+        };
+        Err(GroupError::new(ErrorCode::UnsupportedVersion, format!("The {name} group protocol is disabled: {remedy}.")))
+    }
+}
+
+fn definition(name: &str) -> Option<&'static ConfigDef> {
+    config_def::definition(ConfigResourceType::Broker, name)
+}
+
+fn set_on_group<'a>(image: &'a MetadataImage, group_id: &str, name: &str) -> Option<&'a str> {
+    let resource = ConfigResource { kind: ConfigResourceType::Group, name: group_id.to_owned() };
+    image.configs.of(&resource)?.get(name).map(String::as_str)
+}

@@ -1,0 +1,115 @@
+//! What a modern group uses of its shard while it handles one event.
+
+use super::records::encode;
+use super::{GroupError, GroupTimer, ModernGroup, ProtocolConfigs};
+use crate::coordinator::group::shard::GroupShard;
+use crate::coordinator::group::timer_key::TimerKey;
+use crate::coordinator::group::types::GroupId;
+use crate::coordinator::{CoordinatorRecord, Effects, Now, ShardOutput, Timers};
+use crate::state_budget::{Growth, StateBudget};
+use rand::rngs::StdRng;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::Message;
+use rookery_raft::image::MetadataImage;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The heartbeat interval right after a group changed.
+const SHORTEST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(in crate::coordinator::group) struct GroupContext<'a> {
+    pub now: Now,
+    pub image: &'a Arc<MetadataImage>,
+    pub random: &'a mut StdRng,
+    pub out: &'a mut ShardOutput<GroupShard>,
+    /// The largest value that a client may make the group write, in bytes.
+    pub record_bytes_max: usize,
+    pub(super) group_id: GroupId,
+    /// Distinguishes the group from earlier ones with the same id.
+    pub(super) incarnation: u64,
+    /// The memory of the group itself, if this event creates it.
+    pub(super) new_group_bytes: Option<usize>,
+    pub(super) configs: &'a ProtocolConfigs,
+    pub(super) budget: &'a StateBudget,
+    pub(super) timers: &'a mut Timers<TimerKey>,
+    pub(super) effects: &'a mut Effects<GroupShard>,
+}
+
+impl<'a> GroupContext<'a> {
+    /// Writes a record. All its strings must satisfy [`fits_in_key`](super::fits_in_key).
+    pub fn put(&mut self, record_type: i16, key: &impl Message, value: &impl Message) {
+        self.out.write_record(CoordinatorRecord { key: encode(record_type, key), value: Some(encode(0, value)) });
+    }
+
+    pub fn tombstone(&mut self, record_type: i16, key: &impl Message) {
+        self.out.write_record(CoordinatorRecord { key: encode(record_type, key), value: None });
+    }
+
+    /// Sets or moves a deadline.
+    pub fn schedule(&mut self, timer: GroupTimer, after: Duration) {
+        self.timers.schedule(TimerKey::Modern(self.group_id.clone(), timer), self.now.monotonic + after);
+    }
+
+    pub fn cancel(&mut self, timer: GroupTimer) {
+        self.timers.cancel(&TimerKey::Modern(self.group_id.clone(), timer));
+    }
+
+    /// Checks that a request may add `bytes` of state, before it changes anything.
+    pub fn admit(&self, bytes: usize) -> Result<(), GroupError> {
+        let growth = if self.new_group_bytes.is_some() { Growth::New } else { Growth::Member };
+        if self.budget.admit(growth, bytes + self.new_group_bytes.unwrap_or(0), &self.group_id) {
+            return Ok(());
+        }
+        let message = "The coordinator has reached group.state.max.bytes: delete unused groups or raise the limit.";
+        Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    /// Runs `work` off the event loop, then `then` as a new event, unless the group is gone by then.
+    pub fn offload<G: ModernGroup, T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> T + Send + 'static,
+        then: fn(&mut G, &mut GroupContext<'_>, T),
+    ) {
+        let group_id = self.group_id.clone();
+        let incarnation = self.incarnation;
+        self.effects.compute(work, move |shard: &mut GroupShard, now, result, out: &mut ShardOutput<GroupShard>| {
+            shard.with_any_modern(now, &group_id, out, |group, cx| {
+                if let Some(group) = group.downcast_mut().filter(|_| cx.incarnation == incarnation) {
+                    then(group, cx, result);
+                }
+            });
+            shard.report_usage();
+        });
+    }
+
+    pub fn broker_text(&self, name: &str) -> &'a str {
+        self.configs.broker_text(self.image, name)
+    }
+
+    pub fn broker_number(&self, name: &str) -> i64 {
+        self.configs.broker_number(self.image, name)
+    }
+
+    /// A config of this group, or the broker's default for it.
+    pub fn group_text(&self, name: &str) -> &'a str {
+        self.configs.group_text(self.image, &self.group_id, name)
+    }
+
+    pub fn group_number(&self, name: &str) -> i64 {
+        self.configs.group_number(self.image, &self.group_id, name)
+    }
+
+    pub fn group_millis(&self, name: &str) -> Duration {
+        Duration::from_millis(u64::try_from(self.group_number(name)).unwrap_or(0))
+    }
+
+    /// The heartbeat interval to return, in milliseconds.
+    ///
+    /// Members learn of changes only by heartbeat, and changes come in bursts. So the interval is a
+    /// quarter of the time since the group last changed, up to `configured`. With the default of 5 s,
+    /// a change costs each member about 20 extra heartbeats, even if the group never settles.
+    pub fn heartbeat_interval(&self, configured: Duration, since_last_change: Duration) -> i32 {
+        let interval = (since_last_change / 4).max(SHORTEST_HEARTBEAT_INTERVAL).min(configured);
+        i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
+    }
+}

@@ -1,0 +1,28 @@
+//! ConsumerGroupHeartbeat (key 68, KIP-848).
+
+use super::Handlers;
+use super::context::RequestContext;
+use super::groups::client_host;
+use crate::coordinator::group::{GroupError, GroupType};
+use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+
+pub async fn handle(
+    handlers: &Handlers,
+    context: &mut RequestContext,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    if let Err(error) = handlers.groups.check_enabled(&handlers.broker.image(), GroupType::Consumer) {
+        return refusal(error);
+    }
+    let host = client_host(&context.connection);
+    let response = handlers.groups.consumer_group_heartbeat(&request, context.version, context.client_id(), host);
+    response.await.unwrap_or_else(refusal)
+}
+
+fn refusal(error: GroupError) -> ConsumerGroupHeartbeatResponse {
+    ConsumerGroupHeartbeatResponse {
+        error_code: error.code.code(),
+        error_message: error.message.map(Into::into),
+        ..Default::default()
+    }
+}
