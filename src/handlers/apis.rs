@@ -88,6 +88,7 @@ apis! {
         OffsetForLeaderEpoch => offset_for_leader_epoch,
         RemoveRaftVoter => remove_raft_voter,
         SyncGroup => sync_group,
+        TxnOffsetCommit => txn_offset_commit,
         UnregisterBroker => unregister_broker,
         UpdateFeatures => update_features,
         WriteTxnMarkers => write_txn_markers,
@@ -122,7 +123,6 @@ apis! {
         StreamsGroupDescribe,
         StreamsGroupHeartbeat,
         StreamsGroupTopologyDescriptionUpdate,
-        TxnOffsetCommit,
         UnregisterController,
         WriteShareGroupState,
     }

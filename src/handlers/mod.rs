@@ -121,6 +121,7 @@ mod remove_raft_voter;
 mod request;
 mod sync_group;
 mod transactions;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
 mod write_txn_markers;

@@ -1,5 +1,8 @@
 //! The transaction APIs on one broker, through their wire formats.
 
+#[path = "txn_offset_commit_tests.rs"]
+mod offsets;
+
 use super::*;
 use crate::coordinator::transaction::Producer;
 use rookery_raft::record::FeatureLevel;
@@ -144,6 +147,7 @@ pub(super) async fn every_version() -> BTreeSet<(i16, i16)> {
             ErrorCode::InvalidProducerEpoch.code()
         );
     }
+    offsets::every_version(&f).await;
     f.answered.into_inner()
 }
 

@@ -74,7 +74,8 @@ async fn commit(
     request: &TxnOffsetCommitRequest,
     topics: Vec<CommittedTopic>,
 ) -> Result<PartitionErrors, ErrorCode> {
-    let protocol = handlers.transaction_version(version >= ADDS_PARTITION_FROM).ok_or(ErrorCode::UnsupportedVersion)?;
+    handlers.transactions()?;
+    let protocol = TransactionVersion::new(version >= ADDS_PARTITION_FROM);
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
