@@ -3,10 +3,11 @@
 
 use super::kafka::Kafka;
 use super::positions::{Positions, offsets_at};
-use crate::client::{ClientError, EARLIEST, LATEST, now_ms};
-use rookery_protocol::messages::data::ConsumerProtocolAssignment;
-use rookery_protocol::messages::describe_groups::DescribedGroup;
-use rookery_raft::ids::TopicPartition;
+use crate::client::group_description::GroupDescription;
+use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, now_ms, skip_invisible};
+use rookery_protocol::messages::FetchRequest;
+use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_raft::ids::{NodeId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The age from which an uncommitted record is overdue: Kafka's default `max.poll.interval.ms`.
@@ -25,8 +26,8 @@ pub struct Backlog {
 
 impl Backlog {
     /// Requests offsets from the leaders; fails if one of them is unavailable.
-    pub async fn fetch(kafka: &Kafka, group: &DescribedGroup, positions: &Positions) -> Result<Self, ClientError> {
-        let mut names = assigned_topics(group);
+    pub async fn fetch(kafka: &Kafka, group: &GroupDescription, positions: &Positions) -> Result<Self, ClientError> {
+        let mut names: BTreeSet<_> = group.assignments.values().flatten().map(|id| id.topic.to_string()).collect();
         names.extend(positions.keys().map(|id| id.topic.to_string()));
         let image = kafka.image();
         let mut partitions = Vec::new();
@@ -59,11 +60,40 @@ impl Backlog {
     }
 }
 
-fn assigned_topics(group: &DescribedGroup) -> BTreeSet<String> {
-    let consumers = group.members.iter().filter(|_| group.protocol_type == "consumer");
-    let assignments =
-        consumers.filter_map(|m| ConsumerProtocolAssignment::from_bytes(m.member_assignment.clone()).ok());
-    assignments.flat_map(|assignment| assignment.assigned_partitions).map(|topic| topic.topic.to_string()).collect()
+/// Moves each position past the markers and aborted batches that follow it. An application that
+/// commits the offset after its last record would otherwise always appear to be behind.
+pub async fn skip_markers(kafka: &Kafka, positions: &mut Positions) -> Result<(), ClientError> {
+    /// A larger lag is rarely only markers, and is not worth a read.
+    const LAG_MAX: i64 = 100;
+    let image = kafka.image();
+    let mut by_leader = BTreeMap::<NodeId, Vec<FetchTopic>>::new();
+    for (id, position) in positions.iter().filter(|(_, position)| (1..=LAG_MAX).contains(&position.lag())) {
+        let Some(found) = image.topics.by_name(&id.topic).and_then(|t| t.partition(id.partition)) else { continue };
+        let partitions = vec![FetchPartition {
+            partition: id.partition,
+            fetch_offset: position.committed,
+            partition_max_bytes: 16 << 10,
+            ..Default::default()
+        }];
+        by_leader.entry(found.leader).or_default().push(FetchTopic {
+            topic: (*id.topic).into(),
+            partitions,
+            ..Default::default()
+        });
+    }
+    for (leader, topics) in by_leader {
+        let isolation_level = IsolationLevel::ReadCommitted as i8;
+        let request = FetchRequest { max_bytes: 1 << 20, isolation_level, topics, ..Default::default() };
+        for topic in kafka.ask(leader, &request, NAMED_TOPICS_VERSION_MAX).await?.responses {
+            for fetched in topic.partitions {
+                let id = TopicPartition { topic: topic.topic.as_str().into(), partition: fetched.partition_index };
+                if let Some((position, next)) = positions.get_mut(&id).zip(skip_invisible(fetched)) {
+                    position.committed = next.min(position.end);
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -6,17 +6,17 @@
 //! broker's first advertised PLAINTEXT listener, where it is anonymous.
 
 use super::NodeView;
+use crate::client::group_description::{GroupDescription, GroupType};
 use crate::client::{ClientConfig, ClientError, Connections, address, check};
 use crate::coordinator::group::partition_of;
 use crate::principal::Principal;
 use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::describe_groups::DescribedGroup;
 use rookery_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
 use rookery_protocol::messages::describe_quorum::{RequestPartitionData, RequestTopicData, ResponsePartitionData};
 use rookery_protocol::messages::produce::PartitionProduceResponse;
-use rookery_protocol::messages::{DescribeGroupsRequest, DescribeLogDirsRequest, DescribeQuorumRequest, Request};
+use rookery_protocol::messages::{DescribeLogDirsRequest, DescribeQuorumRequest, Request};
 use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, GROUP_METADATA_TOPIC};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{BrokerRegistration, MetadataImage};
@@ -82,11 +82,15 @@ impl Kafka {
         request: &R,
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
+        self.connections.ask(&self.address_of(broker)?, request, version_max).await
+    }
+
+    fn address_of(&self, broker: NodeId) -> Result<String, ClientError> {
         let found = self.view.image().cluster.broker(broker).and_then(|b| reached_at(b));
         let unknown = || {
             ClientError::Unreachable(format!("broker {broker} is not registered or advertises no PLAINTEXT listener"))
         };
-        self.connections.ask(&found.ok_or_else(unknown)?, request, version_max).await
+        found.ok_or_else(unknown)
     }
 
     /// Ask the broker that alone can answer, or any if there is none such.
@@ -128,14 +132,26 @@ impl Kafka {
         check(answer.error_code, None).map(|()| answer.results)
     }
 
-    /// Who coordinates a group, and what that says of it.
-    pub async fn describe_group(&self, id: &str) -> Result<(NodeId, DescribedGroup), ClientError> {
+    /// The coordinator and the description of a group.
+    pub async fn describe_group(&self, id: &str) -> Result<(NodeId, GroupDescription), ClientError> {
         let coordinator = coordinator(&self.view.image(), id)?.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?;
-        let request = DescribeGroupsRequest { groups: vec![SmolStr::new(id)], ..Default::default() };
-        let described = self.ask(coordinator, &request, i16::MAX).await?.groups.pop();
-        let group = described.ok_or_else(|| ClientError::nothing_said_of(format_args!("group {id}")))?;
-        check(group.error_code, group.error_message.as_ref())?;
-        Ok((coordinator, group))
+        let group = self.describe_groups(coordinator, vec![id.into()]).await?.pop();
+        Ok((coordinator, group.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?))
+    }
+
+    /// Describes those of a coordinator's groups that exist.
+    pub async fn describe_groups(
+        &self,
+        coordinator: NodeId,
+        ids: Vec<SmolStr>,
+    ) -> Result<Vec<GroupDescription>, ClientError> {
+        let mut groups = self.connections.describe_groups(&self.address_of(coordinator)?, ids).await?;
+        let image = self.image();
+        let streams = groups.iter_mut().filter(|group| group.group_type == GroupType::Streams);
+        for assigned in streams.flat_map(|group| group.assignments.values_mut()) {
+            assigned.retain(|id| image.topics.by_name(&id.topic).is_some_and(|t| t.partition(id.partition).is_some()));
+        }
+        Ok(groups)
     }
 
     /// Runs `attempt` on the leader of a partition, and after a retriable error again on the
@@ -202,9 +218,14 @@ fn reached_at(broker: &BrokerRegistration) -> Option<String> {
 
 /// Who coordinates a group. `None`: there has not been any group yet.
 pub fn coordinator(image: &MetadataImage, group: &str) -> Result<Option<NodeId>, ClientError> {
-    let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) else { return Ok(None) };
+    coordinator_in(image, GROUP_METADATA_TOPIC, group)
+}
+
+/// The leader of the partition that `key` hashes to; `None` if the internal topic does not exist.
+pub fn coordinator_in(image: &MetadataImage, topic: &str, key: &str) -> Result<Option<NodeId>, ClientError> {
+    let Some(topic) = image.topics.by_name(topic) else { return Ok(None) };
     let partitions = i32::try_from(topic.partitions.len()).expect("partition numbers are i32");
-    let partition = topic.partition(partition_of(group, partitions)).filter(|p| p.has_leader());
+    let partition = topic.partition(partition_of(key, partitions)).filter(|p| p.has_leader());
     partition.map(|p| Some(p.leader)).ok_or_else(|| refused(ErrorCode::CoordinatorNotAvailable))
 }
 
@@ -215,7 +236,7 @@ fn leader(image: &MetadataImage, topic: &str, partition: i32) -> Result<String, 
     leader.ok_or_else(|| refused(ErrorCode::LeaderNotAvailable))
 }
 
-/// What a broker would have answered.
-fn refused(error: ErrorCode) -> ClientError {
+/// The error as if a broker had returned it.
+pub fn refused(error: ErrorCode) -> ClientError {
     ClientError::Refused { code: error.code(), message: None }
 }

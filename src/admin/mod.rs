@@ -13,6 +13,7 @@
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
 //! | `/admin/v1/leaders` | `elections` | manual leader elections |
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
+//! | `/admin/v1/{,blocking-}transactions` | `transactions` | open and hanging transactions |
 //! | `/admin/v1/upgrade` | `upgrade` | the state of an upgrade, and its finalization |
 //! | `/openapi.json` | `openapi` | the description of every route |
 //!
@@ -48,6 +49,7 @@ mod quorum;
 mod segment;
 mod storage;
 mod time;
+mod transactions;
 mod upgrade;
 mod v1;
 mod v3;

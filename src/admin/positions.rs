@@ -1,16 +1,13 @@
 //! How far a consumer group is: the offsets it has committed, as its coordinator has them, and where those partitions end, as their leaders say.
 
 use super::kafka::Kafka;
-use crate::client::{ClientError, LATEST, check, groups};
+use crate::client::{ClientError, IsolationLevel, LATEST, check, groups};
 use futures_util::future::try_join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListOffsetsRequest;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use std::collections::BTreeMap;
-
-/// What a transaction has not committed is not to be read yet.
-const READ_COMMITTED: i8 = 1;
 
 /// How far a group is in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +46,17 @@ pub async fn offsets_at(
     partitions: impl Iterator<Item = &TopicPartition>,
     timestamp: i64,
 ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+    let offsets = list_offsets(kafka, partitions, timestamp, IsolationLevel::ReadCommitted).await?;
+    offsets.into_iter().map(|(id, offset)| Ok((id, offset?))).collect()
+}
+
+/// Like [`offsets_at`], with a result for each partition. Fails if a leader does not respond.
+pub async fn list_offsets(
+    kafka: &Kafka,
+    partitions: impl Iterator<Item = &TopicPartition>,
+    timestamp: i64,
+    isolation: IsolationLevel,
+) -> Result<BTreeMap<TopicPartition, Result<i64, ClientError>>, ClientError> {
     let image = kafka.image();
     let mut of: BTreeMap<NodeId, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
     for TopicPartition { topic, partition } in partitions {
@@ -63,7 +71,7 @@ pub async fn offsets_at(
         let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions });
         let request = ListOffsetsRequest {
             replica_id: -1,
-            isolation_level: READ_COMMITTED,
+            isolation_level: isolation as i8,
             topics: topics.collect(),
             ..Default::default()
         };
@@ -72,9 +80,9 @@ pub async fn offsets_at(
     let mut ends = BTreeMap::new();
     for topic in try_join_all(asked).await?.into_iter().flat_map(|answer| answer.topics) {
         for p in topic.partitions {
-            check(p.error_code, None)
-                .map_err(|error| error.kafka().map_or(error, |e| refused(e, &topic.name, p.partition_index)))?;
-            ends.insert(partition(&topic.name, p.partition_index), p.offset);
+            let checked = check(p.error_code, None)
+                .map_err(|error| error.kafka().map_or(error, |e| refused(e, &topic.name, p.partition_index)));
+            ends.insert(partition(&topic.name, p.partition_index), checked.map(|()| p.offset));
         }
     }
     Ok(ends)

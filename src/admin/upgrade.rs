@@ -9,6 +9,7 @@ use axum::Json;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::UpdateFeaturesRequest;
 use rookery_protocol::messages::update_features::FeatureUpdateKey;
+use rookery_protocol::topics::is_internal;
 use rookery_raft::controller::UpgradeBlockers;
 use rookery_raft::record::FeatureLevel;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,9 @@ pub(crate) struct UpgradeStatus {
     pub outdated_nodes: Vec<i32>,
     /// Voters that did not report their version. They are not polled once the upgrade is finalized.
     pub unreachable_voters: Vec<i32>,
+    /// The compacted topics from which finalizing starts to delete superseded records.
+    #[serde(default)]
+    pub topics_to_compact: Vec<String>,
 }
 
 /// `blocked` while a node is outdated or a voter unreachable, then `ready` until it is `finalized`.
@@ -76,7 +80,11 @@ async fn upgrade_status(caller: Caller) -> Result<Json<UpgradeStatus>, Problem> 
         finalized: image.features.level(latest.name),
         latest: latest.level,
     });
+    let starts_compaction = !image.features.is_finalized(FeatureLevel::METADATA_3);
+    let topics = image.topics.iter_by_name().map(|topic| &topic.name);
+    let to_compact = topics.filter(|name| starts_compaction && image.is_compacted(name) && !is_internal(name));
     Ok(Json(UpgradeStatus {
+        topics_to_compact: to_compact.map(ToString::to_string).collect(),
         state,
         features: features.collect(),
         outdated_nodes: blockers.outdated.iter().map(|id| id.0).collect(),

@@ -1,10 +1,11 @@
 //! `/health`, `/metrics` and `/admin/v1`: this node, and what the resource model of [`v3`](super::v3) has no place for.
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, skip_markers};
 use super::events::{self, EventPage, EventQuery};
 use super::named::number;
 use super::pages::PageQuery;
 use super::positions::positions;
+use super::transactions::{self, BlockingTransactions};
 use super::why::{self, GroupState, Why};
 use super::{
     Api, BrokerSummary, Caller, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections,
@@ -12,14 +13,16 @@ use super::{
 };
 use crate::broker::VoterChange;
 use crate::client::ClientError;
+use crate::client::group_description::GroupDescription;
 use crate::telemetry::TelemetryError;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
+use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId, TopicPartition};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 use utoipa::{IntoParams, ToSchema};
@@ -50,6 +53,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(quorum::routes())
         .merge(storage::routes())
         .merge(elections::routes())
+        .merge(transactions::routes())
         .merge(upgrade::routes())
 }
 
@@ -190,7 +194,10 @@ async fn why_partition(
 ) -> Result<Json<Why>, Problem> {
     let Path((topic, partition)) = place?;
     let partition = number("partition", &partition)?;
-    why::partition(&caller.view().scene().await, &topic, partition).map(Json)
+    let id = TopicPartition { topic: topic.as_str().into(), partition };
+    let (scene, blocking) =
+        tokio::join!(caller.view().scene(), BlockingTransactions::in_partitions(caller.kafka(), vec![id]));
+    Ok(Json(blocking.explain(why::partition(&scene, &topic, partition)?)))
 }
 
 /// Explain the state of a broker
@@ -204,20 +211,30 @@ async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> 
 #[utoipa::path(get, path = "/admin/v1/why/groups/{group}", responses((status = 200, body = Why)))]
 async fn why_group(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let Path(id) = id?;
-    let (scene, state) = tokio::join!(caller.view().scene(), group_state(&caller, &id));
-    why::group_with_backlog(&scene, &id, state).map(Json)
+    let (scene, described) = tokio::join!(caller.view().scene(), soon(caller.kafka().describe_group(&id)));
+    let (coordinator, group) = match described {
+        Ok(described) => described,
+        Err(error) => return why::group(&scene, &id, Err(error)).map(Json),
+    };
+    let (state, backlog) = group_state(&caller, coordinator, &group).await;
+    let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
+    partitions.extend(state.positions.iter().flatten().map(|(id, _)| id.clone()));
+    let blocking = BlockingTransactions::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
+    let mut why = why::group_with_backlog(&scene, &id, Ok((state, backlog)))?;
+    why.because.extend(why::group_protocol(&group));
+    Ok(Json(blocking.explain(why)))
 }
 
-async fn group_state(caller: &Caller, id: &str) -> Result<(GroupState, Backlog), ClientError> {
-    let (coordinator, described) = soon(caller.kafka().describe_group(id)).await?;
+async fn group_state(caller: &Caller, coordinator: NodeId, group: &GroupDescription) -> (GroupState, Backlog) {
     let mut backlog = Backlog::default();
     let positions = soon(async {
-        let positions = positions(caller.kafka(), coordinator, id).await?;
-        backlog = Backlog::fetch(caller.kafka(), &described, &positions).await?;
+        let mut positions = positions(caller.kafka(), coordinator, &group.common.group_id).await?;
+        skip_markers(caller.kafka(), &mut positions).await?;
+        backlog = Backlog::fetch(caller.kafka(), group, &positions).await?;
         Ok(positions)
     })
     .await;
-    Ok((GroupState { described, positions }, backlog))
+    (GroupState { described: group.common.clone(), positions }, backlog)
 }
 
 async fn soon<T>(asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {

@@ -4,7 +4,7 @@
 //! and quote a name only if it has the form of a Kafka setting.
 
 use super::output::say;
-use crate::client::{Assignor, Bootstrap};
+use crate::client::{Assignor, Bootstrap, IsolationLevel};
 use crate::config::{properties, read_text};
 use rookery_protocol::compression::Compression;
 use std::path::Path;
@@ -24,6 +24,7 @@ pub struct ClientProperties {
     pub batch_bytes: Option<usize>,
     pub group: Option<String>,
     pub offset_reset: Option<OffsetReset>,
+    pub isolation_level: Option<IsolationLevel>,
     pub auto_commit: Option<bool>,
     pub session_timeout: Option<Duration>,
     pub heartbeat_interval: Option<Duration>,
@@ -111,6 +112,10 @@ impl ClientProperties {
             "session.timeout.ms" => self.session_timeout = Some(millis(1)?),
             "heartbeat.interval.ms" => self.heartbeat_interval = Some(millis(1)?),
             "group.protocol" => return Ok(lower == "classic"),
+            "isolation.level" => {
+                let level = clap::ValueEnum::from_str(value, true);
+                self.isolation_level = Some(level.map_err(|_| "expected read_committed or read_uncommitted")?);
+            }
             "auto.offset.reset" => {
                 self.offset_reset = Some(match lower.as_str() {
                     "earliest" | "smallest" | "beginning" => OffsetReset::Earliest,

@@ -10,7 +10,7 @@ use super::output::{OutputArgument, reader_gone, say};
 use super::record_encoding::Encodings;
 use super::record_json::parse_timestamp;
 use super::record_output::{Layout, Printer, Template};
-use crate::client::{ClientError, EARLIEST, LATEST, now_ms};
+use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST, now_ms};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -66,6 +66,9 @@ pub struct ConsumeArguments {
     /// Join this consumer group and commit printed records; committed offsets override the start
     #[arg(short, long, value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
+    /// How to read transactions [default: read_committed]
+    #[arg(long, value_name = "LEVEL")]
+    isolation_level: Option<IsolationLevel>,
     /// Also print partition, offset, timestamp and key; JSON always has them
     #[arg(long)]
     details: bool,
@@ -110,6 +113,10 @@ impl ConsumeArguments {
             partitions: self.partition.clone(),
             start: self.offset.or(self.last.map(|count| Start::Last(count.into()))).unwrap_or(default),
             end: self.until.or(self.exit_at_end.then_some(Place::Time(LATEST))),
+            isolation: self
+                .isolation_level
+                .or(self.cluster.properties.isolation_level)
+                .unwrap_or(IsolationLevel::ReadCommitted),
             records_max: self.max_messages.unwrap_or(usize::MAX),
         }
     }

@@ -6,13 +6,12 @@
 //! stages. Another thread does the writing, so a slow reader delays neither heartbeats nor signals.
 
 use super::client::{KafkaClient, check};
-use super::consume::list_offset;
 use super::group_offsets::Place;
 use super::member::{Assignment, Member};
 use super::output::say;
 use super::record_output::Printer;
 use super::tries::Tries;
-use crate::client::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, unpack};
+use crate::client::{EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, unpack_fetched};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -49,6 +48,7 @@ pub struct Selection {
     pub start: Start,
     /// Exclusive; `None` to wait for new records.
     pub end: Option<Place>,
+    pub isolation: IsolationLevel,
     pub records_max: usize,
 }
 
@@ -139,7 +139,9 @@ impl Consumer {
         // These partitions are never fetched, so no broker reports a log that has become shorter.
         for (id, offset) in past_the_end {
             let leader = self.cursors[&id].leader;
-            if offset > offset_at(&mut self.client, &id, leader, Place::Time(LATEST)).await? {
+            if offset
+                > offset_at(&self.client, &id, leader, Place::Time(LATEST), IsolationLevel::ReadUncommitted).await?
+            {
                 self.reset(id, leader, offset).await?;
             }
         }
@@ -215,14 +217,15 @@ impl Consumer {
                     out_of_range.push((id, cursor.offset));
                     continue;
                 }
-                let batches = data.records.unwrap_or_default().into_bytes();
                 let checked = check(data.error_code, None).map_err(anyhow::Error::from);
-                match checked.and_then(|()| Ok(unpack(batches, cursor.offset, usize::MAX, RECORD_BYTES_MAX)?)) {
+                match checked.and_then(|()| Ok(unpack_fetched(data, cursor.offset, usize::MAX, RECORD_BYTES_MAX)?)) {
                     Ok(fetched) => {
                         let count = fetched.records.partition_point(|r| r.offset < cursor.end).min(self.records_left);
                         let records = &fetched.records[..count];
                         records.iter().for_each(|record| self.printer.print(&mut text, &id, record));
-                        offsets.extend(records.last().map(|last| (id, last.offset + 1)));
+                        // Commit past markers and aborted records, so that the lag reaches zero.
+                        let next = fetched.records.get(count).map_or(fetched.next_offset, |r| r.offset).min(cursor.end);
+                        offsets.extend((next > cursor.offset).then_some((id, next)));
                         self.records_left -= count;
                         cursor.offset = fetched.next_offset;
                     }
@@ -248,7 +251,7 @@ impl Consumer {
             Start::At(Place::Time(EARLIEST)) => Place::Time(EARLIEST),
             _ => Place::Offset(old),
         };
-        let new = offset_at(&mut self.client, &id, leader, place).await?;
+        let new = offset_at(&self.client, &id, leader, place, self.selection.isolation).await?;
         say(format_args!("warning: offset {old} of {id} is out of range; continuing at {new}"));
         self.uncommitted.insert(id.clone(), new);
         self.cursors.entry(id).and_modify(|cursor| cursor.offset = new);
@@ -267,8 +270,14 @@ impl Consumer {
         }
         let topic = |(name, partitions)| FetchTopic { topic: SmolStr::new(name), partitions, ..Default::default() };
         let topics = topics.into_iter().map(topic).collect();
-        let request =
-            FetchRequest { max_wait_ms: 500, min_bytes: 1, max_bytes: 16 << 20, topics, ..Default::default() };
+        let request = FetchRequest {
+            max_wait_ms: 500,
+            min_bytes: 1,
+            max_bytes: 16 << 20,
+            isolation_level: self.selection.isolation as i8,
+            topics,
+            ..Default::default()
+        };
         let response = self.client.cluster().ask_node(leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
         check(response.error_code, None)?;
         Ok(response)
@@ -290,7 +299,7 @@ async fn cursors(client: &mut KafkaClient, selection: &Selection) -> Result<BTre
         for partition in client.partitions_with_leaders(topic, &selection.partitions).await?.partitions {
             let id = TopicPartition { topic: topic.as_str().into(), partition: partition.partition_index };
             let leader = partition.leader_id;
-            let mut at = async |place| offset_at(client, &id, leader, place).await;
+            let at = async |place| offset_at(client, &id, leader, place, selection.isolation).await;
             let offset = match selection.start {
                 Start::At(place) => at(place).await?,
                 Start::Last(count) => (at(Place::Time(LATEST)).await? - count).max(at(Place::Time(EARLIEST)).await?),
@@ -312,13 +321,25 @@ async fn cursors(client: &mut KafkaClient, selection: &Selection) -> Result<BTre
 }
 
 /// The offset of `place`, limited to the range of the log.
-async fn offset_at(client: &mut KafkaClient, id: &TopicPartition, leader: i32, place: Place) -> Result<i64> {
-    let mut at = async |time| list_offset(client, &id.topic, leader, id.partition, time).await;
+async fn offset_at(
+    client: &KafkaClient,
+    id: &TopicPartition,
+    leader: i32,
+    place: Place,
+    isolation: IsolationLevel,
+) -> Result<i64> {
+    let leader = client.cluster().address_of(leader)?;
+    let connections = client.cluster().connections();
+    let at = |time| connections.list_offset_with_isolation(leader, &id.topic, id.partition, time, isolation);
     match place {
-        Place::Offset(offset) => Ok(offset.max(at(EARLIEST).await?).min(at(LATEST).await?)),
+        // An offset inside an open transaction is in range at either isolation level.
+        Place::Offset(offset) => {
+            let end = connections.list_offset(leader, &id.topic, id.partition, LATEST).await?;
+            Ok(offset.max(at(EARLIEST).await?).min(end))
+        }
         Place::Time(time) => match at(time).await? {
             // Every record is older.
-            -1 => at(LATEST).await,
+            -1 => Ok(at(LATEST).await?),
             offset => Ok(offset),
         },
     }

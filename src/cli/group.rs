@@ -48,9 +48,11 @@ pub async fn run(arguments: GroupArguments) -> Result<()> {
         GroupCommand::List { output, address } => {
             let groups = address.list("consumer-groups")?;
             output.show(&groups, || {
-                let mut table = table(["group", "state", "assignor"]);
+                let mut table = table(["group", "state", "assignor", "type"]);
                 rows(&groups).for_each(|g| {
-                    table.add_row(["consumer_group_id", "state", "partition_assignor"].map(|field| text(&g[field])));
+                    table.add_row(
+                        ["consumer_group_id", "state", "partition_assignor", "type"].map(|field| text(&g[field])),
+                    );
                 });
                 table.to_string()
             })
@@ -103,7 +105,15 @@ fn described(group: &Value) -> String {
         ]);
     }
     let members = rows(&group["consumers"]).count();
-    format!("group {}, {}, {members} members\n{offsets}", text(&group["consumer_group_id"]), text(&group["state"]))
+    let protocol = match group["type"].as_str() {
+        Some("CLASSIC") | None => String::new(),
+        Some(_) => format!(", {} protocol", text(&group["type"]).to_lowercase()),
+    };
+    format!(
+        "group {}, {}, {members} members{protocol}\n{offsets}",
+        text(&group["consumer_group_id"]),
+        text(&group["state"])
+    )
 }
 
 #[cfg(test)]

@@ -11,9 +11,7 @@ use clap::Args;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use rookery_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, OffsetCommitRequest,
-};
+use rookery_protocol::messages::{DeleteGroupsRequest, FindCoordinatorRequest, OffsetCommitRequest};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::TopicPartition;
 use serde::Serialize;
@@ -204,16 +202,11 @@ async fn snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot
     }
     let coordinator = find_coordinator(client, group).await?;
     let cluster = client.cluster();
-    let request = DescribeGroupsRequest { groups: vec![SmolStr::new(group)], ..Default::default() };
-    let described = cluster.ask_node(coordinator, &request, i16::MAX).await?.groups.pop();
-    let described = described.ok_or_else(|| ClientError::nothing_said_of("the group"))?;
-    let is_known = match check(described.error_code, None) {
-        Err(error) if error.kafka() == Some(ErrorCode::GroupIdNotFound) => false,
-        checked => checked.map(|()| described.group_state != "Dead")?,
-    };
+    let described = cluster.connections().describe_groups(cluster.address_of(coordinator)?, vec![group.into()]).await?;
+    let members = described.first().map(|group| group.common.members.len());
     let request = groups::fetch_offsets(group);
     let offsets = groups::committed(cluster.ask_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?)?;
-    Ok(GroupSnapshot { exists: is_known || !offsets.is_empty(), members: described.members.len(), offsets })
+    Ok(GroupSnapshot { exists: members.is_some() || !offsets.is_empty(), members: members.unwrap_or(0), offsets })
 }
 
 /// The offset that a place means in each partition.

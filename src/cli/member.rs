@@ -148,7 +148,9 @@ impl Member {
         if synced.assignment.is_empty() {
             return Ok(assignment);
         }
-        let request = groups::fetch_offsets(&self.join.group_id);
+        let mut request = groups::fetch_offsets(&self.join.group_id);
+        // The previous owner may have offsets in an open transaction (KIP-447).
+        request.require_stable = true;
         let committed = self.request(&request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await?;
         for topic in ConsumerProtocolAssignment::from_bytes(synced.assignment)?.assigned_partitions {
             for partition in topic.partitions {

@@ -37,6 +37,7 @@ mod retention;
 mod server;
 mod topic;
 mod topic_delete;
+mod transaction;
 mod tries;
 mod upgrade;
 mod why;
@@ -87,6 +88,7 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     Broker(broker::BrokerArguments),
     Reassign(reassign::ReassignArguments),
     Group(group::GroupArguments),
+    Transaction(transaction::TransactionArguments),
     Config(config::ConfigArguments),
     Health(health::HealthArguments),
     Doctor(Box<doctor::DoctorArguments>),
@@ -140,6 +142,7 @@ fn execute() -> u8 {
         Command::Broker(arguments) => broker::run(&arguments),
         Command::Reassign(arguments) => reassign::run(&arguments),
         Command::Group(arguments) => block_on(group::run(arguments)),
+        Command::Transaction(arguments) => transaction::run(arguments),
         Command::Config(arguments) => block_on(config::run(arguments)),
         Command::Health(arguments) => health::show(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),

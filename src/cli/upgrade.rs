@@ -1,9 +1,9 @@
 //! `rookery cluster finalize-upgrade`, and the upgrade status that `cluster` and `doctor` print.
 
-use super::confirm::Confirm;
+use super::confirm::{Confirm, abridged};
 use super::exit::Failure;
 use super::http::{CHANGE_MAX, HttpAddress};
-use super::output::OutputArgument;
+use super::output::{OutputArgument, say};
 use crate::admin::{UpgradeState, UpgradeStatus};
 use anyhow::{Result, bail};
 use clap::Args;
@@ -11,6 +11,8 @@ use serde_json::json;
 
 /// Switch to the new version's formats once every node runs it; this cannot be undone
 #[derive(Args)]
+#[command(after_help = "\
+Finalizing metadata.version 3 starts log compaction, which deletes superseded records from compacted topics.")]
 pub struct FinalizeArguments {
     /// Only check that the upgrade can be finalized; exits with 1 if a node blocks it
     #[arg(long)]
@@ -21,6 +23,10 @@ pub struct FinalizeArguments {
 
 pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: OutputArgument) -> Result<()> {
     let mut status = status(address)?;
+    if !status.topics_to_compact.is_empty() {
+        say("Finalizing starts log compaction, which permanently deletes superseded records from:");
+        abridged(status.topics_to_compact.iter().map(|topic| format!("topic {topic}"))).into_iter().for_each(say);
+    }
     match status.state {
         UpgradeState::Blocked => {
             // A closed pipe must not turn the failure into success.

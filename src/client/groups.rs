@@ -21,8 +21,8 @@ pub fn committed(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartitio
     check(group.error_code, None)?;
     let mut committed = BTreeMap::new();
     for topic in group.topics {
+        topic.partitions.iter().try_for_each(|p| check(p.error_code, None))?;
         for p in topic.partitions.into_iter().filter(|p| p.committed_offset >= 0) {
-            check(p.error_code, None)?;
             let partition = TopicPartition { topic: topic.name.as_str().into(), partition: p.partition_index };
             committed.insert(partition, p.committed_offset);
         }

@@ -10,7 +10,8 @@
 //! | [`Connection`] | version negotiation and one request at a time, over any stream type |
 //! | [`Connections`] | a pool of connections by broker address |
 //! | [`Cluster`] | requests to a cluster that is known by its bootstrap addresses |
-//! | [`configs`], `groups`, `partition` | common requests and their responses |
+//! | [`configs`], `groups`, `group_description`, `partition` | common requests and responses |
+//! | `isolation` | hides markers and aborted transactions |
 //! | `partitioner`, `assignor` | Kafka's mapping of keys to partitions and of partitions to members |
 //!
 //! The client never prints and never retries; the caller decides both.
@@ -22,7 +23,9 @@ pub mod configs;
 mod connection;
 mod connections;
 mod error;
+pub(crate) mod group_description;
 pub(crate) mod groups;
+mod isolation;
 #[cfg(test)]
 pub(crate) mod mock;
 mod partition;
@@ -35,6 +38,8 @@ pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
 pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
+pub(crate) use isolation::{IsolationLevel, skip_invisible};
+pub(crate) use partition::unpack_fetched;
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, now_ms, unpack};
 pub use partitioner::partition_of_key;
 pub(crate) use stream::Stream;

@@ -1,9 +1,11 @@
 //! What the leader of one partition is asked for.
 
+use super::isolation::{BatchFilter, IsolationLevel};
 use super::{ClientError, Connections, check};
 use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, Record, RecordBatches, RecordHeader};
 use rookery_protocol::codec::{Records, SmolStr};
+use rookery_protocol::messages::fetch::PartitionData;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use rookery_protocol::messages::{ListOffsetsRequest, ProduceRequest};
@@ -63,9 +65,22 @@ impl Connections {
         partition: i32,
         timestamp: i64,
     ) -> Result<i64, ClientError> {
+        self.list_offset_with_isolation(leader, topic, partition, timestamp, IsolationLevel::ReadUncommitted).await
+    }
+
+    /// Under `read_committed`, the partition ends at its last stable offset.
+    pub(crate) async fn list_offset_with_isolation(
+        &self,
+        leader: &str,
+        topic: &str,
+        partition: i32,
+        timestamp: i64,
+        isolation: IsolationLevel,
+    ) -> Result<i64, ClientError> {
         let partitions = vec![ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: SmolStr::new(topic), partitions }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let request =
+            ListOffsetsRequest { replica_id: -1, isolation_level: isolation as i8, topics, ..Default::default() };
         let response = self.ask(leader, &request, i16::MAX).await?;
         let answer = response.topics.first().and_then(|t| t.partitions.first());
         let answer = answer.ok_or_else(|| ClientError::nothing_said_of(format_args!("partition {partition}")))?;
@@ -92,11 +107,28 @@ pub struct Unpacked {
 /// The records of a fetch that began at an offset, at most so many. They take `bytes_max` in memory at most, or are a single one: what is more
 /// comes with the next fetch, as does what is wrong behind the first record.
 pub fn unpack(batches: Bytes, offset: i64, records_max: usize, bytes_max: usize) -> Result<Unpacked, BatchError> {
+    unpack_fetched(
+        PartitionData { records: Some(batches.into()), ..Default::default() },
+        offset,
+        records_max,
+        bytes_max,
+    )
+}
+
+/// Like [`unpack`], but skips the aborted transactions that the response lists.
+pub(crate) fn unpack_fetched(
+    fetched: PartitionData,
+    offset: i64,
+    records_max: usize,
+    bytes_max: usize,
+) -> Result<Unpacked, BatchError> {
+    let batches = fetched.records.unwrap_or_default().into_bytes();
+    let mut filter = BatchFilter::new(fetched.aborted_transactions);
     let (mut unpacked, mut room) = (Unpacked { records: Vec::new(), next_offset: offset }, bytes_max);
     for batch in RecordBatches::new(batches) {
         // The last batch may be cut: it comes whole with the next fetch.
         let Ok(batch) = batch else { break };
-        if !batch.header().is_control() {
+        if filter.is_visible(batch.header()) {
             let records = match batch.records(room) {
                 Err(_) if !unpacked.records.is_empty() => break,
                 records => records?,

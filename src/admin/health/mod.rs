@@ -1,11 +1,14 @@
 //! Cluster-wide health: `GET /admin/v1/health`, behind `rookery health --cluster` and `doctor`.
 //!
-//! The checks are pure functions of a [`Scene`]. [`availability`] reports what has failed, and
-//! [`tolerance`] what would not survive the loss of one node. No check needs a controller.
+//! From a [`Scene`], [`availability`] reports what has failed, and [`tolerance`] what would not
+//! survive the loss of one node. [`transactions`] reports what holds back `read_committed`
+//! consumers. No check needs a controller.
 
 mod availability;
 mod tolerance;
+mod transactions;
 
+use super::transactions::BlockingTransactions;
 use super::why::Scene;
 use super::{Api, Caller};
 use axum::Json;
@@ -31,9 +34,9 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 pub enum HealthStatus {
     /// Everything works and survives the loss of any one node.
     Healthy,
-    /// Everything works, but something would not survive a failure.
+    /// Everything works, but something needs attention or would not survive a failure.
     AtRisk,
-    /// A node or replica has failed; all partitions still accept reads and writes.
+    /// A node or replica has failed, or a transaction hangs; all partitions accept reads and writes.
     Degraded,
     /// Some reads, writes or metadata changes fail.
     Unavailable,
@@ -42,8 +45,8 @@ pub enum HealthStatus {
 /// One aspect of the cluster's health.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
-    /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`
-    /// or `min ISR`.
+    /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
+    /// `min ISR` or `transactions`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,
@@ -95,14 +98,20 @@ impl ClusterHealth {
         let status = checks.iter().map(|check| check.status).fold(HealthStatus::Healthy, Ord::max);
         Self { status, node_id: scene.node.0, checks }
     }
+
+    fn with(mut self, check: HealthCheck) -> Self {
+        self.status = self.status.max(check.status);
+        self.checks.push(check);
+        self
+    }
 }
 
 /// Get the health of the cluster: what has failed, and what would not survive a failure
 #[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
 async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
-    let scene = caller.view().scene().await;
+    let (scene, blocking) = tokio::join!(caller.view().scene(), BlockingTransactions::in_cluster(caller.kafka()));
     let node = availability::node(scene.node, &caller.view().not_ready(), &caller.view().warnings());
-    Json(ClusterHealth::of(&scene, node, &caller.view().lagging_voters()))
+    Json(ClusterHealth::of(&scene, node, &caller.view().lagging_voters()).with(transactions::check(&blocking)))
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

@@ -20,7 +20,7 @@ pub fn checks(scene: &Scene) -> [HealthCheck; 4] {
     let (internal, others): (Vec<_>, Vec<_>) = names(&single).into_iter().partition(|name| is_internal(name));
     [
         quorum_size(scene),
-        single_replicas(image, "internal topics", &internal, "consumer groups and their offsets"),
+        single_replicas(image, "internal topics", &internal, "consumer groups, their offsets and transactions"),
         single_replicas(image, "replication", &others, "records"),
         min_isr(image, replicated),
     ]

@@ -5,14 +5,14 @@ use super::super::pages::PartitionKey;
 use super::super::{Api, Problem, segment};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
+use crate::client::group_description::{CONSUMER_PROTOCOL, GroupDescription, GroupType, STREAMS_PROTOCOL};
 use crate::client::{ClientError, check};
 use axum::Json;
 use futures_util::future::try_join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::data::ConsumerProtocolAssignment;
-use rookery_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember as Member};
-use rookery_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
+use rookery_protocol::messages::ListGroupsRequest;
+use rookery_protocol::messages::describe_groups::DescribedGroupMember as Member;
 use rookery_raft::ids::NodeId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +30,8 @@ pub fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(get_assignment))
 }
 
-/// What the members of consumer groups speak; a group without members, and with offsets only, speaks nothing.
-const CONSUMERS: &str = "consumer";
+/// The protocol types of groups that consume. It is empty for a group that only stores offsets.
+const CONSUMING: [&str; 3] = ["", CONSUMER_PROTOCOL, STREAMS_PROTOCOL];
 
 /// A consumer group.
 #[derive(Serialize, ToSchema)]
@@ -43,9 +43,12 @@ struct ConsumerGroupData {
     /// Whether the group only stores offsets and has never had members.
     is_simple: bool,
     partition_assignor: String,
-    /// `STABLE`, `EMPTY`, `PREPARING_REBALANCE`, `COMPLETING_REBALANCE` or `DEAD`.
+    /// `STABLE`, `EMPTY`, `PREPARING_REBALANCE`, `COMPLETING_REBALANCE`, `ASSIGNING`,
+    /// `RECONCILING`, `NOT_READY` or `DEAD`.
     state: String,
+    /// `CLASSIC`, `CONSUMER` (KIP-848) or `STREAMS` (KIP-1071).
     r#type: &'static str,
+    /// Whether a group of type `CONSUMER` has members that use the classic protocol.
     is_mixed_consumer_group: bool,
     coordinator: Link,
     consumers: Link,
@@ -82,7 +85,7 @@ struct ConsumerAssignmentData {
 /// A group as its coordinator describes it.
 pub struct Group {
     pub coordinator: NodeId,
-    described: DescribedGroup,
+    described: GroupDescription,
 }
 
 impl Group {
@@ -96,35 +99,28 @@ impl Group {
     }
 
     pub fn id(&self) -> &SmolStr {
-        &self.described.group_id
+        &self.described.common.group_id
     }
 
     /// Who reads which partition.
     pub fn assigned(&self) -> BTreeMap<PartitionKey, &Member> {
-        let members = self.described.members.iter();
+        let members = self.described.common.members.iter();
         members.flat_map(|member| self.assigned_to(member).into_iter().map(move |key| (key, member))).collect()
     }
 
     fn assigned_to(&self, member: &Member) -> BTreeSet<PartitionKey> {
-        if self.described.protocol_type != CONSUMERS || member.member_assignment.is_empty() {
-            return BTreeSet::new();
-        }
-        // What members tell each other is theirs: it need not be Kafka's notation.
-        let Ok(assignment) = ConsumerProtocolAssignment::from_bytes(member.member_assignment.clone()) else {
-            return BTreeSet::new();
-        };
-        let topics = assignment.assigned_partitions.into_iter();
-        topics.flat_map(|t| t.partitions.into_iter().map(move |p| PartitionKey::new(&t.topic, p))).collect()
+        let assigned = self.described.assignments.get(&member.member_id).into_iter().flatten();
+        assigned.map(|id| PartitionKey::new(&id.topic, id.partition)).collect()
     }
 
     fn member(&self, scope: &Scope) -> Result<&Member, Problem> {
         let id = scope.text("consumer_id");
-        let found = self.described.members.iter().find(|member| member.member_id == id);
+        let found = self.described.common.members.iter().find(|member| member.member_id == id);
         found.ok_or_else(|| Problem::not_found(format!("group `{}` has no consumer `{id}`", self.id())))
     }
 
     fn shown(&self, scope: &Scope) -> ConsumerGroupData {
-        let (id, group) = (self.id(), &self.described);
+        let (id, group) = (self.id(), &self.described.common);
         let path = format!("consumer-groups/{}", segment(id));
         ConsumerGroupData {
             kind: "KafkaConsumerGroup",
@@ -134,8 +130,12 @@ impl Group {
             is_simple: group.protocol_type.is_empty(),
             partition_assignor: group.protocol_data.to_string(),
             state: screaming(&group.group_state),
-            r#type: "CLASSIC",
-            is_mixed_consumer_group: false,
+            r#type: match self.described.group_type {
+                GroupType::Classic => "CLASSIC",
+                GroupType::Consumer => "CONSUMER",
+                GroupType::Streams => "STREAMS",
+            },
+            is_mixed_consumer_group: self.described.has_classic_members,
             coordinator: scope.link(format_args!("brokers/{}", self.coordinator)),
             consumers: scope.link(format_args!("{path}/consumers")),
             lag_summary: scope.link(format_args!("{path}/lag-summary")),
@@ -187,18 +187,11 @@ async fn describe(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientE
         of.entry(coordinator).or_default().push(SmolStr::new(id));
     }
     let asked = of.into_iter().map(|(coordinator, groups)| async move {
-        let request = DescribeGroupsRequest { groups, ..Default::default() };
-        let described = scope.caller.kafka().ask(coordinator, &request, i16::MAX).await?.groups;
+        let described = scope.caller.kafka().describe_groups(coordinator, groups).await?;
         Ok::<_, ClientError>(described.into_iter().map(move |described| Group { coordinator, described }))
     });
-    let mut found = BTreeMap::new();
-    for group in try_join_all(asked).await?.into_iter().flatten() {
-        let DescribedGroup { error_code, error_message, group_id, .. } = &group.described;
-        if *error_code != ErrorCode::GroupIdNotFound.code() {
-            check(*error_code, error_message.as_ref())?;
-            found.insert(group_id.to_string(), group);
-        }
-    }
+    let groups = try_join_all(asked).await?.into_iter().flatten();
+    let mut found: BTreeMap<_, _> = groups.map(|group| (group.id().to_string(), group)).collect();
     Ok(ids.iter().filter_map(|id| found.remove(id)).collect())
 }
 
@@ -227,7 +220,7 @@ async fn list_groups(scope: Scope, page: Page) -> Result<Json<List<ConsumerGroup
     let mut ids = BTreeSet::new();
     for answer in try_join_all(asked).await? {
         check(answer.error_code, None)?;
-        let consumers = answer.groups.into_iter().filter(|g| ["", CONSUMERS].contains(&g.protocol_type.as_str()));
+        let consumers = answer.groups.into_iter().filter(|g| CONSUMING.contains(&g.protocol_type.as_str()));
         ids.extend(consumers.map(|group| group.group_id.to_string()));
     }
     let List { kind, metadata, data } =
@@ -255,7 +248,7 @@ async fn get_group(scope: Scope) -> Result<Json<ConsumerGroupData>, Problem> {
 )]
 async fn list_consumers(scope: Scope, page: Page) -> Result<Json<List<ConsumerData>>, Problem> {
     let group = Group::of(&scope).await?;
-    let members: BTreeMap<_, _> = group.described.members.iter().map(|m| (m.member_id.to_string(), m)).collect();
+    let members: BTreeMap<_, _> = group.described.common.members.iter().map(|m| (m.member_id.to_string(), m)).collect();
     let path = format!("consumer-groups/{}/consumers", segment(group.id()));
     let shown = |(_, member)| group.shown_member(&scope, member);
     page.list(&scope, ("KafkaConsumer", &path), members, |(id, _)| id.clone(), shown).map(Json)

@@ -4,7 +4,7 @@ use super::super::time::rfc3339;
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
 use super::scope::Scope;
-use crate::client::{ClientError, EARLIEST, NAMED_TOPICS_VERSION_MAX, Unpacked, check, unpack};
+use crate::client::{ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, unpack_fetched};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -34,7 +34,6 @@ const FETCH_BYTES: i32 = 1 << 20;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 /// Records are in memory unpacked, as text, and as JSON, in which one byte may become six: so many times what other work on them takes.
 const SHOWN_COST: usize = 4;
-const READ_COMMITTED: i8 = 1;
 
 /// Selects the records to read.
 #[derive(Deserialize, IntoParams)]
@@ -93,8 +92,8 @@ impl Data {
 
 /// Read records from a partition (not part of Confluent's API)
 ///
-/// A page may end before `limit`, at a batch boundary or after a few megabytes. Follow
-/// `metadata.next` to continue; it is null at the end of the partition.
+/// Reads as `read_committed`. A page may end before `limit`, and is empty if it covers only aborted
+/// records. Follow `metadata.next` to continue; it is null at the last stable offset.
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/records",
@@ -118,10 +117,10 @@ async fn list_records(
     let topic = topic.name.clone();
     let _fetched = api.memory.take(FETCH_BYTES as usize)?;
     let (offset, fetched) = fetch(&scope, &topic, number, offset).await?;
-    let (stored, end) = (fetched.records.unwrap_or_default().into_bytes(), fetched.last_stable_offset);
+    let end = fetched.last_stable_offset;
     let show = move |plain_bytes: usize| {
         let Unpacked { records, next_offset } =
-            unpack(stored, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST))?;
+            unpack_fetched(fetched, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST))?;
         let path = format!("topics/{topic}/partitions/{number}/records");
         let this = scope.url(&path);
         let is_more = next_offset > offset && next_offset < end;
@@ -152,7 +151,7 @@ async fn fetch(
         let wanted = FetchPartition { partition, fetch_offset, partition_max_bytes: FETCH_BYTES, ..Default::default() };
         let request = FetchRequest {
             max_bytes: FETCH_BYTES,
-            isolation_level: READ_COMMITTED,
+            isolation_level: IsolationLevel::ReadCommitted as i8,
             topics: vec![FetchTopic { topic: SmolStr::new(topic), partitions: vec![wanted], ..Default::default() }],
             ..Default::default()
         };

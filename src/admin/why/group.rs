@@ -7,6 +7,7 @@ use crate::admin::Problem;
 use crate::admin::backlog::{Backlog, OVERDUE_MINUTES};
 use crate::admin::positions::{Position, Positions};
 use crate::client::ClientError;
+use crate::client::group_description::{GroupDescription, GroupType};
 use crate::coordinator::group::partition_of;
 use crate::text::escape;
 use rookery_protocol::error::ErrorCode;
@@ -113,6 +114,15 @@ pub fn group_with_backlog(
             "CompletingRebalance" => {
                 (false, "it is rebalancing".to_owned(), Some("the group leader to assign partitions"))
             }
+            "Assigning" => (false, "it is rebalancing".to_owned(), Some("the coordinator to compute an assignment")),
+            "Reconciling" => {
+                (false, "it is rebalancing".to_owned(), Some("every member to acknowledge its assignment"))
+            }
+            "NotReady" => (
+                false,
+                "its topology is not ready, so no task is assigned".to_owned(),
+                Some("its topics to exist with matching partition counts; the application's log names them"),
+            ),
             state => {
                 let is_empty = state == "Empty";
                 let how = if is_empty { "it has no members".to_owned() } else { format!("it is {state}") };
@@ -172,5 +182,21 @@ pub fn group_with_backlog(
     Ok(Why { healthy, summary, because, ..answer })
 }
 
-/// Of the members, so many are named.
+/// The type of a group that is not classic, and the members that hold up its rebalance.
+pub fn group_protocol(group: &GroupDescription) -> impl Iterator<Item = super::Reason> {
+    let protocol = match group.group_type {
+        GroupType::Classic => None,
+        GroupType::Consumer if group.has_classic_members => {
+            Some("the group uses the consumer protocol (KIP-848), and has members that use the classic protocol")
+        }
+        GroupType::Consumer => Some("the group uses the consumer protocol (KIP-848)"),
+        GroupType::Streams => Some("the group uses the streams protocol (KIP-1071)"),
+    };
+    let behind = group.members_behind.iter().take(MEMBERS_SAID);
+    let behind =
+        behind.map(|id| format!("member {} is away or has not acknowledged the latest assignment", escape(id)));
+    protocol.map(str::to_owned).into_iter().chain(behind).map(|text| super::Reason { time: None, event: None, text })
+}
+
+/// The maximum number of members that are listed.
 const MEMBERS_SAID: usize = 20;

@@ -11,8 +11,8 @@ mod group;
 mod partition;
 
 pub use broker::{broker, broker_troubles};
-pub(super) use group::group_with_backlog;
 pub use group::{GroupState, group};
+pub(super) use group::{group_protocol, group_with_backlog};
 pub use partition::partition;
 
 use super::events::{EventView, set};

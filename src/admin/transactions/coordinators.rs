@@ -1,0 +1,115 @@
+//! Requests to the transaction coordinators.
+
+use crate::admin::kafka::{Kafka, coordinator_in, refused};
+use crate::client::{ClientError, check, now_ms};
+use futures_util::future::try_join_all;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::describe_transactions::TransactionState;
+use rookery_protocol::messages::{DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
+use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
+use rookery_raft::ids::NodeId;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// A transactional id and its current or last transaction.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+pub struct Transaction {
+    pub transactional_id: String,
+    /// `Empty`, `Ongoing`, `PrepareCommit`, `PrepareAbort`, `CompleteCommit` or `CompleteAbort`.
+    pub state: String,
+    /// The node id of the coordinator.
+    pub coordinator: i32,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    /// The producer's `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+    /// The time since the transaction began; null if it has ended.
+    pub age_ms: Option<i64>,
+    /// The partitions of the transaction, by topic.
+    pub partitions: BTreeMap<String, Vec<i32>>,
+}
+
+impl Transaction {
+    fn new(coordinator: NodeId, described: TransactionState) -> Self {
+        let state = described.transaction_state.to_string();
+        let is_open = state == "Ongoing" || state.starts_with("Prepare");
+        Self {
+            transactional_id: described.transactional_id.into(),
+            state,
+            coordinator: coordinator.0,
+            producer_id: described.producer_id,
+            producer_epoch: described.producer_epoch,
+            timeout_ms: described.transaction_timeout_ms,
+            age_ms: is_open.then(|| now_ms().saturating_sub(described.transaction_start_time_ms).max(0)),
+            partitions: described.topics.into_iter().map(|topic| (topic.topic.into(), topic.partitions)).collect(),
+        }
+    }
+
+    /// Whether the transaction is open and its outcome is undecided.
+    pub fn is_ongoing(&self) -> bool {
+        self.state == "Ongoing"
+    }
+}
+
+/// The leader and leader epoch of each partition of `__transaction_state`.
+fn leadership(kafka: &Kafka) -> Vec<(NodeId, i32)> {
+    let image = kafka.image();
+    let partitions = image.topics.by_name(TRANSACTION_STATE_TOPIC).into_iter().flat_map(|topic| topic.iter());
+    partitions.map(|(_, partition)| (partition.leader, partition.leader_epoch.0)).collect()
+}
+
+/// The transactional ids of these producer ids, or all of them for an empty list. Fails rather
+/// than omit the ids of a coordinator that is down or moving.
+pub async fn list(kafka: &Kafka, producer_ids: Vec<i64>) -> Result<BTreeSet<String>, ClientError> {
+    let before = leadership(kafka);
+    let brokers: BTreeSet<NodeId> = before.iter().map(|(leader, _)| *leader).collect();
+    if brokers.contains(&NodeId::NONE) {
+        return Err(refused(ErrorCode::CoordinatorNotAvailable));
+    }
+    let request = ListTransactionsRequest { producer_id_filters: producer_ids, ..Default::default() };
+    let mut ids = BTreeSet::new();
+    for response in try_join_all(brokers.into_iter().map(|broker| kafka.ask(broker, &request, i16::MAX))).await? {
+        check(response.error_code, None)?;
+        ids.extend(response.transaction_states.into_iter().map(|listed| listed.transactional_id.into()));
+    }
+    if leadership(kafka) == before { Ok(ids) } else { Err(refused(ErrorCode::NotCoordinator)) }
+}
+
+/// Describes those of the ids that exist, sorted by id.
+pub async fn describe(kafka: &Kafka, ids: Vec<String>) -> Result<Vec<Transaction>, ClientError> {
+    let image = kafka.image();
+    let mut requests = BTreeMap::<NodeId, DescribeTransactionsRequest>::new();
+    for id in ids {
+        if let Some(coordinator) = coordinator_in(&image, TRANSACTION_STATE_TOPIC, &id)? {
+            requests.entry(coordinator).or_default().transactional_ids.push(id.into());
+        }
+    }
+    let responses =
+        try_join_all(requests.iter().map(|(broker, request)| kafka.ask(*broker, request, i16::MAX))).await?;
+    let mut found = Vec::new();
+    for (coordinator, response) in requests.keys().zip(responses) {
+        for described in response.transaction_states {
+            if described.error_code != ErrorCode::TransactionalIdNotFound.code() {
+                check(described.error_code, None)?;
+                found.push(Transaction::new(*coordinator, described));
+            }
+        }
+    }
+    found.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    Ok(found)
+}
+
+/// Raises the producer epoch, which aborts the open transaction.
+pub async fn fence(kafka: &Kafka, id: &str) -> Result<(), ClientError> {
+    let coordinator = coordinator_in(&kafka.image(), TRANSACTION_STATE_TOPIC, id)?;
+    let coordinator = coordinator.ok_or_else(|| refused(ErrorCode::CoordinatorNotAvailable))?;
+    // No transaction runs under the new epoch, and this timeout is within every maximum.
+    let request =
+        InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 1, ..Default::default() };
+    match kafka.ask(coordinator, &request, i16::MAX).await?.error_code {
+        // The outcome is decided, and the markers are being written.
+        code if code == ErrorCode::ConcurrentTransactions.code() => Ok(()),
+        code => check(code, None),
+    }
+}

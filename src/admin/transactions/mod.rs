@@ -1,0 +1,154 @@
+//! `/admin/v1/transactions`: lists and aborts transactions, and finds those that block partitions.
+//!
+//! | file | job |
+//! |---|---|
+//! | `coordinators` | requests to the transaction coordinators |
+//! | `blocking` | finds the transaction at each partition's last stable offset, and its owner |
+//! | `explanation` | describes such a transaction for health and `why` |
+//!
+//! Nothing here aborts on its own: a hanging transaction may have lost a commit marker.
+
+mod blocking;
+mod coordinators;
+mod explanation;
+
+pub use blocking::{BlockingTransaction, BlockingTransactions, Ownership};
+
+use super::pages::PageQuery;
+use super::{Api, Caller, Problem, named};
+use crate::client::{ClientError, check};
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
+use axum::extract::{Path, Query};
+use coordinators::Transaction;
+use rookery_protocol::messages::WriteTxnMarkersRequest;
+use rookery_protocol::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
+use rookery_raft::ids::TopicPartition;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(list_transactions))
+        .routes(routes!(get_transaction))
+        .routes(routes!(abort_transaction))
+        .routes(routes!(list_blocking_transactions))
+        .routes(routes!(abort_hanging_transaction))
+}
+
+/// A page of transactional ids.
+#[derive(Serialize, ToSchema)]
+struct TransactionPage {
+    /// Sorted by transactional id.
+    transactions: Vec<Transaction>,
+    /// The `after` value for the next page; null on the last page.
+    next: Option<String>,
+}
+
+/// List the transactional ids and their current transactions
+#[utoipa::path(get, path = "/admin/v1/transactions", params(PageQuery), responses((status = 200, body = TransactionPage)))]
+async fn list_transactions(
+    caller: Caller,
+    query: Result<Query<PageQuery>, QueryRejection>,
+) -> Result<Json<TransactionPage>, Problem> {
+    let Query(query) = query?;
+    let (ids, next) = query.cut(coordinators::list(caller.kafka(), Vec::new()).await?, String::clone)?;
+    Ok(Json(TransactionPage { transactions: coordinators::describe(caller.kafka(), ids).await?, next }))
+}
+
+/// Get the current transaction of a transactional id
+#[utoipa::path(get, path = "/admin/v1/transactions/{transactional_id}", responses((status = 200, body = Transaction)))]
+async fn get_transaction(
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<Transaction>, Problem> {
+    find(&caller, &id?).await.map(Json)
+}
+
+async fn find(caller: &Caller, id: &str) -> Result<Transaction, Problem> {
+    let found = coordinators::describe(caller.kafka(), vec![id.to_owned()]).await?.pop();
+    found.ok_or_else(|| Problem::not_found(format!("there is no transactional id `{id}`")))
+}
+
+/// Fence the producer of a transactional id and abort its open transaction
+///
+/// Returns 409 if no transaction is open. A commit that reaches the coordinator first takes effect.
+#[utoipa::path(
+    post,
+    path = "/admin/v1/transactions/{transactional_id}/abort",
+    responses((status = 200, body = Transaction))
+)]
+async fn abort_transaction(
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<Transaction>, Problem> {
+    let Path(id) = id?;
+    let transaction = find(&caller, &id).await?;
+    if !transaction.is_ongoing() {
+        return Err(Problem::conflict(format!("`{id}` has no open transaction: its state is {}", transaction.state)));
+    }
+    coordinators::fence(caller.kafka(), &id).await?;
+    find(&caller, &id).await.map(Json)
+}
+
+/// List the transactions that hold back the last stable offset of a partition
+#[utoipa::path(get, path = "/admin/v1/blocking-transactions", responses((status = 200, body = BlockingTransactions)))]
+async fn list_blocking_transactions(caller: Caller) -> Json<BlockingTransactions> {
+    Json(BlockingTransactions::in_cluster(caller.kafka()).await)
+}
+
+/// A hanging transaction, as `GET /admin/v1/blocking-transactions` reports it.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct HangingTransaction {
+    topic: String,
+    partition: i32,
+    first_offset: i64,
+}
+
+/// Abort a hanging transaction in one partition
+///
+/// Returns 409 unless the coordinators confirm that none of them will end the transaction.
+#[utoipa::path(
+    post,
+    path = "/admin/v1/blocking-transactions/abort",
+    request_body = HangingTransaction,
+    responses((status = 200, body = BlockingTransaction))
+)]
+async fn abort_hanging_transaction(
+    caller: Caller,
+    body: Result<Json<HangingTransaction>, JsonRejection>,
+) -> Result<Json<BlockingTransaction>, Problem> {
+    let Json(HangingTransaction { topic, partition, first_offset }) = body?;
+    let leader = named::partition(named::topic(&caller.image(), &topic)?, partition)?.leader;
+    let id = TopicPartition { topic: topic.as_str().into(), partition };
+    let mut found = BlockingTransactions::in_partitions(caller.kafka(), vec![id.clone()]).await;
+    if found.unchecked_partitions > 0 {
+        return Err(Problem::unavailable(format!("the leader of {id} is not available")));
+    }
+    let blocking = found.transactions.pop().filter(|blocking| blocking.first_offset == first_offset);
+    let blocking = blocking
+        .ok_or_else(|| Problem::not_found(format!("no transaction holds back {id} at offset {first_offset}")))?;
+    if blocking.ownership != Ownership::Hanging {
+        return Err(Problem::conflict(format!(
+            "not known to be hanging: {}; {}",
+            blocking.summary(),
+            blocking.remedy()
+        )));
+    }
+    let marker = WritableTxnMarker {
+        producer_id: blocking.producer_id,
+        producer_epoch: blocking.producer_epoch,
+        coordinator_epoch: blocking.coordinator_epoch.max(0),
+        transaction_result: false,
+        topics: vec![WritableTxnMarkerTopic { name: topic.into(), partition_indexes: vec![partition] }],
+        ..Default::default()
+    };
+    // Not retried: a second marker could end the producer's next transaction.
+    let response = caller.kafka().ask(leader, &WriteTxnMarkersRequest { markers: vec![marker] }, 1).await?;
+    let result = response.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions).next();
+    check(result.ok_or_else(|| ClientError::nothing_said_of(&id))?.error_code, None)?;
+    Ok(Json(blocking))
+}
