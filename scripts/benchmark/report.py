@@ -2,6 +2,7 @@
 
 import statistics
 
+import exactly_once
 from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
 from retention import LIVE_MAX, MIXED
 
@@ -82,6 +83,13 @@ def goals(sizes, partitions, codecs):
     yield "node ready after start, 11,112 partitions", None, AT_MOST, 5.0
     for what in "produced, 10,000 partitions against 12", "consumed, 10,000 partitions against 12", "produced, 5,001 connections against 3":
         yield f"CPU {what}", None, AT_MOST, 1.3
+    for figure in exactly_once.PRODUCERS.values():
+        yield figure, "peer", AT_LEAST, 2.0
+    yield f"{exactly_once.TRANSFORM}, p99", "peer", AT_MOST, 0.5
+    yield exactly_once.FAILOVER, None, AT_MOST, 1.0
+    yield exactly_once.JOIN, "peer", AT_MOST, 0.5
+    yield exactly_once.COMPACTION_P99, None, AT_MOST, 1.5
+    yield f"{exactly_once.COMPACTION_DISK}, maximum", None, AT_MOST, 2.0
     yield "node ready after start", None, AT_MOST, 1.0
     yield "cluster ready after start", None, AT_MOST, 3.0
     yield "memory of an idle node", None, AT_MOST, 60.0

@@ -1,0 +1,86 @@
+"""The suites for transactions, KIP-848 groups and compaction. tests/clients/go/loads generates their load."""
+
+import concurrent.futures
+import json
+import os
+import statistics
+import subprocess
+import time
+from collections.abc import Iterator
+
+from loads import Loads
+from retention import most_mb
+
+# Name, value and unit.
+Figure = tuple[str, float, str]
+
+PRODUCERS = {1: "transactions of 1 producer", 16: "transactions of 16 producers"}
+TRANSFORM = "consume-transform-produce, end to end"
+FAILOVER = "next commit after kill -9 of the transaction coordinator"
+JOIN = "50 members own their share of 1,000 partitions"
+COMPACTION_P99 = "acknowledgement p99 with compaction, against that without"
+COMPACTION_DISK = "disk against live records under compaction"
+# 20 MB/s in records of 1 KiB with a key of 8 bytes.
+UPDATE_BYTES = 1032
+UPDATE_RATE = 20_000_000 // UPDATE_BYTES
+
+
+def create(load: Loads, partitions: int, *more: str) -> str:
+    topic: str = load.topic()
+    load.command("topic", "create", topic, *load.creating(partitions), *more)
+    return topic
+
+
+def run(load: Loads, name: str, **flags: object) -> dict[str, float]:
+    """Runs one load and returns its figures."""
+    program = os.path.join(os.path.dirname(load.cluster.folder), "loads")
+    if not os.path.exists(program):
+        subprocess.run(["go", "build", "-o", program, "./loads"], cwd="tests/clients/go", check=True)
+    arguments = [f"-{flag.replace('_', '-')}={value}" for flag, value in flags.items()]
+    figures: dict[str, float] = json.loads(
+        subprocess.check_output([program, f"-bootstrap={load.cluster.bootstrap}", *arguments, name])
+    )
+    return figures
+
+
+def transactions(load: Loads, seconds: int, warm_up: int, rate: int, kills: int) -> Iterator[Figure]:
+    shared = {"partitions": 4, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
+    # The usual warm-up does not make a JVM compile its transaction code.
+    run(load, "transactions", topic=create(load, 4), clients=16, **shared)
+    for count, name in PRODUCERS.items():
+        yield name, run(load, "transactions", topic=create(load, 4), clients=count, **shared)["per_second"], "1/s"
+    latencies = run(load, "transform", topic=create(load, 4), output=create(load, 4), rate=rate, **shared)
+    for percentile, latency in latencies.items():
+        yield f"{TRANSFORM}, {percentile}", latency, "ms"
+    for _ in range(kills):
+        found = run(load, "failover", topic=create(load, 4), partitions=4, kill=load.cluster.shell("signal", "KILL"))
+        yield FAILOVER, found["seconds"], "s"
+        load.cluster.run("up", int(found["node"]))
+        time.sleep(5)  # for the node to rejoin its ISRs
+
+
+def groups(load: Loads, warm_up: int) -> Iterator[Figure]:
+    found = run(load, "join", topic=create(load, 1000), partitions=1000, clients=50, warm_up=f"{warm_up}s")
+    yield JOIN, found["seconds"], "s"
+
+
+def compaction(load: Loads, keys: int) -> Iterator[Figure]:
+    """Writes each key once, then three times as many random updates. Disk is sampled during the updates."""
+    fill = -(-keys // UPDATE_RATE)
+    shared = {"partitions": 12, "keys": keys, "rate": UPDATE_RATE}
+    plain = run(load, "updates", topic=create(load, 12), warm_up="5s", duration=f"{fill}s", **shared)
+    load.delete_topics()
+    topic = create(load, 12, "--config", "cleanup.policy=compact")
+    disk = []
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        writing = pool.submit(run, load, "updates", topic=topic, warm_up=f"{fill}s", duration=f"{3 * fill}s", **shared)
+        while not concurrent.futures.wait([writing], timeout=1).done:
+            disk.append(most_mb(load.cluster) * 1e6 / (keys * UPDATE_BYTES))
+    compacted = writing.result()
+    yield "acknowledgement of updates without compaction, p99", plain["p99"], "ms"
+    yield "acknowledgement of updates with compaction, p99", compacted["p99"], "ms"
+    yield COMPACTION_P99, compacted["p99"] / plain["p99"], ""
+    yield f"{COMPACTION_DISK}, maximum", max(disk), ""
+    # A cleaner that keeps up gives the same figure for both.
+    yield f"{COMPACTION_DISK}, mean of the third quarter", statistics.mean(disk[-2 * fill : -fill]), ""
+    yield f"{COMPACTION_DISK}, mean of the last quarter", statistics.mean(disk[-fill:]), ""
