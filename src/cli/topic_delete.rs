@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use rookery_protocol::messages::DeleteTopicsRequest;
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::metadata::MetadataResponsePartition;
-use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -70,6 +70,7 @@ async fn confirm_deletion(client: &mut KafkaClient, name: &str, confirm: Confirm
             "every consumer group loses all its committed offsets, and skips or rereads records according to \
              auto.offset.reset"
         }
+        TRANSACTION_STATE_TOPIC => "every open transaction hangs, and transactional producers fail",
         _ => "the brokers lose the state that they store in it",
     };
     confirm.ask_for_name([loss, format!("{name} is an internal topic: {consequence}")], name)

@@ -21,6 +21,7 @@
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
 //! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
+//! | `exactly_once_admin` | transactions and new group types in the CLI, the HTTP API and `why` |
 //! | `manual` | the commands of the README and of getting started |
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
 //! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
@@ -60,6 +61,8 @@ mod conflicts;
 #[cfg(feature = "rocksdb")]
 mod disks;
 #[cfg(feature = "rocksdb")]
+mod exactly_once_admin;
+#[cfg(feature = "rocksdb")]
 mod harness;
 #[cfg(feature = "rocksdb")]
 mod health;
@@ -85,6 +88,8 @@ mod produce_input;
 mod quorum;
 #[cfg(feature = "rocksdb")]
 mod quorum_rebuild;
+#[cfg(feature = "rocksdb")]
+mod raw_clients;
 #[cfg(feature = "rocksdb")]
 mod reassign_checks;
 #[cfg(feature = "rocksdb")]

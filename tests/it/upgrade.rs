@@ -75,7 +75,7 @@ fn refused_update(cluster: &Cluster, level: i16) -> String {
 #[test]
 fn a_new_cluster_has_nothing_to_finalize() {
     let cluster = Cluster::start(1);
-    assert_eq!(metadata_version(&cluster), 2);
+    assert_eq!(metadata_version(&cluster), 3);
     assert!(!run(&cluster, 0, "cluster").unwrap().contains("upgrade"));
     assert_eq!(doctor(&cluster), None);
 }
@@ -95,6 +95,9 @@ fn an_upgrade_waits_for_the_brokers_and_the_operator_and_is_then_permanent() {
     assert!(run(&cluster, 0, "cluster").unwrap().contains("`rookery cluster finalize-upgrade`"));
     assert_eq!(run_json(&cluster, 0, "cluster")["upgrade"]["state"], "ready");
     assert_eq!(doctor(&cluster).unwrap()["verdict"], "warning");
+    cluster.rookery(&["topic", "create", "table", "--config", "cleanup.policy=compact"], "");
+    let dry_run = cluster.rookery(&["cluster", "finalize-upgrade", "--dry-run"], "");
+    assert!(String::from_utf8_lossy(&dry_run.stderr).contains("superseded records from:\ntopic table"), "{dry_run:?}");
     assert_eq!(run_json(&cluster, 0, "cluster finalize-upgrade --dry-run")["state"], "ready");
     assert_eq!(metadata_version(&cluster), 1);
 
@@ -104,7 +107,7 @@ fn an_upgrade_waits_for_the_brokers_and_the_operator_and_is_then_permanent() {
     cluster.kill(0);
     cluster.launch_all();
     assert!(refused_update(&cluster, 1).contains("cannot be downgraded"));
-    assert_eq!(metadata_version(&cluster), 2);
+    assert_eq!(metadata_version(&cluster), 3);
     assert_eq!(cluster.consume("topic-0"), expected(10));
 }
 
@@ -134,5 +137,5 @@ fn a_stopped_standby_controller_blocks_every_way_to_finalize() {
     cluster.launch(2);
     cluster.until("a controller-only node finalizes", || run(&cluster, 1, "cluster finalize-upgrade").ok());
     wait_for_state(&cluster, 2, "finalized");
-    assert_eq!(metadata_version(&cluster), 2);
+    assert_eq!(metadata_version(&cluster), 3);
 }

@@ -32,6 +32,10 @@ pub const SETTINGS: &[&str] = &[
     "--set=log.dirs.reserve.bytes=0",
     "--set=offsets.topic.num.partitions=1",
     "--set=offsets.topic.replication.factor=1",
+    "--set=transaction.state.log.num.partitions=1",
+    "--set=transaction.state.log.replication.factor=1",
+    "--set=transaction.state.log.min.isr=1",
+    "--set=log.cleaner.backoff.ms=100",
     "--set=default.replication.factor=1",
 ];
 

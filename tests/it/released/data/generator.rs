@@ -1,8 +1,9 @@
 //! Makes the binary in `FIXTURE_BINARY` write a data fixture.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
+use super::exactly_once;
 use crate::harness::{Cluster, Role, ask, ask_on, run};
-use crate::released::{command, fixtures, path_from};
+use crate::released::{command, fixtures, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -92,6 +93,12 @@ fn write_run(cluster: &Cluster, run: i64) {
         contents::produce(cluster, number, producer_id);
     }
     command(cluster, &format!("group reset group-{run} {TOPIC} --to {} --bootstrap", contents::group_offset(run)));
+    if metadata_version(cluster, 0) >= exactly_once::METADATA_VERSION {
+        exactly_once::write(cluster, run);
+        if run == RUNS - 1 {
+            exactly_once::join_groups(cluster);
+        }
+    }
 }
 
 fn move_log_start(cluster: &Cluster) {

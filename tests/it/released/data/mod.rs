@@ -2,13 +2,15 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `contents` defines that data, and `generator` writes it.
+//! `contents` and `exactly_once` define that data, and `generator` writes it.
 
 mod contents;
+mod exactly_once;
 mod generator;
 
-use super::{command, committed_offset, fixtures};
+use super::{command, committed_offset, fixtures, metadata_version};
 use crate::harness::{Cluster, Role, ask, expected};
+use crate::raw_clients::Producer;
 use contents::{BATCHES_PER_RUN, CONFIGS, LOG_START, RECORDS_PER_BATCH, RECORDS_PER_RUN, RUNS, SETTINGS, TOPIC};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::batch::{RecordBatch, RecordBatches};
@@ -26,7 +28,11 @@ fn archives() -> Vec<PathBuf> {
 
 #[test]
 fn every_format_has_a_fixture() {
-    let newest = contents::fixture_for(&Cluster::start(1));
+    let cluster = Cluster::start(1);
+    // A directory's format is raised by the first write that needs it.
+    command(&cluster, "topic create t --partitions 1 --bootstrap");
+    Producer::init(&cluster, "t").produce("t", "record");
+    let newest = contents::fixture_for(&cluster);
     assert!(newest.exists(), "{} is missing: see tests/fixtures/README.md", newest.display());
     let levels = rookery_raft::image::supported_features()["metadata.version"];
     for level in levels.min..=levels.max {
@@ -46,6 +52,14 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
 
         let stored = RUNS * BATCHES_PER_RUN;
         let batches = start_and_check(&mut cluster, stored);
+        let has_transactions = metadata_version(&cluster, 0) >= exactly_once::METADATA_VERSION;
+        if has_transactions {
+            exactly_once::check_groups(&cluster);
+        } else {
+            assert_eq!(contents::fixture_for(&cluster), archive, "a format was raised before finalization");
+            command(&cluster, "cluster finalize-upgrade --http");
+            exactly_once::write(&cluster, 0);
+        }
         let producer_id = contents::new_producer_id(&cluster);
         assert!(batches.iter().all(|batch| batch.header().producer_id != producer_id), "a producer id is reused");
         contents::produce(&cluster, stored, producer_id);
@@ -57,6 +71,7 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         start_and_check(&mut cluster, stored + 1);
         assert_eq!(cluster.consume("new"), expected(10));
         assert_eq!(committed_offset(&cluster, "new"), 5);
+        (0..if has_transactions { RUNS } else { 1 }).for_each(|run| exactly_once::check_and_commit(&cluster, run));
     }
 }
 

@@ -1,0 +1,101 @@
+//! Transactions and the group types of KIP-848 and KIP-1071, as an operator sees them.
+
+use crate::harness::Cluster;
+use crate::raw_clients::{Producer, join_consumer_group, join_streams_group};
+use serde_json::{Value, json};
+
+fn start() -> Cluster {
+    let cluster = Cluster::start(1);
+    run(&cluster, "topic create t --partitions 1").unwrap();
+    cluster
+}
+
+/// A command's output, or its error message.
+fn run(cluster: &Cluster, line: &str) -> Result<String, String> {
+    let output = cluster.rookery_fallible(&line.split(' ').collect::<Vec<_>>(), "");
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn wait_for_output(cluster: &Cluster, line: &str, part: &str) -> String {
+    cluster.until(&format!("`{line}` prints {part}"), || run(cluster, line).ok().filter(|text| text.contains(part)))
+}
+
+fn wait_for_health(cluster: &Cluster, status: &str) -> Value {
+    cluster.until(status, || {
+        let health = cluster.get(0, "/admin/v1/health")?;
+        health["checks"].as_array()?.iter().find(|c| c["name"] == "transactions" && c["status"] == status).cloned()
+    })
+}
+
+#[test]
+fn readers_see_only_committed_records_until_an_operator_ends_the_open_transaction() {
+    let cluster = start();
+    let mut producer = Producer::init(&cluster, "app");
+    producer.produce("t", "aborted").abort();
+    producer.produce("t", "committed").commit();
+    producer.produce("t", "open");
+    cluster.rookery(&["produce", "t"], "plain\n");
+
+    assert_eq!(cluster.consume("t"), ["committed"]);
+    let all = run(&cluster, "consume t --from-beginning -e --isolation-level read_uncommitted").unwrap();
+    assert_eq!(all, "aborted\ncommitted\nopen\nplain\n");
+    let id = cluster.view(0).unwrap()["cluster_id"].as_str().unwrap().to_owned();
+    let page = cluster.get(0, &format!("/v3/clusters/{id}/topics/t/partitions/0/records")).unwrap();
+    let values: Vec<_> = page["data"].as_array().unwrap().iter().map(|record| &record["value"]["data"]).collect();
+    assert_eq!((values, &page["metadata"]["next"]), (vec![&json!("committed")], &Value::Null));
+
+    wait_for_output(&cluster, "transaction list", "Ongoing");
+    wait_for_output(&cluster, "transaction describe app", "topic t, partitions [0]");
+    wait_for_output(&cluster, "transaction blocking", "owned");
+    let why = wait_for_output(&cluster, "why partition t 0", "`rookery transaction abort app`");
+    assert!(why.contains("healthy") && why.contains("t-0 at offset 4"), "{why}");
+    wait_for_health(&cluster, "healthy");
+    assert!(run(&cluster, "transaction abort-hanging t 0 4").unwrap_err().contains("not known to be hanging"));
+    assert!(run(&cluster, "transaction abort typo").unwrap_err().contains("no transactional id `typo`"));
+
+    run(&cluster, "transaction abort app").unwrap();
+    assert_eq!(wait_for_output(&cluster, "consume t --from-beginning -e", "plain"), "committed\nplain\n");
+    assert!(run(&cluster, "transaction abort app").unwrap_err().contains("no open transaction"));
+
+    // Only the abort marker follows offset 6.
+    run(&cluster, "group reset reader t --to 6").unwrap();
+    wait_for_output(&cluster, "why group reader", "no unread records");
+}
+
+#[test]
+fn a_hanging_transaction_is_reported_with_the_command_that_ends_it() {
+    let cluster = start();
+    Producer::init(&cluster, "app").produce("t", "open");
+    cluster.rookery(&["produce", "t"], "plain\n");
+    run(&cluster, "group reset reader t --to 0").unwrap();
+    run(&cluster, "topic delete __transaction_state").unwrap();
+
+    let command = "transaction abort-hanging t 0 0";
+    assert!(wait_for_health(&cluster, "degraded")["repair"].as_str().unwrap().contains(command));
+    wait_for_output(&cluster, "why partition t 0", command);
+    wait_for_output(&cluster, "why group reader", command);
+    assert!(run(&cluster, "transaction abort-hanging t 0 1").unwrap_err().contains("at offset 1"));
+    assert!(cluster.consume("t").is_empty());
+
+    run(&cluster, command).unwrap();
+    assert_eq!(cluster.consume("t"), ["plain"]);
+    wait_for_health(&cluster, "healthy");
+}
+
+#[test]
+fn group_commands_know_consumer_and_streams_groups() {
+    let cluster = start();
+    join_consumer_group(&cluster, "c", "t");
+    join_streams_group(&cluster, "s", "t");
+    for (group, group_type, kip) in [("c", "CONSUMER", "KIP-848"), ("s", "STREAMS", "KIP-1071")] {
+        wait_for_output(&cluster, "group list", group_type);
+        let described = run(&cluster, &format!("group describe {group} --output json")).unwrap();
+        let described: Value = serde_json::from_str(&described).unwrap();
+        assert_eq!([&described["type"], &described["state"]], [group_type, "STABLE"]);
+        assert_eq!(described["lags"], json!([{ "topic_name": "t", "partition_id": 0, "consumer_id": "member" }]));
+        wait_for_output(&cluster, &format!("why group {group}"), kip);
+        assert!(run(&cluster, &format!("group delete {group}")).unwrap_err().contains("NON_EMPTY_GROUP"));
+        assert!(run(&cluster, &format!("group reset {group} t --to 0")).unwrap_err().contains("1 active member"));
+    }
+}
