@@ -116,6 +116,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses new {{ $labels.kind }}: their memory limit is reached"
           what_to_do: "The node's log names a refused id and the limit; docs/memory.md says how to free the memory"
+      - alert: RookeryLongTransaction
+        expr: rookery_replica_oldest_transaction_age_seconds > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction has held back a partition on {{ $labels.instance }} for {{ $value }} s"
+          what_to_do: "`rookery transaction blocking` names its owner; `rookery health --cluster` says how to end it"
       - alert: RookerySlowCommits
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m
