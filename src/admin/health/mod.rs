@@ -36,7 +36,7 @@ pub enum HealthStatus {
     Healthy,
     /// Everything works, but something needs attention or would not survive a failure.
     AtRisk,
-    /// A node or replica has failed, or a transaction hangs; all partitions accept reads and writes.
+    /// A node or replica has failed, or a transaction hangs; partitions accept reads and writes.
     Degraded,
     /// Some reads, writes or metadata changes fail.
     Unavailable,

@@ -65,7 +65,7 @@ pub struct BlockingTransaction {
 pub struct BlockingTransactions {
     /// Hanging transactions first, then by descending age. Very short transactions are omitted.
     pub transactions: Vec<BlockingTransaction>,
-    /// The number of partitions whose leader is unavailable, or has over 1000 with open transactions.
+    /// Partitions of unavailable leaders, and blocked partitions beyond 1000 per leader.
     pub unchecked_partitions: usize,
 }
 

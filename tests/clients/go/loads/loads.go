@@ -110,7 +110,7 @@ func failover() figures {
 	return figures{"seconds": time.Since(start).Seconds(), "node": float64(coordinator.NodeID)}
 }
 
-// join starts the members of a KIP-848 group at once, and measures the time until each has its share.
+// join starts the members of a KIP-848 group at once, and times until each has its share.
 func join() figures {
 	// Create and load __consumer_offsets first.
 	_, _ = kadm.NewClient(newClient()).FetchOffsets(ctx, *topic)
