@@ -127,6 +127,20 @@ mod switch {
         CopyOverridesPendingOffset,
         /// Of two transactional offsets, the one with the later marker wins.
         LastMarkerWins,
+        /// A read_committed fetch reads up to the high watermark.
+        ReadCommittedToHighWatermark,
+        /// A transaction completes although one of its markers has failed.
+        MarkerNotRetried,
+        /// Markers are sent before the decision is committed.
+        EffectBeforeCommit,
+        /// A coordinator responds before its records are committed.
+        RespondBeforeCommit,
+        /// A stable OffsetFetch ignores the offsets of open transactions.
+        StableFetchIgnoresPending,
+        /// An abort marker commits the offsets of its transaction.
+        AbortCommitsOffsets,
+        /// TxnOffsetCommit does not check the group member.
+        FencedMemberCommitsOffsets,
         /// Produces that wait stay when the leadership ends, and are acknowledged by the next one.
         KeepWaitersOfEndedTerm,
         /// What comes behind a refused batch is judged by its sequence.

@@ -401,7 +401,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Responds once every record emitted so far is committed.
     fn defer(&mut self, now: Now, waiter: Waiter<S::Response>) {
-        if self.committed_sequence >= self.next_sequence {
+        if self.committed_sequence >= self.next_sequence || planted!(RespondBeforeCommit) {
             return self.finish(waiter, Ok(()));
         }
         let deadline = now.monotonic + self.limits.write_timeout;

@@ -8,6 +8,7 @@
 //! | `clients` | producers |
 //! | `kafka` | sends Kafka requests to the handlers of a node |
 //! | `offsets` | a run in which a group member commits offsets while its coordinator fails |
+//! | `transactions` | a run with transactional producers and `read_committed` consumers |
 //! | `schedules` | runs in which a certain thing happens |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
@@ -21,11 +22,13 @@ mod operator;
 pub(super) mod schedules;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod watch;
 
 use super::invariants::{FencedLeader, OneCluster, OneHistory, PartitionInvariants, Violation, stuck};
 use super::network::{End, Network};
 use super::process::{Process, Start};
+use crate::coordinator::wall_clock::SIMULATED_UNIX_MS;
 use crate::replica::purgatory::DelayedProduce;
 use crate::storage::{LogStore, Loss, MemoryStore, inline};
 use faults::Fault;
@@ -40,6 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use transactions::PeerDelays;
 use uuid::Uuid;
 
 const NODES: i32 = 3;
@@ -50,6 +54,8 @@ const MIN_INSYNC: usize = 2;
 const TROUBLE: u64 = 7_000;
 /// After that everything must have come together again within this.
 const HEALED_WITHIN: u64 = 60_000;
+/// The simulated wall clock starts in the year 2100, so that no record looks old to the real one.
+const START_UNIX_MS: i64 = 4_102_444_800_000;
 
 struct Producer {
     id: i64,
@@ -86,6 +92,7 @@ struct World {
     clock: Arc<AtomicU64>,
     machines: Vec<Machine>,
     network: Network,
+    peer_delays: PeerDelays,
     producers: Vec<Producer>,
     next_value: u64,
     next_life: u64,
@@ -136,6 +143,7 @@ fn run_world(
         }
     }
     seed_thread(None);
+    SIMULATED_UNIX_MS.set(None);
     (result, lines)
 }
 
@@ -151,6 +159,7 @@ impl World {
             clock,
             machines: Vec::new(),
             network,
+            peer_delays: PeerDelays::default(),
             producers: Vec::new(),
             next_value: PRODUCERS as u64,
             next_life: 0,
@@ -263,6 +272,7 @@ impl World {
     fn tick(&mut self, trouble: bool) -> Result<(), Violation> {
         self.now += 1;
         self.clock.store(self.now, Ordering::Relaxed);
+        SIMULATED_UNIX_MS.set(Some(START_UNIX_MS + self.now as i64));
         if trouble && self.now >= self.next_fault {
             self.next_fault = self.now + self.rng.random_range(100..900);
             self.fault();
@@ -305,12 +315,7 @@ impl World {
                 self.network.send(machine.id, sent, &ends);
             }
         }
-        for arrival in arrivals {
-            let target = self.machines.iter().find(|machine| machine.id == arrival.to);
-            if let Some(process) = target.and_then(|machine| machine.process.as_ref()) {
-                process.serve(arrival);
-            }
-        }
+        self.serve_peers(arrivals);
     }
 
     fn start_and_resume(&mut self) {

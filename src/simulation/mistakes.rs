@@ -50,6 +50,13 @@ impl Mistake {
     }
 }
 
+/// Enables the mutations that `ROOKERY_SIM_MUTATIONS` names, until the result is dropped.
+pub(super) fn plant_requested() -> impl Sized {
+    let names = std::env::var("ROOKERY_SIM_MUTATIONS").unwrap_or_default();
+    let find = |name: &str| Mistake::all().find(|mistake| mistake.name() == name).expect("the mutation exists");
+    names.split_terminator(',').map(find).map(Mistake::plant).collect::<Vec<_>>()
+}
+
 /// A line of the table.
 #[derive(Clone, Debug)]
 struct Row {
@@ -99,6 +106,7 @@ impl Row {
             "deposed" => cluster::schedules::deposed(seed).map(drop),
             "cleaner" => crate::storage::compaction_model::simulate(seed),
             "moves" => cluster::schedules::moving(seed).map(drop),
+            "exactly_once" => cluster::schedules::transactions(seed).map(drop),
             "voting" => cluster::schedules::voting(seed).map(drop),
             "caching" => cluster::schedules::caching(seed).map(drop),
             "quorum" => cluster::schedules::without_quorum(seed).map(drop),

@@ -9,8 +9,8 @@
 //! | `mistakes` | checks that each mutation in `mistakes.tsv` breaks an invariant |
 //!
 //! Production code runs. The simulation replaces the monotonic clock (a paused runtime per process,
-//! advanced by the millisecond), the network, the disks and the randomness. Record timestamps come
-//! from the real wall clock.
+//! advanced by the millisecond), the network, the disks and the randomness. The coordinators' wall
+//! clock is simulated too; the replicas use the real one.
 //!
 //! The same seed gives the same run. To keep it so, broker code measures time with
 //! `tokio::time::Instant` and does disk work through `storage::blocking`, which runs inline here.
@@ -62,6 +62,7 @@ pub(crate) fn every_seed<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> Result
     let test = thread::current().name().filter(|name| *name != "main").unwrap_or("simulation").to_owned();
     let (next, done, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()), Mutex::new(BTreeMap::new()));
     let work = || {
+        let _mutations = mistakes::plant_requested();
         while broken.lock().len() < BROKEN_MAX {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {

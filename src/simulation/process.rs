@@ -161,8 +161,8 @@ impl Process {
         self.spawn(async move { drop(admin.change_voters(change).await) })
     }
 
-    /// A request has arrived.
-    pub fn serve(&self, arrival: super::network::Arrival) {
+    /// A request has arrived. Its response is held back for `delay`.
+    pub fn serve(&self, arrival: super::network::Arrival, delay: Duration) {
         let super::network::Arrival { from, connection, call, lane, kind, body, .. } = arrival;
         let outbox = self.node.outbox.clone();
         let service = self.services.find(lane, kind).cloned();
@@ -171,6 +171,9 @@ impl Process {
                 Some(service) => service.call(from, kind, body).await.map(|segments| Bytes::from(segments.concat())),
                 None => Err(crate::peer::PeerError::UnknownKind(kind)),
             };
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             outbox.lock().push(Sent::Response { connection, call, result });
         });
     }
@@ -335,6 +338,7 @@ fn config(start: &Start) -> ServerConfig {
     set("log.scrub.interval.ms", "0");
     set("log.scrub.io.max.bytes.per.second", "0");
     set("offsets.topic.num.partitions", "3");
+    set("transaction.state.log.num.partitions", "3");
     set("group.initial.rebalance.delay.ms", "0");
     let mut config = ServerConfig::new(settings).expect("the settings are valid");
     // Most reads must come from the disk.

@@ -3,6 +3,7 @@
 use super::{EventLoop, Waiter};
 use crate::coordinator::effects::{Completion, Effect, Exclusive};
 use crate::coordinator::{CoordinatorError, CoordinatorShard, Now, ShardOutput};
+use crate::planted::planted;
 use tokio::sync::oneshot;
 
 /// When a call's result may be returned.
@@ -73,7 +74,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     /// The effects that may start now. Their results go to [`complete`](Self::complete).
     pub(crate) fn take_effects(&mut self) -> Vec<Effect<S>> {
         let is_due = |sequence: u64| self.is_settled() && sequence <= self.committed_sequence;
-        let due = self.after_commit.partition_point(|(sequence, _)| is_due(*sequence));
+        let due = self.after_commit.partition_point(|(sequence, _)| is_due(*sequence) || planted!(EffectBeforeCommit));
         let due = self.after_commit.drain(..due).map(|(_, effect)| effect);
         self.computations.drain(..).chain(due).map(Exclusive::into_inner).collect()
     }

@@ -8,6 +8,7 @@ use super::types::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, PartitionErrors, STRING_BYTES_MAX,
 };
 use crate::coordinator::{CoordinatorError, Now, Output, RequestId};
+use crate::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
 use std::collections::BTreeSet;
@@ -162,7 +163,7 @@ impl GroupShard {
             None => self.fetch_all(&fetch.group_id, stable),
         };
         let mut unstable = BTreeSet::new();
-        if fetch.require_stable && self.offsets.has_pending(&fetch.group_id) {
+        if fetch.require_stable && self.offsets.has_pending(&fetch.group_id) && !planted!(StableFetchIgnoresPending) {
             for topic in &mut topics {
                 for offset in &mut topic.partitions {
                     if self.offsets.is_pending(&fetch.group_id, &topic.name, offset.partition) {

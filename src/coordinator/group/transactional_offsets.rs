@@ -28,6 +28,7 @@ use crate::coordinator::batch::encode_transactional_batch;
 use crate::coordinator::event_loop::{DirectAppend, DirectAppendError, DirectWrite};
 use crate::coordinator::replica_log::append_checked;
 use crate::coordinator::{CoordinatorError, Now, ReplicaLog};
+use crate::planted::planted;
 use crate::replica::Partition;
 use crate::state_budget::Growth;
 use crate::storage::{MarkerRules, TransactionCheck, Verification};
@@ -117,7 +118,9 @@ impl GroupShard {
         commit: TransactionalCommit,
     ) -> Result<(Option<Bytes>, PartitionErrors), ErrorCode> {
         let TransactionalCommit { producer_id, producer_epoch, api_version, offsets } = commit;
-        self.check_committer(&Committer { transactional: true, api_version, commit: &offsets })?;
+        if !planted!(FencedMemberCommitsOffsets) {
+            self.check_committer(&Committer { transactional: true, api_version, commit: &offsets })?;
+        }
         if !self.admit_pending_offsets(&offsets) {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
@@ -172,7 +175,7 @@ impl GroupShard {
 
     /// Applies a marker, and returns the offsets that took effect.
     pub(super) fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<GroupChange> {
-        let changes = self.offsets.end_transaction(producer_id, commit);
+        let changes = self.offsets.end_transaction(producer_id, commit || planted!(AbortCommitsOffsets));
         self.report_usage();
         changes
     }

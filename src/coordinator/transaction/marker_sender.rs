@@ -6,6 +6,7 @@ use super::marker_writer::MarkerWriter;
 use super::types::{Marker, Partitions};
 use crate::broker::Broker;
 use crate::peer::{PeerError, PeerPool};
+use crate::planted::planted;
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
@@ -83,6 +84,7 @@ impl MarkerSender {
         for (partition, error) in names.into_iter().zip(errors) {
             match error {
                 ErrorCode::None => {}
+                _ if planted!(MarkerNotRetried) => {}
                 // Epochs never fall, so no retry can succeed, and the id must not stay blocked.
                 ErrorCode::InvalidProducerEpoch => {
                     let producer_id = marker.producer.id;

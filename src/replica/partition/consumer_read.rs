@@ -11,6 +11,7 @@
 
 use super::leader_ops::diverges;
 use super::{Partition, Role};
+use crate::planted::planted;
 use crate::replica::consumer::fetch_session::ConsumerFetch;
 use crate::replica::consumer::read_ahead::{FromDisk, Place};
 use crate::replica::consumer::readers::Seen;
@@ -60,6 +61,7 @@ impl IsolationLevel {
     pub fn upper_bound(self, high_watermark: i64, last_stable_offset: i64) -> i64 {
         match self {
             Self::ReadUncommitted => high_watermark,
+            Self::ReadCommitted if planted!(ReadCommittedToHighWatermark) => high_watermark,
             Self::ReadCommitted => last_stable_offset,
         }
     }

@@ -22,15 +22,14 @@ impl World {
     ) -> Result<Option<R::Response>, Violation> {
         let Some(process) = self.machines[at].running() else { return Ok(None) };
         let Some(handlers) = process.handlers() else { return Ok(None) };
-        let frame = request_frame(request, version, 0, Some("simulation")).expect("the request encodes");
         process.reach(self.now);
-        let mut task = process.spawn(exchange(handlers, frame.into_bytes().slice(LENGTH_PREFIX..)));
+        let mut task = process.spawn(exchange(handlers, 0, encode(request, version)));
         let deadline = self.now + REQUEST_TIMEOUT_MS;
         while !task.is_finished() && self.now < deadline {
             self.tick(false)?;
         }
         let frame = match (&mut task).now_or_never() {
-            Some(Ok(frame)) => frame,
+            Some(Ok(frame)) => frame.expect("the broker keeps the connection open"),
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             _ => {
                 task.abort();
@@ -42,17 +41,24 @@ impl World {
     }
 }
 
-/// Returns the response to `frame`. Neither has a length prefix.
-async fn exchange(handlers: Arc<impl RequestHandler>, frame: Bytes) -> Bytes {
-    let connection = Arc::new(ConnectionInfo { id: 0, peer: ([127, 0, 0, 1], 1).into(), listener: "PLAINTEXT".into() });
+/// The frame of a request, without its length prefix.
+pub(super) fn encode<R: Request>(request: &R, version: i16) -> Bytes {
+    let frame = request_frame(request, version, 0, Some("simulation")).expect("the request encodes");
+    frame.into_bytes().slice(LENGTH_PREFIX..)
+}
+
+/// Returns the response to `frame` without its length prefix, or why the broker closed connection
+/// `id`.
+pub(super) async fn exchange(handlers: Arc<impl RequestHandler>, id: u64, frame: Bytes) -> Result<Bytes, String> {
+    let connection = Arc::new(ConnectionInfo { id, peer: ([127, 0, 0, 1], 1).into(), listener: "PLAINTEXT".into() });
     let held = RequestBudget::new(8 << 20).take(frame.len()).await;
     let mut handled = handlers.handle(&connection, frame, held).await;
     loop {
         match handled {
             Handled::Later(later) => handled = later.await,
-            Handled::Reply(reply) => return reply.frame.into_bytes().slice(LENGTH_PREFIX..),
+            Handled::Reply(reply) => return Ok(reply.frame.into_bytes().slice(LENGTH_PREFIX..)),
             Handled::NoReply => panic!("the request has no response"),
-            Handled::Close(why) => panic!("the broker closed the connection: {why}"),
+            Handled::Close(why) => return Err(why),
         }
     }
 }

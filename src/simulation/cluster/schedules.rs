@@ -39,6 +39,11 @@ pub(crate) fn caching(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_caching).0
 }
 
+/// Transactional applications run under random faults.
+pub(crate) fn transactions(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_transactions).0
+}
+
 /// So long the cluster is without a quorum.
 const NO_QUORUM: u64 = 15_000;
 /// No producer waits longer for an acknowledgement.

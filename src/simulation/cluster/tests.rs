@@ -164,6 +164,22 @@ fn committed_offsets_and_membership_survive_the_failure_of_the_coordinator() {
 }
 
 #[test]
+fn transactions_are_atomic_and_every_input_is_processed_once_under_faults() {
+    let expected = [
+        "commits_v1",
+        "commits_v2",
+        "aborts",
+        "late_requests",
+        "late_markers",
+        "exhausted_epochs",
+        "PRODUCER_FENCED",
+        "FENCED_INSTANCE_ID",
+        "UNSTABLE_OFFSET_COMMIT",
+    ];
+    some_see(schedules::transactions, &expected);
+}
+
+#[test]
 fn two_internal_topics_requested_at_once_are_both_created() {
     const SECOND: InternalTopic = InternalTopic {
         name: "__transaction_state",
@@ -198,6 +214,11 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn the_same_seed_gives_the_same_kafka_responses() {
     assert_deterministic(World::run_offsets);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_transactions() {
+    assert_deterministic(World::run_transactions);
 }
 
 fn assert_deterministic(schedule: fn(&mut World) -> Result<Seen, Violation>) {

@@ -17,12 +17,14 @@
 //! | `one_history` | the metadata log has one content at one offset, on whatever node; what was answered stays |
 //! | `one_cluster` | there is one cluster id, ever |
 //! | `unclean` | an unclean election happens only where it was allowed, is told of, and takes nothing that the new leader has on its disk |
+//! | `exactly_once` | `read_committed` sees whole committed transactions, and nothing else |
 //! | `liveness` | once everything is healed, everything works again |
 //!
 //! They know no simulation: whoever runs one tells them what it sees.
 
 mod acked_durable;
 mod candidates;
+mod exactly_once;
 mod fenced_isr;
 mod fenced_leader;
 mod high_watermark;
@@ -40,6 +42,7 @@ mod unfenced;
 
 pub(crate) use acked_durable::AckedDurable;
 pub(crate) use candidates::candidate;
+pub(crate) use exactly_once::{ExactlyOnce, Outcome, Value};
 pub(crate) use fenced_isr::fenced_isr;
 pub(crate) use fenced_leader::FencedLeader;
 pub(crate) use high_watermark::HighWatermarks;

@@ -1,0 +1,205 @@
+//! Routes and retries the requests of one application.
+//!
+//! Like a real client, it takes metadata from any broker but never returns to an older leader, and
+//! it opens a new connection after a request without a response.
+
+use super::delivery::{Flight, Late, delay};
+use super::{Shared, Stage, TOPIC};
+use crate::coordinator::group::partition_of;
+use crate::simulation::cluster::kafka::encode;
+use crate::simulation::invariants::{Violation, stuck};
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::Request;
+use rookery_protocol::messages::header::read_response;
+use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::image::MetadataImage;
+use std::cell::{Cell, RefCell, RefMut};
+use std::future::poll_fn;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
+
+const REQUEST_TIMEOUT_MS: u64 = 700;
+
+/// What a request is routed by.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    Partition(i32),
+    Group(&'static str),
+    Transaction(&'static str),
+}
+
+/// Why an instance of an application ends early.
+pub(super) enum Stop {
+    /// It was fenced, or it crashed.
+    Restart,
+    Violation(Violation),
+}
+
+impl From<Violation> for Stop {
+    fn from(violation: Violation) -> Self {
+        Self::Violation(violation)
+    }
+}
+
+pub(super) struct Call<R> {
+    pub target: Target,
+    pub version: i16,
+    pub late: Late,
+    pub request: R,
+}
+
+pub(super) struct Client {
+    name: String,
+    shared: Rc<RefCell<Shared>>,
+    image: RefCell<Arc<MetadataImage>>,
+    connection: Cell<u64>,
+}
+
+impl Client {
+    pub fn new(name: String, shared: Rc<RefCell<Shared>>) -> Self {
+        Self { name, shared, image: RefCell::default(), connection: Cell::new(0) }
+    }
+
+    pub fn shared(&self) -> RefMut<'_, Shared> {
+        self.shared.borrow_mut()
+    }
+
+    pub fn stage(&self) -> Stage {
+        self.shared().stage
+    }
+
+    pub fn random(&self, range: Range<u64>) -> u64 {
+        self.shared().rng.random_range(range)
+    }
+
+    /// True in `percent` of the calls, and never once the faults have ended.
+    pub fn misbehaves(&self, percent: u64) -> bool {
+        self.stage() == Stage::Faults && self.random(0..100) < percent
+    }
+
+    pub fn note(&self, what: &str) {
+        self.shared().notes.push(format!("client {}: {what}", self.name));
+    }
+
+    /// Sleeps for a random number of milliseconds, or until the next stage begins.
+    pub async fn sleep(&self, millis: Range<u64>) {
+        let millis = self.random(millis);
+        let until = self.shared().now + millis;
+        let stage = self.stage();
+        // The world polls every millisecond, so nothing needs a waker.
+        poll_fn(|_| if self.stage() > stage || self.shared().now >= until { Poll::Ready(()) } else { Poll::Pending })
+            .await;
+    }
+
+    /// Retries until the request succeeds, or fails with an error that is not retriable.
+    pub async fn call<R: Request>(
+        &self,
+        call: &Call<R>,
+        error_code: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Stop> {
+        use ErrorCode as E;
+        loop {
+            if let Some(response) = self.attempt(call, REQUEST_TIMEOUT_MS).await {
+                let error = ErrorCode::from_code(error_code(&response)).expect("the code is Kafka's");
+                self.note(&format!("{} returns {error:?}", R::KEY.name()));
+                self.shared().seen.add(error.name());
+                match error {
+                    E::None => return Ok(response),
+                    E::ProducerFenced
+                    | E::InvalidProducerEpoch
+                    | E::InvalidProducerIdMapping
+                    | E::InvalidTxnState
+                    | E::TransactionAbortable
+                    | E::FencedInstanceId
+                    | E::UnknownMemberId
+                    | E::IllegalGeneration
+                    | E::RebalanceInProgress => return Err(Stop::Restart),
+                    error if error.is_retriable() => {}
+                    error => {
+                        return Err(stuck(format!("{}: {} failed with {error:?}", self.name, R::KEY.name())).into());
+                    }
+                }
+            }
+            self.sleep(1..50).await;
+            self.refresh_metadata();
+        }
+    }
+
+    /// Sends a request once. `None` if no response arrives in time.
+    pub async fn attempt<R: Request>(&self, call: &Call<R>, timeout_ms: u64) -> Option<R::Response> {
+        let (reply, mut response) = oneshot::channel();
+        let deadline = self.shared().now + timeout_ms;
+        let frame = match self.send(call, reply) {
+            None => None,
+            Some(()) => {
+                poll_fn(|_| match response.try_recv() {
+                    Err(TryRecvError::Empty) if self.shared().now < deadline => Poll::Pending,
+                    received => Poll::Ready(received.ok()),
+                })
+                .await
+            }
+        };
+        let late_percent = self.shared().late_percent;
+        let Some(frame) = frame.filter(|_| !self.misbehaves(late_percent.into())) else {
+            self.note(&format!("{} has no response", R::KEY.name()));
+            self.reconnect();
+            return None;
+        };
+        Some(read_response::<R>(frame, call.version).expect("the response decodes").1)
+    }
+
+    /// `None` if the target is unknown, or if the request is delayed beyond the client's timeout.
+    fn send<R: Request>(&self, call: &Call<R>, reply: oneshot::Sender<bytes::Bytes>) -> Option<()> {
+        let image = self.image.borrow();
+        let topic = image.topics.by_name(match call.target {
+            Target::Partition(_) => TOPIC,
+            Target::Group(_) => GROUP_METADATA_TOPIC,
+            Target::Transaction(_) => TRANSACTION_STATE_TOPIC,
+        })?;
+        let partition = match call.target {
+            Target::Partition(partition) => partition,
+            Target::Group(key) | Target::Transaction(key) => partition_of(key, topic.partitions.len() as i32),
+        };
+        let led = topic.partition(partition)?;
+        let shared = &mut *self.shared();
+        let is_late = call.late != Late::Never && shared.rng.random_range(0..100) < shared.late_percent;
+        let arrives = shared.now + if is_late { delay(&mut shared.rng) } else { 1 };
+        if is_late {
+            shared.seen.add("late_requests");
+        }
+        shared.notes.push(format!("client {}: {} reaches {} at {arrives}", self.name, R::KEY.name(), led.leader));
+        shared.flights.push(Flight {
+            to: led.leader,
+            partition: TopicIdPartition { topic_id: topic.id, partition },
+            leader_epoch: led.leader_epoch,
+            connection: self.connection.get(),
+            frame: encode(&call.request, call.version),
+            arrives,
+            late: call.late,
+            reply: Some(reply),
+            handler: None,
+        });
+        (!is_late).then_some(())
+    }
+
+    pub fn reconnect(&self) {
+        let mut shared = self.shared();
+        shared.next_connection += 1;
+        self.connection.set(shared.next_connection);
+    }
+
+    fn refresh_metadata(&self) {
+        let shared = &mut *self.shared();
+        let mut known = self.image.borrow_mut();
+        if let Some(newer) = shared.images.choose(&mut shared.rng).filter(|image| image.offset > known.offset) {
+            *known = newer.clone();
+        }
+    }
+}
