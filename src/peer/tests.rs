@@ -328,6 +328,7 @@ async fn calls_in_flight_are_bounded_at_the_caller_and_at_the_server() {
         service.parked.pass(3).await;
         let error = call(&pool, Lane::Control, ECHO, b"").await.expect_err("one too many");
         assert!(error == PeerError::Overloaded && error.is_retriable() && !error.is_outcome_unknown());
+        call(&pool.dedicated("test"), Lane::Control, ECHO, b"").await.expect("a dedicated handle has its own limits");
         service.release.open(3);
         for call in parked {
             call.await.expect("joins").expect("answered");
