@@ -5,6 +5,8 @@
 mod dispatch_tests;
 #[path = "produce_tests.rs"]
 mod produce_tests;
+#[path = "produce_transaction_tests.rs"]
+mod produce_transaction_tests;
 #[path = "transaction_tests.rs"]
 mod transaction_tests;
 

@@ -273,6 +273,13 @@ pub(crate) fn batch(timestamps: &[i64]) -> Bytes {
     batch.build().expect("a batch").into_bytes()
 }
 
+/// One record of a transaction.
+pub(crate) fn transactional_batch(producer_id: i64, epoch: i16, sequence: i32) -> Bytes {
+    let mut batch = RecordBatchBuilder::new().producer(producer_id, epoch, sequence).transactional(true);
+    batch.push(1000, None, Some(b"v"), &[]);
+    batch.build().expect("a batch").into_bytes()
+}
+
 pub(crate) fn change_of(n: i32, leader: NodeId) -> MetadataRecord {
     MetadataRecord::PartitionChange(PartitionChange { leader: Some(leader), ..change(n) })
 }

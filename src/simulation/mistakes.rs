@@ -100,6 +100,10 @@ impl Row {
             "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
             "lives" => crate::replica::simulate_lives(seed),
             "transaction_shard" => crate::coordinator::transaction::simulation::simulate(seed).map(drop),
+            "log" => {
+                crate::storage::simulate_transactions(seed);
+                Ok(())
+            }
             "cluster" => cluster::run(seed).map(drop),
             "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),

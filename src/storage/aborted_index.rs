@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Entries that a log keeps in memory, besides those that are not synced yet.
-pub(super) const CACHED_ENTRIES: usize = 64;
+/// Entries that a log keeps in memory, besides those that are not synced yet. Unit tests keep few,
+/// so that they reach the store.
+pub(super) const CACHED_ENTRIES: usize = if cfg!(test) { 2 } else { 64 };
 
 /// One entry of the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -67,6 +67,10 @@ pub mod testing {
     }
 
     impl TestBatch {
+        pub fn transactional() -> Self {
+            Self { attributes: 0x10, ..Self::default() }
+        }
+
         pub fn build(&self) -> Bytes {
             let (producer_id, producer_epoch, sequence) = self.producer.unwrap_or((-1, -1, -1));
             let mut out = BytesMut::new();

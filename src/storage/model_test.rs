@@ -3,6 +3,8 @@
 //! The model keeps one copy of itself per write in the store's queue: after a crash that kept n writes the log must equal
 //! the copy made after the n-th.
 
+pub mod transactions;
+
 use super::batch_header::testing::TestBatch;
 use super::batch_header::{checked, header_of, stamped};
 use super::log_directory::{LogConfig, LogDirectory};
@@ -69,12 +71,17 @@ pub enum Op {
     SetClass(LogClass),
     Restart { fully: bool },
     Crash(usize),
+    Transaction(transactions::TransactionOp),
 }
 
 pub fn ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
+    prop::collection::vec(op(), 1..count)
+}
+
+fn op() -> impl Strategy<Value = Op> {
     let producer = prop_oneof![2 => Just(None), 3 => (0..3i64).prop_map(Some)];
     let batch = (1..5i32, producer.clone(), prop_oneof![10..200usize, 20_000..70_000usize], -20_000..1000i64);
-    let op = prop_oneof![
+    prop_oneof![
         6 => (any::<bool>(), prop::collection::vec(batch, 1..4)).prop_map(|(new_epoch, batches)| Op::Lead { new_epoch, batches }),
         3 => (0..3i64, any::<bool>(), 1..4i32, producer)
             .prop_map(|(gap, new_epoch, records, producer)| Op::Follow { gap, new_epoch, records, producer }),
@@ -88,8 +95,7 @@ pub fn ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
         1 => prop::sample::select(LogClass::ALL[..3].to_vec()).prop_map(Op::SetClass),
         1 => any::<bool>().prop_map(|fully| Op::Restart { fully }),
         2 => (0..6usize).prop_map(Op::Crash),
-    ];
-    prop::collection::vec(op, 1..count)
+    ]
 }
 
 #[derive(Clone, Debug, Default)]
@@ -97,6 +103,8 @@ struct Model {
     batches: Vec<(RecordBatchHeader, Bytes)>,
     log_start: i64,
     log_end: i64,
+    /// The highest checkpointed high watermark. Markers below it count as replicated.
+    checkpointed: i64,
 }
 
 impl Model {
@@ -111,6 +119,7 @@ impl Model {
         let end = spanning.map_or(offset, |base| base.clamp(self.log_start, offset));
         self.batches.retain(|(h, _)| h.last_offset() < end);
         self.log_end = end;
+        self.checkpointed = self.checkpointed.min(end);
     }
     fn producers(&self) -> ProducerState {
         let mut state = ProducerState::default();
@@ -133,6 +142,7 @@ struct Run<'a> {
     opened_ms: i64,
     /// When the batch with this last offset was appended.
     appended_ms: BTreeMap<i64, i64>,
+    verifications: transactions::Verifications,
 }
 
 fn config() -> LogConfig {
@@ -158,6 +168,7 @@ pub fn run(disk: &mut dyn TestDisk, ops: &[Op]) {
         now_ms: 100_000,
         opened_ms: 0,
         appended_ms: BTreeMap::new(),
+        verifications: Default::default(),
     };
     for op in ops {
         run.step(op);
@@ -177,7 +188,11 @@ impl Run<'_> {
     }
 
     fn step(&mut self, op: &Op) {
+        if matches!(op, Op::Follow { .. } | Op::Truncate(_) | Op::Restart { .. } | Op::Crash(_)) {
+            self.verifications.is_leader = false;
+        }
         match op {
+            Op::Transaction(op) => self.transact(op),
             Op::Lead { new_epoch, batches } => self.lead(*new_epoch, batches),
             Op::Follow { gap, new_epoch, records, producer } => self.follow(*gap, *new_epoch, *records, *producer),
             Op::Commit(writes) => {
@@ -211,6 +226,9 @@ impl Run<'_> {
                 let high_watermark = self.model.offset_at(*part).min(self.log.offsets().synced_end);
                 let before = self.disk.queued();
                 self.log.checkpoint(high_watermark).unwrap();
+                for model in [&mut self.model, &mut self.durable] {
+                    model.checkpointed = model.checkpointed.max(high_watermark);
+                }
                 if self.disk.queued() > before {
                     self.queued.push_back(self.model.clone());
                 }
@@ -225,7 +243,7 @@ impl Run<'_> {
             Op::Restart { fully } => {
                 if *fully {
                     let start = self.model.log_end + 7;
-                    self.model = Model { batches: Vec::new(), log_start: start, log_end: start };
+                    self.model = Model { batches: Vec::new(), log_start: start, log_end: start, checkpointed: start };
                     self.wrote(|log| log.truncate_fully_and_start_at(start, log.end()).unwrap());
                 }
             }
@@ -339,6 +357,7 @@ impl Run<'_> {
         self.check_batches(op);
         self.check_epochs();
         self.check_producers(op);
+        self.check_transactions(op);
     }
 
     fn check_batches(&self, op: &Op) {
@@ -378,7 +397,7 @@ impl Run<'_> {
     fn check_producers(&self, op: &Op) {
         let (expected, known) = (self.model.producers(), self.log.producers());
         assert_eq!(known.snapshot_bytes(), known.encode().len(), "the count of batches after {op:?}");
-        for (id, entry) in expected.producers() {
+        for (id, entry) in expected.producers().range(..transactions::PRODUCERS.start) {
             let last = entry.batches.back().expect("every model producer has written");
             // What lies below the log's start may be forgotten, and may be remembered.
             if last.first_offset < self.model.log_start {

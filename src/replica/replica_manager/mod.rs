@@ -52,6 +52,8 @@ mod store_failure;
 mod strays;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod transaction_tests;
 
 pub use super::consumer::fetch as consumer_fetch;
 pub use super::table::ReplicaCounts;

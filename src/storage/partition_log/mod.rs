@@ -62,6 +62,8 @@ mod retention_tests;
 #[cfg(test)]
 mod tests;
 mod time_lookup;
+#[cfg(test)]
+mod transaction_tests;
 mod transactions;
 mod truncate;
 

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// Index entries read at once.
-const PAGE: usize = 256;
+const PAGE: usize = CACHED_ENTRIES;
 
 impl LogState {
     pub(super) fn last_stable_offset(&self, high_watermark: i64) -> i64 {

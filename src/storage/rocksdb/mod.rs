@@ -84,6 +84,8 @@ mod store;
 mod sync_mark;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod transaction_tests;
 mod wal_scan;
 mod witness;
 mod write_batch;

@@ -303,6 +303,12 @@ proptest! {
         let temp = tempfile::tempdir().unwrap();
         model_test::run(&mut RealDisk(open(temp.path())), &ops);
     }
+
+    #[test]
+    fn read_committed_equals_the_model_over_rocksdb(ops in model_test::transactions::ops(60)) {
+        let temp = tempfile::tempdir().unwrap();
+        model_test::run(&mut RealDisk(open(temp.path())), &ops);
+    }
 }
 
 #[test]

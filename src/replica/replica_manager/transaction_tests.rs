@@ -1,0 +1,172 @@
+//! Markers, `read_committed` and the gauges on a broker's replicas.
+
+use super::*;
+use crate::replica::consumer::fetch_session::{
+    ConsumerFetch, FINAL_EPOCH, FetchNews, FetchSessionCache, INITIAL_EPOCH,
+};
+use crate::replica::testing::*;
+use crate::replica::{AppendOutcome, IsolatedRead};
+use crate::storage::{MarkerRules, MemoryStore};
+use IsolationLevel::{ReadCommitted, ReadUncommitted};
+use futures_util::FutureExt;
+use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
+
+/// The only replica of `t`. It caches no batches, so reads go to the store.
+struct Leader {
+    store: Arc<MemoryStore>,
+    clock: Arc<TestClock>,
+    metadata: Log,
+    manager: Arc<ReplicaManager>,
+    partition: Arc<Partition>,
+}
+
+impl Leader {
+    fn start() -> Self {
+        let store = store();
+        let clock = Arc::new(TestClock::default());
+        let manager = Wire::default().start(ME, &store, clock.clone());
+        let mut metadata = Log::new();
+        metadata.register(&manager, 1);
+        metadata.tell(&manager, &alone("t", TOPIC));
+        Self { store, clock, metadata, partition: manager.partition(P).unwrap(), manager }
+    }
+
+    fn write(&self, producer_id: i64, sequence: i32) {
+        let batch = transactional_batch(producer_id, 0, sequence);
+        self.partition.append_as_leader(batch, acks_of_leader(LeaderEpoch::NONE)).unwrap();
+        self.store.commit();
+    }
+
+    /// Queues a marker without committing it.
+    fn end(&self, producer_id: i64, committed: bool) -> Result<AppendOutcome, ReplicaError> {
+        let marker = TransactionMarker::new(producer_id, 0, 0, committed);
+        self.partition.append_marker(marker, MarkerRules::default(), LeaderEpoch(0))
+    }
+
+    async fn fetch(
+        &self,
+        context: &FetchContext,
+        isolation: IsolationLevel,
+        max_wait: Duration,
+    ) -> Option<IsolatedRead> {
+        let bounds = FetchBounds { max_wait, min_bytes: 1, max_bytes: 1 << 20 };
+        self.manager.fetch_isolated(context, bounds, isolation).await.reads.pop().map(|read| read.result.unwrap())
+    }
+
+    async fn offset(&self, spec: OffsetSpec, isolation: IsolationLevel) -> i64 {
+        self.manager.find_offset_isolated(P, LeaderEpoch::NONE, spec, isolation).await.unwrap().offset
+    }
+}
+
+fn sessions() -> FetchSessionCache {
+    FetchSessionCache::new(1, usize::MAX, Duration::ZERO)
+}
+
+fn full_fetch(sessions: &mut FetchSessionCache, epoch: i32, offset: i64, max_bytes: usize) -> FetchContext {
+    let fetch = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes };
+    sessions.begin((0, epoch), vec![(named("t"), fetch)], &[], Duration::ZERO, || 7).unwrap()
+}
+
+#[tokio::test]
+async fn a_fetch_waits_until_the_marker_is_below_the_high_watermark() {
+    let leader = Leader::start();
+    leader.write(1, 0);
+    let context = full_fetch(&mut sessions(), FINAL_EPOCH, 0, usize::MAX);
+    let mut acknowledged = Box::pin(leader.end(1, false).unwrap().acknowledged());
+    let mut fetch = Box::pin(leader.fetch(&context, ReadCommitted, Duration::from_hours(1)));
+    assert!((&mut fetch).now_or_never().is_none() && (&mut acknowledged).now_or_never().is_none());
+    leader.store.commit();
+    assert_eq!(acknowledged.await.unwrap().last_offset, 1);
+    let result = fetch.await.unwrap();
+    assert_eq!((result.read.batches.len(), result.last_stable_offset, result.aborted.len()), (2, 2, 1));
+}
+
+#[tokio::test]
+async fn a_session_rests_at_the_last_stable_offset_until_its_isolation_level_changes() {
+    let leader = Leader::start();
+    leader.write(1, 0);
+    let mut sessions = sessions();
+    let first = full_fetch(&mut sessions, INITIAL_EPOCH, 0, usize::MAX);
+    assert_eq!(leader.fetch(&first, ReadCommitted, Duration::ZERO).await.unwrap().read.size, 0);
+    first.must_mention_isolated(
+        0,
+        FetchNews { high_watermark: 1, log_start: 0, has_records: false, must_say: false },
+        0,
+    );
+    let mut next = |epoch| sessions.begin((7, epoch), vec![], &[], Duration::ZERO, || 7).unwrap();
+    assert!(leader.fetch(&next(1), ReadCommitted, Duration::ZERO).await.is_none());
+    let result = leader.fetch(&next(2), ReadUncommitted, Duration::ZERO).await.unwrap();
+    assert_eq!((result.read.batches.len(), result.last_stable_offset), (1, 0));
+}
+
+#[tokio::test]
+async fn a_consumer_that_catches_up_gets_each_abort_and_no_read_ahead_beyond_its_bound() {
+    let leader = Leader::start();
+    for sequence in 0..6 {
+        leader.write(1, sequence);
+        leader.end(1, sequence == 2).unwrap();
+    }
+    (0..4).for_each(|sequence| leader.write(2, sequence));
+    let fetch = async |offset, isolation| {
+        let two_batches = full_fetch(&mut sessions(), FINAL_EPOCH, offset, 160);
+        leader.fetch(&two_batches, isolation, Duration::ZERO).await.unwrap()
+    };
+    let mut aborted = Vec::new();
+    for offset in (0..12).step_by(2) {
+        aborted.extend(fetch(offset, ReadCommitted).await.aborted.iter().map(|entry| entry.first_offset));
+    }
+    assert_eq!(aborted, [0, 2, 6, 8, 10]);
+    // This reads ahead offsets 11 and 12, of which 12 is in the open transaction.
+    assert_eq!(fetch(9, ReadUncommitted).await.read.from_disk.unwrap().next_offset, 11);
+    assert_eq!(fetch(11, ReadCommitted).await.read.batches.len(), 1);
+}
+
+#[tokio::test]
+async fn list_offsets_ends_at_the_last_stable_offset() {
+    let leader = Leader::start();
+    leader.write(1, 0);
+    for (spec, committed, uncommitted) in
+        [(OffsetSpec::Latest, 0, 1), (OffsetSpec::Timestamp(0), -1, 0), (OffsetSpec::MaxTimestamp, -1, 0)]
+    {
+        assert_eq!(leader.offset(spec, ReadCommitted).await, committed, "{spec:?}");
+        assert_eq!(leader.offset(spec, ReadUncommitted).await, uncommitted, "{spec:?}");
+    }
+    leader.write(1, 1);
+    leader.partition.delete_records(1).unwrap();
+    assert_eq!(leader.offset(OffsetSpec::Latest, ReadCommitted).await, 1, "the log start");
+}
+
+#[tokio::test]
+async fn a_marker_for_an_earlier_leader_epoch_is_refused() {
+    let mut leader = Leader::start();
+    leader.metadata.tell(&leader.manager, &[change_of(1, ME)]);
+    assert_eq!(leader.end(1, true).unwrap_err(), ReplicaError::FencedLeaderEpoch);
+}
+
+#[tokio::test]
+async fn batches_behind_an_unverified_one_wait_for_its_retry_however_often_it_fails() {
+    let leader = Leader::start();
+    let first = RecordBatchHeader::parse(&transactional_batch(1, 0, 0)).unwrap();
+    for _ in 0..10 {
+        leader.partition.note_unverified(&first, &ReplicaError::NotEnoughReplicas);
+        leader.end(1, true).unwrap();
+        let second = leader.partition.append_as_leader(transactional_batch(1, 0, 1), acks_of_leader(LeaderEpoch::NONE));
+        assert_eq!(second.unwrap_err(), ReplicaError::NotEnoughReplicas);
+    }
+    leader.write(1, 0);
+    leader.write(1, 1);
+}
+
+#[tokio::test]
+async fn a_transaction_is_late_five_minutes_after_the_maximum_timeout() {
+    let leader = Leader::start();
+    let measure = || leader.manager.maintenance.open_transactions.measure();
+    leader.write(1, 0);
+    leader.clock.advance(Duration::from_mins(20));
+    assert_eq!(measure(), (Duration::from_mins(20), 0));
+    leader.clock.advance(Duration::from_mins(1));
+    assert_eq!(measure(), (Duration::from_mins(21), 1));
+    leader.manager.heartbeat_answered(leader.clock.now());
+    leader.end(1, false).unwrap();
+    assert_eq!(measure(), (Duration::ZERO, 0));
+}
