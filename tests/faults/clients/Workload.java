@@ -25,12 +25,12 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /** A client of the fault test on Kafka's own library: the same roles, options and lines as librdkafka.py. */
 public final class Workload {
-    private static final long WRITER_STEP = 1_000_000_000L;
+    static final long WRITER_STEP = 1_000_000_000L;
 
-    private final Map<String, String> options = new HashMap<>();
+    final Map<String, String> options = new HashMap<>();
     private final BufferedWriter out;
     private long flushed;
-    private volatile boolean stopping;
+    volatile boolean stopping;
 
     private Workload(String[] arguments) throws IOException {
         for (int i = 1; i + 1 < arguments.length; i += 2) options.put(arguments[i].substring(2), arguments[i + 1]);
@@ -53,12 +53,13 @@ public final class Workload {
             case "producer" -> workload.produce();
             case "consumer" -> workload.consume();
             case "member" -> workload.join();
+            case "exactly-once" -> new ExactlyOnce(workload).run();
             default -> throw new IllegalArgumentException(arguments[0]);
         }
         workload.out.close();
     }
 
-    private synchronized void write(String op, String fields) {
+    synchronized void write(String op, String fields) {
         long now = System.nanoTime();
         try {
             out.write("{\"t\":" + now + ",\"op\":\"" + op + "\"," + fields + "}\n");
@@ -71,22 +72,22 @@ public final class Workload {
         }
     }
 
-    private static String text(Object value) {
+    static String text(Object value) {
         return "\"" + String.valueOf(value).replaceAll("[\\\\\"\\p{Cntrl}]", " ") + "\"";
     }
 
-    private void trouble(String when, Exception e) {
+    void trouble(String when, Exception e) {
         write("trouble", "\"error\":" + text(e.getClass().getSimpleName() + ": " + when + ": " + e.getMessage()));
     }
 
-    private Properties base() {
+    Properties base() {
         Properties p = new Properties();
         p.put("bootstrap.servers", options.get("bootstrap"));
         p.put("client.id", options.get("name"));
         return p;
     }
 
-    private int partitions() {
+    int partitions() {
         return Integer.parseInt(options.get("partitions"));
     }
 
@@ -135,7 +136,7 @@ public final class Workload {
         p.close(Duration.ofSeconds(120));
     }
 
-    private static long valueOf(byte[] bytes) {
+    static long valueOf(byte[] bytes) {
         if (bytes == null) return -1;
         long value = 0;
         int digits = 0;

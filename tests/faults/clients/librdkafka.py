@@ -3,6 +3,7 @@
 It writes what it does to a file of JSON lines (see src/history.rs) and ends when its standard input does.
     librdkafka.py producer|consumer|tail|member|topics --bootstrap A,B --topic T --partitions N --out FILE
                   [--writer W --rate R --bytes B] [--group G]
+The role exactly-once takes the topic of each workload: [--transactions T] [--output T] [--compacted T]
 """
 
 import argparse
@@ -13,6 +14,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from exactly_once import ExactlyOnce
 
 WRITER_STEP = 1_000_000_000
 # A consumer that reaches no broker, and begins anew from the bootstrap addresses, may deadlock (librdkafka's issue 5476). The nodes' addresses never change here.
@@ -201,17 +203,22 @@ def topics(a):
             journal.write("trouble", error=f"creating a topic: {name}: {str(e)[:200]}")
 
 
+def exactly_once(a: argparse.Namespace) -> None:
+    ExactlyOnce(a, {**base(a), **NO_REBOOTSTRAP}, a.writer * WRITER_STEP, stopping()).run()
+
+
 def main():
+    roles = {role.__name__.replace("_", "-"): role for role in (producer, consumer, tail, member, topics, exactly_once)}
     parser = argparse.ArgumentParser()
-    parser.add_argument("role", choices=["producer", "consumer", "tail", "member", "topics"])
-    for text in "name", "bootstrap", "topic", "out", "group":
+    parser.add_argument("role", choices=roles)
+    for text in "name", "bootstrap", "topic", "out", "group", "transactions", "output", "compacted":
         parser.add_argument(f"--{text}")
     for number in "partitions", "writer", "bytes":
         parser.add_argument(f"--{number}", type=int)
     parser.add_argument("--rate", type=float)
     a = parser.parse_args()
     a.journal = Journal(a.out)
-    {"producer": producer, "consumer": consumer, "tail": tail, "member": member, "topics": topics}[a.role](a)
+    roles[a.role](a)
     a.journal.close()
 
 

@@ -64,7 +64,7 @@ impl Bench {
     pub fn client(&self, library: Library, role: Role, rate: f64, writer: i64, target: &Target) -> Result<Client> {
         let name = format!("{}-{}-{}", target.topic, library.name(), role.name());
         let group = format!("{}-{}", target.topic, library.name());
-        let plan = Plan { name, library, role, writer, rate, record_bytes: RECORD_BYTES, group };
+        let plan = Plan { name, library, role, writer, rate, record_bytes: RECORD_BYTES, group, options: Vec::new() };
         plan.start(&self.lab, &self.place.runtimes, &self.dir, target)
     }
 

@@ -1,6 +1,8 @@
 //! A history put in order for the checkers: what was sent, what came of it, what was read.
 
+use crate::exactly_once::{Ledger, Workload};
 use crate::history::{Batch, FaultPhase, History, Offset, Op, Outcome, Phase, Time, Value};
+use crate::schedule::NONE;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// An acknowledged value.
@@ -138,6 +140,14 @@ pub struct Facts<'a> {
     pub not_here: Vec<(&'a str, &'a str)>,
     /// When each part of the run began.
     pub phases: Vec<(Time, Phase)>,
+    /// Whether the run was meant to have no faults.
+    pub is_control: bool,
+    /// The client libraries.
+    pub clients: &'a [String],
+    /// What they were to do.
+    pub workloads: &'a [Workload],
+    /// The events of the transactional and compacted workloads.
+    pub ledger: Ledger<'a>,
 }
 
 /// Later than everything.
@@ -146,7 +156,13 @@ pub const NEVER: Time = Time::MAX;
 impl<'a> Facts<'a> {
     /// Put a history in order.
     pub fn of(history: &'a History) -> Facts<'a> {
-        let mut facts = Facts::default();
+        let header = &history.header;
+        let mut facts = Facts {
+            is_control: header.faults == [NONE],
+            clients: &header.clients,
+            workloads: &header.workloads,
+            ..Facts::default()
+        };
         let mut faults: BTreeMap<u32, Injected> = BTreeMap::new();
         let mut acks = Vec::new();
         for (by, line) in history.lines() {
@@ -178,6 +194,7 @@ impl<'a> Facts<'a> {
                     facts.reads.push(Read { t, pass: *pass, p: *p, leader: *leader, rows: rows.clone(), batches });
                 }
                 Op::Trouble { error } | Op::Notice { error } => facts.troubles.push((t, by, error)),
+                Op::ExactlyOnce(event) => facts.ledger.add(t, by, event),
                 Op::Phase { name } => facts.phases.push((t, *name)),
                 Op::Awaited { what, reached, detail, .. } => {
                     facts.awaited.push(Awaited { t, what, reached: *reached, detail });

@@ -4,6 +4,7 @@
 //! clock in nanoseconds when the line was made. An operation with a beginning and an end on one line carries the beginning
 //! as `since`. Values are numbers, each sent at most once in a run: writer × 10⁹ + count.
 
+use crate::exactly_once::{Event, Workload};
 use anyhow::{Context, Result};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,9 @@ pub struct Header {
     pub faults: Vec<String>,
     /// Clients.
     pub clients: Vec<String>,
+    /// What the clients did.
+    #[serde(default)]
+    pub workloads: Vec<Workload>,
     /// What the binary says of itself.
     pub version: String,
     /// The kernel.
@@ -104,6 +108,8 @@ pub enum Op {
         #[serde(default)]
         batches: Vec<Batch>,
     },
+    /// An event of the transactional and compacted workloads.
+    ExactlyOnce(Event),
     /// A client told of an error that it goes on after.
     Trouble { error: String },
     /// A client's library told of something that it mends by itself.

@@ -25,6 +25,7 @@
 //! | what can be broken, how it heals, how it is seen to have worked: one file per family | [`faults`] |
 //! | which fault comes when | [`schedule`] |
 //! | the clients' command lines | [`workload`]; the programs are in `clients/` |
+//! | the transactional and compacted workloads | [`exactly_once`] |
 //! | what is kept of a run | [`history`], and put in order, [`facts`] |
 //! | one file per anomaly | [`checkers`] |
 //! | table, verdict | [`report`]; the picture: [`picture`] |
@@ -41,6 +42,7 @@ mod calm;
 mod checkers;
 mod cluster;
 mod disks;
+mod exactly_once;
 mod facts;
 mod faults;
 mod figures;

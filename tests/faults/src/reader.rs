@@ -6,7 +6,7 @@ use crate::wire::{Wire, explain};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::SmolStr;
 use rookery_protocol::batch::RecordBatches;
-use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::metadata::MetadataResponseTopic;
 use rookery_protocol::messages::offset_fetch::OffsetFetchRequestTopic;
@@ -19,9 +19,12 @@ const LIST_OFFSETS: i16 = 5;
 const FETCH: i16 = 11;
 const FIND_COORDINATOR: i16 = 3;
 const OFFSET_FETCH: i16 = 7;
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
-const RECORD_BYTES_MAX: usize = 1 << 20;
+/// The timestamp that lists the log start offset.
+pub const EARLIEST: i64 = -2;
+/// The timestamp that lists the high watermark, or the last stable offset.
+pub const LATEST: i64 = -1;
+/// The limit on a batch's decompressed records.
+pub const RECORD_BYTES_MAX: usize = 1 << 20;
 const ONE_ANSWER: Duration = Duration::from_secs(5);
 
 /// A partition, from its start to its end.
@@ -65,30 +68,72 @@ pub fn topics(nodes: &[i32]) -> Result<Vec<String>> {
     Ok(metadata.topics.into_iter().filter_map(|t| t.name).map(|n| n.to_string()).collect())
 }
 
-/// Read one partition.
-pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
-    let (_, described) = describe(nodes, topic)?;
-    let found = described.partitions.iter().find(|d| d.partition_index == p);
-    let found = found.with_context(|| format!("partition {p} is not there"))?;
-    if found.leader_id < 0 {
-        bail!("partition {p} has no leader");
+/// The isolation level of a request.
+#[derive(Clone, Copy)]
+pub enum Isolation {
+    /// `read_uncommitted`
+    Uncommitted = 0,
+    /// `read_committed`
+    Committed = 1,
+}
+
+/// A connection to the leader of one partition.
+pub struct Leader {
+    /// Its node.
+    pub id: i32,
+    epoch: i32,
+    topic: SmolStr,
+    p: i32,
+    wire: Wire,
+}
+
+impl Leader {
+    /// Finds the leader through any of `nodes`.
+    pub fn connect(nodes: &[i32], topic: &str, p: i32) -> Result<Leader> {
+        let (_, described) = describe(nodes, topic)?;
+        let found = described.partitions.iter().find(|d| d.partition_index == p);
+        let found = found.with_context(|| format!("partition {p} does not exist"))?;
+        if found.leader_id < 0 {
+            bail!("partition {p} has no leader");
+        }
+        let wire = Wire::open(address(found.leader_id), Instant::now() + ONE_ANSWER)?;
+        Ok(Leader { id: found.leader_id, epoch: found.leader_epoch, topic: SmolStr::new(topic), p, wire })
     }
-    let deadline = || Instant::now() + ONE_ANSWER;
-    let mut wire = Wire::open(address(found.leader_id), deadline())?;
-    let mut next = list_offset(&mut wire, topic, p, EARLIEST, deadline())?;
-    let end = list_offset(&mut wire, topic, p, LATEST, deadline())?;
-    let (mut rows, mut batches) = (Vec::new(), Vec::new());
-    while next < end {
-        let before = next;
+
+    /// Sends one ListOffsets request.
+    pub fn list_offset(&mut self, timestamp: i64, isolation: Isolation) -> Result<Offset> {
+        let p = self.p;
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: isolation as i8,
+            topics: vec![ListOffsetsTopic {
+                name: self.topic.clone(),
+                partitions: vec![ListOffsetsPartition { partition_index: p, timestamp, ..Default::default() }],
+            }],
+            ..Default::default()
+        };
+        let response = self.wire.ask(&request, LIST_OFFSETS, Instant::now() + ONE_ANSWER)?;
+        let part = response.topics.first().and_then(|t| t.partitions.first());
+        let part = part.with_context(|| format!("the response lacks partition {p}"))?;
+        if part.error_code != 0 {
+            bail!("listing offsets of partition {p}: {}", explain(part.error_code));
+        }
+        Ok(part.offset)
+    }
+
+    /// Sends one Fetch request.
+    pub fn fetch(&mut self, offset: Offset, isolation: Isolation) -> Result<PartitionData> {
+        let p = self.p;
         let request = FetchRequest {
             max_wait_ms: 500,
             min_bytes: 1,
             max_bytes: 8 << 20,
+            isolation_level: isolation as i8,
             topics: vec![FetchTopic {
-                topic: SmolStr::new(topic),
+                topic: self.topic.clone(),
                 partitions: vec![FetchPartition {
                     partition: p,
-                    fetch_offset: next,
+                    fetch_offset: offset,
                     partition_max_bytes: 8 << 20,
                     ..Default::default()
                 }],
@@ -96,12 +141,25 @@ pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
             }],
             ..Default::default()
         };
-        let answer = wire.ask(&request, FETCH, deadline())?;
-        let part = answer.responses.into_iter().flat_map(|t| t.partitions).next();
-        let part = part.with_context(|| format!("nothing was said of partition {p}"))?;
+        let response = self.wire.ask(&request, FETCH, Instant::now() + ONE_ANSWER)?;
+        let part = response.responses.into_iter().flat_map(|t| t.partitions).next();
+        let part = part.with_context(|| format!("the response lacks partition {p}"))?;
         if part.error_code != 0 {
-            bail!("reading partition {p} at {next}: {}", explain(part.error_code));
+            bail!("reading partition {p} at {offset}: {}", explain(part.error_code));
         }
+        Ok(part)
+    }
+}
+
+/// Read one partition.
+pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
+    let mut leader = Leader::connect(nodes, topic, p)?;
+    let mut next = leader.list_offset(EARLIEST, Isolation::Uncommitted)?;
+    let end = leader.list_offset(LATEST, Isolation::Uncommitted)?;
+    let (mut rows, mut batches) = (Vec::new(), Vec::new());
+    while next < end {
+        let before = next;
+        let part = leader.fetch(next, Isolation::Uncommitted)?;
         for batch in RecordBatches::new(part.records.unwrap_or_default().into_bytes()) {
             // The last one may be cut; it comes whole with the next fetch.
             let Ok(batch) = batch else { break };
@@ -129,31 +187,13 @@ pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
             bail!("partition {p} ends at {end}, but nothing comes from {next}");
         }
     }
-    Ok(Whole { leader: found.leader_id, epoch: found.leader_epoch, rows, batches })
+    Ok(Whole { leader: leader.id, epoch: leader.epoch, rows, batches })
 }
 
 /// The number at the start of a record; -1 for what no client of this test has written.
-fn value(bytes: &[u8]) -> Value {
+pub fn value(bytes: &[u8]) -> Value {
     let digits = bytes.iter().take_while(|b| b.is_ascii_digit()).count();
     std::str::from_utf8(&bytes[..digits]).ok().and_then(|d| d.parse().ok()).unwrap_or(-1)
-}
-
-fn list_offset(wire: &mut Wire, topic: &str, p: i32, timestamp: i64, deadline: Instant) -> Result<i64> {
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: SmolStr::new(topic),
-            partitions: vec![ListOffsetsPartition { partition_index: p, timestamp, ..Default::default() }],
-        }],
-        ..Default::default()
-    };
-    let answer = wire.ask(&request, LIST_OFFSETS, deadline)?;
-    let part = answer.topics.first().and_then(|t| t.partitions.first());
-    let part = part.with_context(|| format!("nothing was said of partition {p}"))?;
-    if part.error_code != 0 {
-        bail!("the ends of partition {p}: {}", explain(part.error_code));
-    }
-    Ok(part.offset)
 }
 
 /// What a group has committed, for each partition from 0.

@@ -1,11 +1,13 @@
 //! What came of a run: a table with a row per fault, a verdict, an exit code. Everything from the history.
 
 use crate::checkers::{self, Anomaly};
+use crate::exactly_once::coverage;
 use crate::facts::{Facts, Injected};
 use crate::faults::{LATER, catalogue};
 use crate::history::{History, Phase, Time};
 use crate::picture;
 use crate::run::seconds;
+use crate::schedule::NONE;
 use anyhow::Result;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -39,6 +41,7 @@ pub fn again(run: &Path) -> Result<ExitCode> {
     let verdict = judge(&facts, &anomalies);
     table(&facts, &anomalies);
     troubles(&facts);
+    workloads(&facts);
     details(&anomalies);
     let at = run.join("run.svg");
     std::fs::write(&at, picture::draw(&history.header, &facts))?;
@@ -48,7 +51,7 @@ pub fn again(run: &Path) -> Result<ExitCode> {
         Verdict::Passed => (
             format!(
                 "PASSED: no anomaly in {} operations, {} faults (seed {seed})",
-                facts.sent.len(),
+                facts.sent.len() + facts.ledger.writes.len() + facts.ledger.copied.len(),
                 facts.faults.len()
             ),
             0,
@@ -69,11 +72,9 @@ pub fn list() {
     }
     say(&format!("{:<20} {:<10} two of different groups at once", "mix", ""));
     say(&format!("{:<20} {:<10} one of each at once: names, groups or all", "A+B", ""));
+    say(&format!("{NONE:<20} {:<10} no fault: a control run", ""));
     for (name, why) in LATER {
         say(&format!("{name:<20} {:<10} {why}", "not yet"));
-    }
-    for (name, why) in checkers::LATER {
-        say(&format!("{name:<31} not looked for yet: needs {why}"));
     }
 }
 
@@ -89,7 +90,8 @@ pub fn judge(facts: &Facts<'_>, anomalies: &[Anomaly]) -> Verdict {
     if facts.reads.is_empty() {
         why.push("nothing was read back".to_owned());
     }
-    if facts.faults.is_empty() {
+    why.extend(coverage::counts(facts).iter().filter(|(_, count)| *count == 0).map(|(what, _)| format!("no {what}")));
+    if facts.faults.is_empty() && !facts.is_control {
         why.push("nothing was broken".to_owned());
     }
     for (n, fault) in facts.faults.iter().enumerate() {
@@ -220,10 +222,22 @@ fn troubles(facts: &Facts<'_>) {
     }
 }
 
+fn workloads(facts: &Facts<'_>) {
+    let counts = coverage::counts(facts);
+    if counts.is_empty() {
+        return;
+    }
+    say("\ntransactions and compaction:");
+    for (what, count) in counts {
+        say(&format!("{count:>8} {what}"));
+    }
+    say(&format!("{:>8} TV1 transactions whose EndTxn was sent more than once", facts.ledger.resent.len()));
+}
+
 fn details(anomalies: &[Anomaly]) {
     say("");
-    for (name, _) in checkers::ALL {
-        let of: Vec<&Anomaly> = anomalies.iter().filter(|a| a.name == *name).collect();
+    for of in anomalies.chunk_by(|a, b| a.name == b.name) {
+        let name = of[0].name;
         for anomaly in of.iter().take(SHOWN) {
             say(&format!("{name} at {}: {}", anomaly.t, anomaly.what));
         }
@@ -283,6 +297,15 @@ mod tests {
     fn a_run_without_acks_before_or_after_is_invalid() {
         assert!(invalid(&run(&[150, 350], true), "before"));
         assert!(invalid(&run(&[50, 250], true), "after"));
+    }
+
+    #[test]
+    fn only_a_control_run_passes_without_faults() {
+        let mut history = run(&[50], true);
+        history.by[1].1.retain(|line| !matches!(line.op, Op::Fault { .. }));
+        assert!(invalid(&history, "nothing was broken"));
+        history.header.faults = vec![NONE.to_owned()];
+        assert_eq!(verdict(&history), Verdict::Passed);
     }
 
     #[test]

@@ -11,6 +11,8 @@ use std::time::Duration;
 const MIX: &str = "mix";
 /// The name that stands for every fault.
 const ALL: &str = "all";
+/// The name that, given alone, stands for a run without faults.
+pub const NONE: &str = "none";
 
 /// One turn: faults that come together.
 pub struct Turn<'a> {
@@ -47,6 +49,9 @@ impl<'a> Schedule<'a> {
     /// `mixing`: the words that add mixtures.
     fn build(all: &'a [Kind], wanted: &[String], mixing: &[&str]) -> Result<Schedule<'a>> {
         let mut cards: Vec<Card<'a>> = Vec::new();
+        if wanted == [NONE] {
+            return Ok(Schedule { cards, deck: Vec::new() });
+        }
         for word in wanted.iter().filter(|word| *word != MIX) {
             match word.split_once('+') {
                 Some((first, second)) => cards.push(pairs(&named(all, first)?, &named(all, second)?)),

@@ -75,6 +75,8 @@ pub enum Role {
     Member,
     /// Creates topics.
     Topics,
+    /// Runs the [transactional and compacted workloads](crate::exactly_once).
+    ExactlyOnce,
 }
 
 impl Role {
@@ -86,6 +88,7 @@ impl Role {
             Role::Tail => "tail",
             Role::Member => "member",
             Role::Topics => "topics",
+            Role::ExactlyOnce => "exactly-once",
         }
     }
 }
@@ -107,6 +110,8 @@ pub struct Plan {
     pub record_bytes: u32,
     /// Its group.
     pub group: String,
+    /// More command-line options for its program.
+    pub options: Vec<String>,
 }
 
 /// The topic and where it is.
@@ -136,7 +141,7 @@ impl Plan {
             Library::Librdkafka => {
                 let folder = runtimes.librdkafka.as_ref().context("no librdkafka: tests/faults/run sets it up")?;
                 let mut command = lab.command(self.library.room(), folder.join("venv/bin/python"));
-                command.arg(runtimes.programs.join("librdkafka.py"));
+                command.arg("-B").arg(runtimes.programs.join("librdkafka.py"));
                 command
             }
             Library::Java => {
@@ -153,7 +158,7 @@ impl Plan {
         let out = history::path(run, &self.name);
         std::fs::create_dir_all(out.parent().context("a run has a directory")?)?;
         let errors = File::create(run.join(format!("{}.err", self.name)))?;
-        command.arg(self.role.name());
+        command.arg(self.role.name()).args(&self.options);
         command.args(["--name", &self.name, "--bootstrap", &goal.bootstrap, "--topic", &goal.topic]);
         command.args(["--partitions", &goal.partitions.to_string(), "--writer", &self.writer.to_string()]);
         command.args(["--bytes", &self.record_bytes.to_string()]);
@@ -168,12 +173,12 @@ impl Plan {
 fn java_classes(runtimes: &Runtimes, libraries: &Path, run: &Path) -> Result<PathBuf> {
     let classes = run.join("classes");
     if !classes.exists() {
-        let source = runtimes.programs.join("Workload.java");
+        let sources = ["Workload.java", "ExactlyOnce.java"].map(|file| runtimes.programs.join(file));
         let compiled = Command::new("javac")
             .args(["-encoding", "UTF-8", "-d"])
             .arg(&classes)
             .args(["-cp", &format!("{}/*", libraries.display())])
-            .arg(source)
+            .args(sources)
             .output()
             .context("cannot run javac")?;
         if !compiled.status.success() {

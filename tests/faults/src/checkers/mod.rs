@@ -3,19 +3,30 @@
 //! Never here: judging by time, except which of two operations ended before the other began. An operation whose outcome is
 //! unknown may have happened at any time after it began, once, or never.
 
+mod aborted_read;
+mod delayed_end_txn;
+mod dirty_read;
 mod duplicate;
 mod group_commit_lost;
 mod group_skip;
 mod inconsistent_offset;
+mod key_state;
 mod lost_topic;
+mod lost_txn;
 mod lost_write;
 mod nonmonotonic_poll;
+mod output;
 mod phantom;
 mod poll_skip;
 mod reorder;
 mod replica_divergence;
+#[cfg(test)]
+mod stories;
 mod stuck;
+mod stuck_txn;
+mod torn_txn;
 
+use crate::exactly_once::{Action, Write};
 use crate::facts::Facts;
 use crate::history::Time;
 
@@ -33,8 +44,8 @@ pub struct Anomaly {
 /// What looks for an anomaly.
 type Checker = fn(&Facts<'_>) -> Vec<(Time, String)>;
 
-/// All of them.
-pub const ALL: &[(&str, Checker)] = &[
+/// The checkers whose anomalies no delayed EndTxn request can cause.
+const GENERAL: &[(&str, Checker)] = &[
     ("lost-write", lost_write::check),
     ("inconsistent-offset", inconsistent_offset::check),
     ("duplicate", duplicate::check),
@@ -47,26 +58,66 @@ pub const ALL: &[(&str, Checker)] = &[
     ("replica-divergence", replica_divergence::check),
     ("lost-topic", lost_topic::check),
     ("stuck", stuck::check),
+    ("stuck-txn", stuck_txn::check),
 ];
 
-/// Anomalies that are not looked for, because the feature or the workload is not there yet.
-pub const LATER: &[(&str, &str)] = &[
-    ("aborted-read, dirty-read", "transactions"),
-    ("torn-txn, lost-txn", "transactions"),
-    ("eos-duplicate, eos-lost", "transactions"),
+/// What a checker of transaction outcomes found.
+struct Finding<'a> {
+    t: Time,
+    what: String,
+    /// The beginning of the transaction that has the wrong outcome, if there is one.
+    transaction: Option<Action<'a>>,
+}
+
+impl<'a> Finding<'a> {
+    fn at(t: Time, what: String) -> Self {
+        Finding { t, what, transaction: None }
+    }
+
+    /// `what` continues a sentence whose subject is the write.
+    fn about(write: &Write<'a>, what: &str) -> Self {
+        let transaction = write.transactional.then_some(Action { t: write.t, by: write.by, topic: write.topic });
+        Finding { t: write.t, what: format!("{} {what}", write.name()), transaction }
+    }
+}
+
+type OutcomeChecker = for<'a> fn(&Facts<'a>) -> Vec<Finding<'a>>;
+
+/// The checkers of transaction outcomes; see [`delayed_end_txn`].
+const OUTCOMES: &[(&str, OutcomeChecker)] = &[
+    ("aborted-read", aborted_read::check),
+    ("dirty-read", dirty_read::check),
+    ("torn-txn", torn_txn::check),
+    ("lost-txn", lost_txn::check),
+    ("duplicate-output", output::duplicate),
+    ("lost-output", output::lost),
+    ("revived-key", key_state::revived),
+    ("lost-key", key_state::lost),
 ];
 
-/// Everything that is wrong.
+/// All anomalies, grouped by name.
 pub fn all(facts: &Facts<'_>) -> Vec<Anomaly> {
     let found = |(name, check): &(&'static str, Checker)| {
         let name = *name;
         check(facts).into_iter().map(move |(t, what)| Anomaly { name, t, what })
     };
-    ALL.iter().flat_map(found).collect()
+    let mut anomalies: Vec<Anomaly> = GENERAL.iter().flat_map(found).collect();
+    let mut delayed = Vec::new();
+    for (name, check) in OUTCOMES {
+        for Finding { t, what, transaction } in check(facts) {
+            if transaction.is_some_and(|begin| delayed_end_txn::may_explain(&facts.ledger, begin)) {
+                delayed.push(Anomaly { name: delayed_end_txn::NAME, t, what: format!("{name}: {what}") });
+            } else {
+                anomalies.push(Anomaly { name, t, what });
+            }
+        }
+    }
+    anomalies.extend(delayed);
+    anomalies
 }
 
 #[cfg(test)]
-mod hand_made {
+pub mod hand_made {
     //! Histories by hand.
 
     use super::*;
@@ -78,8 +129,8 @@ mod hand_made {
     /// A history that grows line by line.
     #[derive(Default)]
     pub struct Story {
-        history: History,
-        t: Time,
+        pub history: History,
+        pub t: Time,
     }
 
     impl Story {

@@ -1,5 +1,7 @@
 //! replica-divergence: after healing, with nobody writing any more, the log reads differently from another leader.
+//! Each replica compacts at its own pace, so for a compacted topic only the key maps must be equal.
 
+use crate::exactly_once::{COMPACTED, Scan};
 use crate::facts::{Facts, Read};
 use crate::history::Time;
 use std::collections::BTreeMap;
@@ -23,6 +25,24 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
             ));
         }
     }
+    found.extend(diverged_scans(facts));
+    found
+}
+
+fn diverged_scans(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    let mut firsts: BTreeMap<(&str, i32), &Scan> = BTreeMap::new();
+    let mut found = Vec::new();
+    for &(t, scan) in &facts.ledger.scans {
+        let first = *firsts.entry((&scan.topic, scan.p)).or_insert(scan);
+        let difference = if scan.topic == COMPACTED {
+            let [a, b] = [first, scan].map(Scan::key_map);
+            a.keys().chain(b.keys()).find(|key| a.get(key) != b.get(key)).map(|key| format!("key {key}"))
+        } else {
+            let same = first.rows.iter().zip(&scan.rows).take_while(|(a, b)| a == b).count();
+            first.rows.get(same).or(scan.rows.get(same)).map(|(offset, ..)| format!("offset {offset}"))
+        };
+        found.extend(difference.map(|at| (t, format!("{} and {} differ at {at}", first.source(), scan.source()))));
+    }
     found
 }
 
@@ -30,6 +50,20 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 mod tests {
     use super::super::hand_made::Story;
     use super::check;
+
+    #[test]
+    fn replicas_must_agree_on_a_commit_without_a_response() {
+        let visible = || Story::default().begin(&[1]).decide(true).scan(0, &[1]);
+        visible().scan(1, &[1]).is_clean();
+        visible().scan(1, &[]).has(&["replica-divergence"]);
+    }
+
+    #[test]
+    fn compacted_replicas_may_differ_in_rows_but_not_in_key_maps() {
+        let uncompacted = || Story::default().put(Some(1)).put(Some(2)).scan_key(0, &[Some(1), Some(2)]);
+        uncompacted().scan_key(1, &[Some(2)]).is_clean();
+        uncompacted().scan_key(1, &[Some(1)]).has(&["replica-divergence"]);
+    }
 
     #[test]
     fn another_leader_has_less() {

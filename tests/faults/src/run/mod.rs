@@ -1,7 +1,10 @@
 //! A run from start to verdict: cluster, clients, faults, healing, reading back, checking.
 
+mod transactions;
+
 use crate::cluster::Cluster;
 use crate::disks::Disks;
+use crate::exactly_once::{self, OUTPUT_PREFIX, Workload};
 use crate::faults::{Active, Kind, LATER, Need, Shim, World, catalogue};
 use crate::history::{Clock, FaultPhase, Header, History, Journal, Op, Phase, Time};
 use crate::lab::{Lab, Stop};
@@ -42,19 +45,23 @@ pub struct RunArguments {
     /// Where the schedule comes from; a new one if not said
     #[arg(long, env = "SEED")]
     seed: Option<u64>,
-    /// Which faults: names, groups, mix, all
+    /// Which faults: names, groups, mix, all, none
     #[arg(long, env = "FAULTS", value_delimiter = ',', default_value = "all")]
     faults: Vec<String>,
     /// Which clients
     #[arg(long, env = "CLIENTS", value_delimiter = ',', value_enum, default_value = "librdkafka,java")]
     clients: Vec<Library>,
+    /// What the clients do
+    #[arg(long, env = "WORKLOADS", value_delimiter = ',', value_enum)]
+    #[arg(default_value = "plain,transactions,pipeline,compaction")]
+    workloads: Vec<Workload>,
     /// Records a second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     /// Bytes of each record; batches below 512 bytes are stored in the index, not the journal
     #[arg(long, env = "RECORD_BYTES", default_value_t = RECORD_BYTES, value_parser = clap::value_parser!(u32).range(16..=500_000))]
     record_bytes: u32,
-    /// Configs of the topic, such as durability=os
+    /// Configs of the topics, such as durability=os
     #[arg(long, env = "CONFIGS", value_delimiter = ',', value_name = "NAME=VALUE")]
     configs: Vec<String>,
     #[command(flatten)]
@@ -107,12 +114,17 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     let lab = Lab::create(NODES)?;
     let dir = arguments.place.directory_for(&seed.to_string())?;
     let roles = [NodeRole::Both; NODES as usize];
-    let nodes = Nodes::new(&arguments.place.rookery, &dir, &roles, &arguments.place.settings)?;
+    let mut settings = arguments.place.settings.clone();
+    if arguments.workloads.contains(&Workload::Compaction) {
+        settings.insert(0, exactly_once::CLEANER_SETTING.to_owned());
+    }
+    let nodes = Nodes::new(&arguments.place.rookery, &dir, &roles, &settings)?;
     let header = Header {
         seed,
         seconds: arguments.seconds,
         faults: arguments.faults.clone(),
         clients: arguments.clients.iter().map(|c| c.name().to_owned()).collect(),
+        workloads: arguments.workloads.clone(),
         version: nodes.version(),
         kernel: kernel(),
         topic: TOPIC.to_owned(),
@@ -140,6 +152,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         journal,
         dir,
         goal: Goal { bootstrap: String::new(), topic: TOPIC.into(), partitions: PARTITIONS },
+        workload_topics: exactly_once::topics(&arguments.workloads, &arguments.clients),
         clients: Vec::new(),
         injected: 0,
     };
@@ -164,6 +177,8 @@ struct Run {
     journal: Journal,
     dir: PathBuf,
     goal: Goal,
+    /// The topics of the transactional and compacted workloads.
+    workload_topics: Vec<String>,
     clients: Vec<Client>,
     injected: u32,
 }
@@ -185,6 +200,7 @@ impl Run {
         let replicas: Vec<Vec<i32>> = turns.iter().cycle().take(usize::try_from(PARTITIONS)?).cloned().collect();
         create_topic(&nodes.ids(), TOPIC, &replicas, PATIENCE, stop)?;
         arguments.configs.iter().try_for_each(|config| nodes.configure(TOPIC, config))?;
+        self.create_workload_topics(arguments, &replicas)?;
         let share = arguments.rate / arguments.clients.len() as f64;
         for (n, library) in (1..).zip(&arguments.clients) {
             for (role, name) in [
@@ -193,9 +209,10 @@ impl Run {
                 (Role::Member, "member-a"),
                 (Role::Member, "member-b"),
                 (Role::Topics, "topics"),
+                (Role::ExactlyOnce, "exactly-once"),
             ] {
                 let only_once = matches!((library, name), (Library::Java, "member-b" | "topics"));
-                if only_once {
+                if only_once || (role == Role::ExactlyOnce && self.workload_topics.is_empty()) {
                     continue;
                 }
                 let plan = Plan {
@@ -206,6 +223,7 @@ impl Run {
                     rate: share,
                     record_bytes: arguments.record_bytes,
                     group: format!("faults-{}", library.name()),
+                    options: exactly_once::options(&arguments.workloads, *library),
                 };
                 self.clients.push(plan.start(&self.world.lab, &arguments.place.runtimes, &self.dir, &self.goal)?);
             }
@@ -217,6 +235,9 @@ impl Run {
 
     fn faults(&mut self, arguments: &RunArguments, schedule: &mut Schedule<'_>, chosen: &[&Kind]) -> Result<()> {
         self.journal.write(Op::Phase { name: Phase::Faults })?;
+        if chosen.is_empty() {
+            return self.rest(Duration::from_secs(arguments.seconds), "the start");
+        }
         for (name, why) in LATER {
             if arguments.faults.iter().any(|f| f == "all" || f == name) {
                 self.note_missing(name, why)?;
@@ -431,7 +452,9 @@ impl Run {
         self.journal.write(Op::Topics { names })?;
         let ends = self.read_all(0)?;
         self.groups_at_end(&ends)?;
-        self.end_clients(&[Role::Consumer, Role::Member])?;
+        self.end_clients(&[Role::Consumer, Role::Member, Role::ExactlyOnce])?;
+        self.await_transactions()?;
+        self.scan_all(0)?;
         // Every partition from another leader: each node is away once, so that what it led is led by another.
         for (pass, id) in (1..).zip(nodes) {
             let World { nodes, stop, .. } = &mut self.world;
@@ -439,6 +462,7 @@ impl Run {
             nodes.wait(id)?;
             stop.sleep(Duration::from_secs(3))?;
             self.read_all(pass)?;
+            self.scan_all(pass)?;
             let World { lab, nodes, .. } = &mut self.world;
             nodes.start(lab, id)?;
             self.await_well()?;
@@ -484,12 +508,15 @@ impl Run {
         let mut groups: Vec<String> =
             self.clients.iter().filter(|c| c.plan.role == Role::Member).map(|c| c.plan.group.clone()).collect();
         groups.dedup();
-        for group in groups {
+        let pipelines: Vec<String> =
+            self.workload_topics.iter().filter(|topic| topic.starts_with(OUTPUT_PREFIX)).cloned().collect();
+        for group in groups.iter().chain(&pipelines) {
             let nodes = self.world.nodes.ids();
             self.wait_for(&format!("group {group} has committed everything"), PATIENCE, |run| {
                 let since = Clock::now();
-                let committed = reader::committed(&nodes, &group, TOPIC, PARTITIONS)?;
-                for (p, o) in (0..).zip(&committed) {
+                let committed = reader::committed(&nodes, group, TOPIC, PARTITIONS)?;
+                // A pipeline's offsets are checked through its output.
+                for (p, o) in (0..).zip(&committed).filter(|_| !pipelines.contains(group)) {
                     run.journal.write(Op::Committed { group: group.clone(), since, p, o: *o })?;
                 }
                 let behind = (0i32..).zip(committed.iter().zip(ends)).filter(|(_, (c, end))| c < end);
