@@ -31,6 +31,7 @@ def check(name, function, *args):
     except Exception as e:  # a check reports whatever went wrong, and the next one runs
         line = f"not ok {name}: {type(e).__name__}: {str(e)[:600]}".replace("\n", " ")
     print(f"{line}\n", end="", flush=True)  # in one piece: checks of several threads end at once
+    return line.startswith("ok")
 
 
 def wait_for(seconds, what, condition):

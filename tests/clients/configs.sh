@@ -40,13 +40,18 @@ why=
 [ "$(awk '$1 ~ /^[1-3]$/ && $3 > 0 && $NF ~ /Leader|Follower/' "$work/replication" | wc -l)" = 3 ] || why=$(cat "$work/replication")
 report quorum-replication "$why"
 expect features-describe 'Feature: metadata.version' "$work/features"
+why=
+for feature in transaction.version=2 group.version=1 streams.version=1; do
+  grep -qE "Feature: ${feature%=*}\s.*FinalizedVersionLevel: ${feature#*=}\s" "$work/features" || why+="no $feature; "
+done
+report features-finalized "${why:+$why$(cat "$work/features")}"
 expect cluster-unregister 'Broker 4 is no longer registered' "$work/unregister"
 expect cluster-unregister-unknown BrokerIdNotRegisteredException "$work/nobody"
 why=
 grep -qE '^Cluster ID: [A-Za-z0-9_-]{22}$' "$work/id" || why=$(cat "$work/id")
 report cluster-id "$why"
 
-tool features upgrade --feature transaction.version=2 >"$work/upgrade" 2>&1 &
+tool features upgrade --feature no.such.version=1 >"$work/upgrade" 2>&1 &
 alter fixed brokers 1 num.partitions=3 &
 alter illegal topics configs retention.ms=soon &
 cluster list-endpoints >"$work/endpoints" 2>&1 &

@@ -432,16 +432,6 @@ def check_errors():
     check("at-the-limit", produce, LARGEST_VALUE, [])
     check("too-large", produce, LARGEST_VALUE + 1, ["MSG_SIZE_TOO_LARGE"])
 
-    def transactions():
-        try:
-            Producer({**BASE, "transactional.id": "confluent"}).init_transactions(30)
-        except KafkaException as e:  # a time-out is not fatal
-            expect("no transactions yet" in str(e) and e.args[0].fatal(), f"{e}")
-        else:
-            expect(False, "they began")
-
-    check("no-transactions", transactions)
-
 
 def create_led_by(topic, leader):
     others = [n for n in (1, 2, 3) if n != leader]

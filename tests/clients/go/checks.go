@@ -30,6 +30,9 @@ var (
 )
 
 func main() {
+	if len(os.Args) == 4 {
+		runProgram(os.Args[1], os.Args[2], os.Args[3])
+	}
 	admin = kadm.NewClient(client())
 	switch name := os.Args[1]; name {
 	case "franz":

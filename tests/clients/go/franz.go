@@ -596,6 +596,7 @@ func checkFranz() {
 	}())
 	checkErrors()
 	report("refusals-change-nothing", checkRefusals())
+	report("bad-input-changes-nothing", checkBadInput())
 	report("delete", checkDelete())
 	report("kill-leader", checkKill("franz-kill", franzProducer{client(kgo.ProducerLinger(time.Millisecond))}, true))
 }

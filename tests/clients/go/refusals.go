@@ -259,7 +259,8 @@ func refusal(cl *kgo.Client, key kmsg.Key, text string) string {
 	request := key.Request()
 	fill(reflect.ValueOf(request).Elem(), fields)
 	var asked kmsg.Requestor = cl.Broker(1)
-	if _, ofGroup := request.(kmsg.GroupCoordinatorRequest); ofGroup {
+	switch request.(type) {
+	case kmsg.GroupCoordinatorRequest, kmsg.TxnCoordinatorRequest, *kmsg.DescribeTransactionsRequest:
 		asked = cl
 	}
 	answer, err := asked.Request(ctx, request)

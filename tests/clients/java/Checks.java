@@ -34,7 +34,6 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
-import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeader;
@@ -532,15 +531,6 @@ public final class Checks {
         checkError("unknown-topic", "UnknownTopicOrPartitionException", () -> Release.describe(admin, client + "-no-such-topic"));
         check("at-the-limit", () -> send(client + "-times", new byte[MAX_MESSAGE_BYTES - BATCH_OVERHEAD]));
         checkError("too-large", "RecordTooLargeException", () -> send(client + "-times", new byte[MAX_MESSAGE_BYTES - BATCH_OVERHEAD + 1]));
-        check("no-transactions", () -> {
-            String found = "they began";
-            try (var producer = producer("transactional.id", "java")) {
-                producer.initTransactions();
-            } catch (KafkaException e) {
-                found = e.toString();
-            }
-            expect(found.contains(Release.NO_TRANSACTIONS), found);
-        });
     }
 
     private static void send(String topic, byte[] value) throws Exception {

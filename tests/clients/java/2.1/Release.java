@@ -7,6 +7,9 @@ import org.apache.kafka.clients.admin.Config;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ConsumerGroupDescription;
 import org.apache.kafka.clients.admin.TopicDescription;
+import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.common.ConsumerGroupState;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
@@ -14,7 +17,12 @@ import org.apache.kafka.common.config.ConfigResource;
 /** The oldest client that Kafka 4 still speaks to (KIP-896). */
 final class Release {
     static final List<String> ASSIGNORS = List.of("RangeAssignor", "RoundRobinAssignor", "StickyAssignor");
-    static final String NO_TRANSACTIONS = "TransactionalIdAuthorizationException"; // it has no place for the broker's own words
+
+    static void sendOffsets(
+        Producer<?, ?> producer, Map<TopicPartition, OffsetAndMetadata> offsets, Consumer<?, ?> consumer, String group
+    ) {
+        producer.sendOffsetsToTransaction(offsets, group);
+    }
 
     static TopicDescription describe(AdminClient admin, String topic) throws Exception {
         return admin.describeTopics(Set.of(topic)).all().get().get(topic);

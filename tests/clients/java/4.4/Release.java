@@ -8,13 +8,21 @@ import org.apache.kafka.clients.admin.AdminClient;
 import org.apache.kafka.clients.admin.ConsumerGroupDescription;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.TopicDescription;
+import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.common.GroupState;
 import org.apache.kafka.common.TopicPartition;
 
 /** What the newest client says otherwise than the old one, and can do besides. */
 final class Release {
     static final List<String> ASSIGNORS = List.of("RangeAssignor", "RoundRobinAssignor", "StickyAssignor", "CooperativeStickyAssignor");
-    static final String NO_TRANSACTIONS = "no transactions yet";
+
+    static void sendOffsets(
+        Producer<?, ?> producer, Map<TopicPartition, OffsetAndMetadata> offsets, Consumer<?, ?> consumer, String group
+    ) {
+        producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
+    }
 
     static TopicDescription describe(AdminClient admin, String topic) throws Exception {
         return admin.describeTopics(Set.of(topic)).allTopicNames().get().get(topic);

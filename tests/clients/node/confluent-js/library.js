@@ -29,6 +29,11 @@ module.exports = {
     return { send: (topic, messages) => producer.send({ topic, messages }), disconnect: () => producer.disconnect() }
   },
 
+  transactionalProducer: transactionalId => kafka.producer({ kafkaJS: { transactionalId, idempotent: true } }),
+
+  /** How `sendOffsets` names the group. */
+  offsetOwner: (groupId, consumer) => ({ consumer }),
+
   /** A member that gives each message to `each`; `own` is configuration by librdkafka's names. */
   async consumer(groupId, topics, each, config, own) {
     const consumer = kafka.consumer({ kafkaJS: { groupId, heartbeatInterval: 500, maxWaitTimeInMs: 200, fromBeginning: true, ...config }, ...own })

@@ -35,12 +35,21 @@ module.exports = {
     return { send: (topic, messages) => producer.send({ topic, messages, compression }), disconnect: () => producer.disconnect() }
   },
 
+  transactionalProducer: transactionalId =>
+    kafka.producer({ transactionalId, idempotent: true, maxInFlightRequests: 1 }),
+
+  /** How `sendOffsets` names the group. */
+  offsetOwner: consumerGroupId => ({ consumerGroupId }),
+
   /** A member that gives each message to `each`. */
   async consumer(groupId, topics, each, config) {
     const consumer = kafka.consumer({ groupId, heartbeatInterval: 500, maxWaitTimeInMs: 200, ...config })
     await consumer.connect()
     await consumer.subscribe({ topics, fromBeginning: true })
-    await consumer.run({ eachMessage: async ({ topic, partition, message }) => each(message, partition, topic) })
+    await consumer.run({
+      autoCommit: config?.autoCommit,
+      eachMessage: async ({ topic, partition, message }) => each(message, partition, topic),
+    })
     return consumer
   },
 

@@ -1,0 +1,104 @@
+"""Prepares and inspects the cluster, independently of the library under test."""
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+from checks import BOOTSTRAP, command, expect, wait_for
+from confluent import BASE, admin
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic
+from effects import Cluster
+from kafka.protocol.metadata import FindCoordinatorRequest
+
+from .program import PATIENCE, Row
+
+Records = list[tuple[str, str | None]]
+
+
+def create(topic: str, partitions: int, **more: object) -> None:
+    admin.create_topics([NewTopic(topic, partitions, **more)])[topic].result(PATIENCE)
+    wait_for(PATIENCE, f"{topic} exists", lambda: topic in admin.list_topics(timeout=PATIENCE).topics)
+
+
+def transactional_producer(transactional_id: str, config: dict[str, object] | None = None) -> Producer:
+    """Also fences every earlier producer with this id."""
+    producer = Producer({**BASE, "transactional.id": transactional_id, **(config or {})})
+    producer.init_transactions(PATIENCE)
+    return producer
+
+
+def write(producer: Producer, topic: str, records: Records) -> list[Row]:
+    """Writes keys and values to partition 0, and returns them with their offsets."""
+    reports = []
+    producer.list_topics(topic, PATIENCE)  # Otherwise librdkafka may take a second to look it up.
+    for key, value in records:
+        producer.produce(topic, value, key, partition=0, on_delivery=lambda *report: reports.append(report))
+    expect(producer.flush(PATIENCE) == 0, f"writing to {topic}: no acknowledgement")
+    for error, _ in reports:
+        expect(error is None, f"writing to {topic}: {error}")
+    return [Row(0, sent.offset(), key, value or "NULL") for (_, sent), (key, value) in zip(reports, records)]
+
+
+def read(topic: str, partitions: int = 1, isolation: str = "read_committed") -> list[Row]:
+    """All records that are visible now, by partition and offset."""
+    config = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
+    rows, ended, deadline = [], set(), time.monotonic() + PATIENCE
+    with closing(Consumer({**BASE, **config, "isolation.level": isolation})) as consumer:
+        consumer.assign([TopicPartition(topic, p, 0) for p in range(partitions)])
+        consumer.list_topics(topic, PATIENCE)
+        while len(ended) < partitions:
+            message = consumer.poll(max(0, deadline - time.monotonic()))
+            expect(message is not None, f"reading {topic} stalls after {len(rows)} records")
+            if message.error():
+                expect(message.error().code() == KafkaError._PARTITION_EOF, f"reading {topic}: {message.error()}")
+                ended.add(message.partition())
+            else:
+                key, value = ((data or b"NULL").decode() for data in (message.key(), message.value()))
+                rows.append(Row(message.partition(), message.offset(), key, value))
+    return sorted(rows)
+
+
+def committed_offset(group: str, topic: str) -> int:
+    """Of partition 0; negative if there is none. Does not wait for pending offsets."""
+    wanted = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0)])
+    return admin.list_consumer_group_offsets([wanted])[group].result(PATIENCE).topic_partitions[0].offset
+
+
+@contextmanager
+def raw_client() -> Iterator[Cluster]:
+    cluster = Cluster(BOOTSTRAP)
+    with closing(cluster.admin), closing(cluster.producer):
+        yield cluster
+
+
+def coordinator(transactional_id: str) -> int:
+    with raw_client() as cluster:
+        response = cluster.ask(FindCoordinatorRequest(key=transactional_id, key_type=1, max_version=3))
+    expect(response.error_code == 0, f"FindCoordinator: error {response.error_code}")
+    return response.node_id
+
+
+def await_recovery() -> None:
+    """Waits until the internal topics are fully replicated, so that a broker may be killed."""
+
+    def is_recovered() -> bool:
+        topics = admin.list_topics(timeout=PATIENCE).topics
+        partitions = [p for name in topics if name.startswith("__") for p in topics[name].partitions.values()]
+        return all(len(p.isrs) == len(p.replicas) for p in partitions)
+
+    wait_for(PATIENCE, "internal topics in sync", is_recovered)
+
+
+def kill_node(node: int) -> None:
+    command(os.environ["KILL_NODE"], node)
+
+
+def start_node(node: int) -> None:
+    command(os.environ["START_NODE"], node)
+
+
+def leads_any(node: int) -> bool:
+    topics = admin.list_topics(timeout=PATIENCE).topics.values()
+    return any(p.leader == node for topic in topics for p in topic.partitions.values())

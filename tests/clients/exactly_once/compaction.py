@@ -1,0 +1,69 @@
+"""Reads a compacted topic that has gaps between batches, gaps within batches, and empty batches."""
+
+import time
+from itertools import pairwise
+
+from checks import expect, wait_for
+from confluent import BASE, admin
+from confluent_kafka import Producer
+from kafka.record import MemoryRecords
+
+from . import cluster
+from .program import PATIENCE, Program
+
+TOPIC = "compacted"
+LAG_MS = 500
+CONFIG = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "max.compaction.lag.ms": str(LAG_MS)}
+KEPT = "kept" * 30  # Long enough for librdkafka to compress it.
+SURVIVORS = [
+    *[(key, KEPT) for key in ("plain-1", "plain-2", "gzip-1", "gzip-2")],
+    ("deleted", "NULL"),
+    *[(key, "new") for key in "abc"],
+    ("end", "end"),
+]
+
+
+def fill() -> None:
+    """Each write is one batch. All records with the value `old` are superseded."""
+    cluster.create(TOPIC, 1, config=CONFIG)
+    base = {**BASE, "linger.ms": 1000}
+    plain, gzip = Producer(base), Producer({**base, "compression.type": "gzip"})
+    old = [(key, "old") for key in ("a", "b", "c", "deleted")]
+    for name, producer in ("plain", plain), ("gzip", gzip):
+        # The last batch of an idempotent producer stays, as an empty batch.
+        for _ in range(2):
+            cluster.write(Producer({**base, "enable.idempotence": True}), TOPIC, old)
+        cluster.write(plain, TOPIC, old)
+        cluster.write(producer, TOPIC, [old[0], (f"{name}-1", KEPT), old[1], (f"{name}-2", KEPT), old[2]])
+    cluster.write(plain, TOPIC, [("deleted", None), *[(key, "new") for key in "abc"]])
+    # Kafka cleans only closed segments, and closes one when a later record arrives.
+    time.sleep(LAG_MS / 1000)
+    cluster.write(plain, TOPIC, [("end", "end")])
+
+
+def expect_gaps_and_empty_batches() -> None:
+    batches = []
+    with cluster.raw_client() as raw:
+        while True:
+            response = raw.fetch(TOPIC, batches[-1].next_offset if batches else 0).responses[0].partitions[0]
+            expect(response.error_code == 0 and response.records, f"Fetch: {response}")
+            batches += iter(MemoryRecords(response.records).next_batch, None)
+            if batches[-1].next_offset == response.high_watermark:
+                break
+    shape = [(batch.base_offset, batch.last_offset, batch.records_count) for batch in batches]
+    expect(any(count == 0 for _, _, count in shape), f"no empty batch: {shape}")
+    expect(any(0 < count <= last - base for base, last, count in shape), f"no gap within a batch: {shape}")
+    expect(any(a.next_offset < b.base_offset for a, b in pairwise(batches)), f"no gap between batches: {shape}")
+
+
+def check_read(read: list[str]) -> None:
+    is_first_client = TOPIC not in admin.list_topics(timeout=PATIENCE).topics
+    if is_first_client:
+        fill()
+    wait_for(PATIENCE, "compaction", lambda: all(row.value != "old" for row in cluster.read(TOPIC)))
+    if is_first_client:
+        expect_gaps_and_empty_batches()
+    rows = cluster.read(TOPIC)
+    expect([(row.key, row.value) for row in rows] == SURVIVORS, f"compaction left {rows}")
+    with Program(*read, TOPIC) as reader:
+        reader.expect_rows(rows)
