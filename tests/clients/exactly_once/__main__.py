@@ -8,18 +8,21 @@ import sys
 
 from checks import check
 
-from . import compaction, kcat, tool, transactions
+from . import compaction, kcat, settings, tool, transactions
 
 
 def main(client: str, command: list[str]) -> None:
     if client == "tools":
         tool.check_all()
-        return
-    check("compacted", compaction.check_read, kcat.READ if client == "kcat" else [*command, "read"])
-    if client == "kcat":
+    elif client == "effects":
+        settings.check_all()
+    elif client == "kcat":
+        check("compacted", compaction.check_read, kcat.READ)
         kcat.check_all()
-    elif client != "kafka-go":  # It has no transactional producer.
-        transactions.check_all(client, command)
+    else:
+        check("compacted", compaction.check_read, [*command, "read"])
+        if client != "kafka-go":  # It has no transactional producer.
+            transactions.check_all(client, command)
 
 
 main(sys.argv[1], sys.argv[2:])

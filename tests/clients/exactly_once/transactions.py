@@ -48,7 +48,7 @@ class Scenario:
         cluster.create(self.input, 1)
         cluster.create(self.output, PARTITIONS)
         self.copier, self.reader = self.start("copy", self.name), self.start("read", self.output)
-        # The transaction of the extra record stays open, which shows that the one before is complete.
+        # An extra record: once its transaction is open, the last real one is complete.
         records = [(str(n), f"value-{n}") for n in range(INPUTS + 1)]
         cluster.write(Producer({**BASE, "enable.idempotence": True}), self.input, records)
         self.copier.expect_line("open 0")

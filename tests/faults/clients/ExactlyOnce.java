@@ -177,7 +177,7 @@ final class ExactlyOnce {
                     boolean commit = begin(sender, entries) && step % 5 != 2;
                     Thread.sleep(stepMs / 2); // A dirty read needs time to show.
                     if (System.nanoTime() > abandonAt) {
-                        // The next producer has another id, so only the timeout ends this transaction.
+                        // The next producer has another id, so this transaction must time out.
                         sender.close();
                         sender.transactionalId = topic + "-java-" + id;
                         abandonAt = System.nanoTime() + ABANDON_INTERVAL_NS;

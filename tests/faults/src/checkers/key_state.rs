@@ -1,4 +1,4 @@
-//! revived-key and lost-key: a key of the compacted topic does not have its last committed state. It
+//! revived-key and lost-key: a key of the compacted topic lacks its last committed state. It
 //! is revived if it has a value that was deleted or replaced, and lost if it has none.
 //!
 //! A write whose outcome is unknown may also be the last one. Without a transaction it can arrive

@@ -139,7 +139,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// How often the first pass read each value. `None` if the topic was not read, or if a stuck
-    /// transaction hides a part of it. `replica-divergence` compares the other passes with this one.
+    /// transaction hides part of it. `replica-divergence` compares the other passes with this one.
     pub fn final_counts(&self, topic: &str) -> Option<BTreeMap<Value, usize>> {
         let scans: Vec<&Scan> = self.scans_of(topic).filter(|scan| scan.pass == 0).collect();
         let mut counts = BTreeMap::new();

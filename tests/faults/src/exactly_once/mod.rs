@@ -3,7 +3,7 @@
 //! librdkafka that of KIP-98 (TV1).
 //!
 //! Clients and the harness record [`Event`]s. [`Ledger`] indexes them for the checkers, and
-//! [`scan`] reads the topics back after healing. [`coverage`] decides whether the run tested enough.
+//! [`scan`] reads the topics back after healing. [`coverage`] decides if the run tested enough.
 //!
 //! The checkers rely on these rules, which the client programs follow:
 //!
