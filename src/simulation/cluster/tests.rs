@@ -186,6 +186,7 @@ fn two_internal_topics_requested_at_once_are_both_created() {
         partitions: 5,
         replication_factor: 2,
         configs: &[("cleanup.policy", "compact")],
+        min_isr: None,
     };
     let (result, _) = run_world(0, false, |world| {
         world.until_whole()?;
