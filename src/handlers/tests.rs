@@ -1,6 +1,8 @@
 //! Every API and version that is advertised, through the bytes: what a handler answers can be written in the version it was
 //! asked in, and read again.
 
+#[path = "consumer_group_tests.rs"]
+mod consumer_group_tests;
 #[path = "dispatch_tests.rs"]
 mod dispatch_tests;
 #[path = "produce_tests.rs"]
@@ -1075,6 +1077,8 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
     for newest in 0..=10 {
         group(&f, newest).await;
     }
+    let consumer_groups = consumer_group_tests::every_version().await;
+    f.answered.lock().extend(consumer_groups);
     let transactional = transaction_tests::every_version().await;
     f.answered.lock().extend(transactional);
     let answered = f.answered.lock();

@@ -26,7 +26,7 @@ impl Fixture {
     }
 }
 
-async fn until(condition: impl AsyncFn() -> bool) {
+pub(super) async fn until(condition: impl AsyncFn() -> bool) {
     let deadline = Instant::now() + LONG;
     while !condition().await {
         assert!(Instant::now() < deadline, "the condition never held");

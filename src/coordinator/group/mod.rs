@@ -92,6 +92,8 @@ mod tests;
 
 pub use classic::GroupState;
 pub use config::GroupConfig;
+#[cfg(test)]
+pub(crate) use consumer::simulation::simulate_consumers;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
 pub(crate) use modern::{GroupError, GroupType, ProtocolConfigs};
 pub(crate) use offsets::{FetchedOffsets, FetchingMember};

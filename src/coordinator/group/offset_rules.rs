@@ -141,7 +141,7 @@ impl AnyGroup<'_> {
         }
     }
 
-    /// When the retention of an offset began, in milliseconds since 1970; `None` while it is in use.
+    /// When the retention of an offset began, in milliseconds since 1970; `None` if it is in use.
     fn offset_unused_since(&self, topic: &str, value: &OffsetAndMetadata) -> Option<i64> {
         match self {
             Self::Classic(group) => group.offset_unused_since(topic, value),

@@ -112,8 +112,8 @@ impl GroupShard {
         }
     }
 
-    /// Removes a group of any type, but not its offsets. A classic group gets a tombstone even if it
-    /// has no record, because an older one may exist.
+    /// Removes a group of any type, but not its offsets. A classic group gets a tombstone even if
+    /// it has no record, because an older one may exist.
     pub(super) fn remove_group(&mut self, now: Now, group_id: &GroupId, out: &mut Out) {
         if self.with_group(now, group_id, out, |group, cx| group.dissolve(cx)).is_some() {
             self.groups.remove(group_id);

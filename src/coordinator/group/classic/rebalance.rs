@@ -578,7 +578,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Restarts the sessions after a load or a downgrade. Rebalances if the group has no leader yet,
+    /// Restarts the sessions after a load or a downgrade. Rebalances if the group has no leader,
     /// or exceeds a lowered `group.max.size`.
     pub fn loaded(&mut self, cx: &mut Context<'_>) {
         self.restart_sessions(cx);
@@ -587,7 +587,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Cancels the timers of a group that is deleted or converted, and makes waiting members rejoin.
+    /// Cancels the timers of a deleted or converted group, and makes waiting members rejoin.
     pub fn dissolve(&self, cx: &mut Context<'_>) {
         for member in self.members() {
             if let Some(request) = member.awaiting_join {

@@ -18,7 +18,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use std::time::Duration;
 
-/// The epoch of a new group. It is not 0, so that a member can be in it before the first assignment.
+/// The epoch of a new group. Members have it until the first assignment, so it cannot be 0.
 pub(super) const FIRST_EPOCH: i32 = 1;
 /// The first version of OffsetCommit that carries a member epoch.
 const MEMBER_EPOCH_COMMIT_VERSION: i16 = 9;

@@ -205,7 +205,7 @@ impl ConsumerGroup {
     }
 }
 
-fn parse_assignment(image: &MetadataImage, bytes: &Bytes) -> Result<Partitions, &'static str> {
+pub(super) fn parse_assignment(image: &MetadataImage, bytes: &Bytes) -> Result<Partitions, &'static str> {
     if bytes.is_empty() {
         return Ok(Partitions::new());
     }

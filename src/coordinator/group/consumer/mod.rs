@@ -55,4 +55,11 @@ mod request;
 mod roster;
 mod target;
 
+#[cfg(test)]
+mod fixture;
+#[cfg(test)]
+pub(super) mod simulation;
+#[cfg(test)]
+mod tests;
+
 pub(super) use records::KIND;

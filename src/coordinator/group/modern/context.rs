@@ -64,7 +64,7 @@ impl<'a> GroupContext<'a> {
         Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
-    /// Runs `work` off the event loop, then `then` as a new event, unless the group is gone by then.
+    /// Runs `work` off the event loop, then `then` as a new event, unless the group is gone.
     pub fn offload<G: ModernGroup, T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -106,7 +106,7 @@ impl<'a> GroupContext<'a> {
     /// The heartbeat interval to return, in milliseconds.
     ///
     /// Members learn of changes only by heartbeat, and changes come in bursts. So the interval is a
-    /// quarter of the time since the group last changed, up to `configured`. With the default of 5 s,
+    /// quarter of the time since the group last changed, up to `configured`. At the default 5 s,
     /// a change costs each member about 20 extra heartbeats, even if the group never settles.
     pub fn heartbeat_interval(&self, configured: Duration, since_last_change: Duration) -> i32 {
         let interval = (since_last_change / 4).max(SHORTEST_HEARTBEAT_INTERVAL).min(configured);

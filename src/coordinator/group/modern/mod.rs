@@ -10,8 +10,8 @@
 //!
 //! # Add a group type
 //!
-//! 1. Implement [`ModernGroup`]. The shard then lists, deletes and expires such groups, counts their
-//!    memory, fires their timers and stores their offsets.
+//! 1. Implement [`ModernGroup`]. The shard then lists, deletes and expires such groups, counts
+//!    their memory, fires their timers and stores their offsets.
 //! 2. Add a [`GroupType`], and a [`GroupKind`] in `records.rs`.
 //! 3. Add a method per request to `GroupCoordinator`. It calls `GroupShard::join_modern`,
 //!    `with_modern` or `modern`.

@@ -1,0 +1,162 @@
+//! A shard with cluster metadata, and requests for the consumer group [`GROUP`].
+
+use super::heartbeat::HeartbeatResult;
+use super::member::{Partitions, by_topic, of_topic};
+use super::request::Heartbeat;
+use crate::coordinator::LoopLimits;
+use crate::coordinator::group::bench::{self, Bench};
+use crate::coordinator::group::offset_rules::Committer;
+use crate::coordinator::group::{GroupConfig, JoinGroupRequest, JoinProtocol, ProtocolConfigs};
+use crate::scenario::Scenario;
+use bytes::Bytes;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::consumer_group_describe::DescribedGroup;
+use rookery_protocol::messages::consumer_group_heartbeat::{Assignment, TopicPartitions};
+use rookery_protocol::messages::data::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, assignment, subscription,
+};
+use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel, MetadataRecord};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use rookery_protocol::messages::ConsumerGroupHeartbeatRequest as Request;
+
+pub const GROUP: &str = "g";
+pub const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Fixture {
+    pub bench: Bench,
+    cluster: Scenario,
+}
+
+impl Fixture {
+    /// With these broker settings, and the topic `a` of 4 partitions.
+    pub fn new(settings: &[(&str, &str)]) -> Self {
+        let config = GroupConfig { initial_rebalance_delay: Duration::from_millis(300), ..GroupConfig::default() };
+        let mut fixture =
+            Self { bench: Bench::with(config, LoopLimits::default(), 1), cluster: Scenario::with_brokers(1) };
+        fixture.restart_with(settings);
+        fixture.set_group_version(FeatureLevel::GROUP_1.level);
+        fixture.grow("a", 4);
+        fixture
+    }
+
+    pub fn restart_with(&mut self, settings: &[(&str, &str)]) {
+        self.bench.protocol_configs = Arc::new(ProtocolConfigs::new(NodeId(1), settings.iter().copied()));
+        self.bench.fail_over(false);
+    }
+
+    fn publish(&mut self, records: &[MetadataRecord]) {
+        self.cluster.replay(records);
+        self.bench.set_image(&self.cluster.image);
+    }
+
+    pub fn set_group_version(&mut self, level: i16) {
+        self.publish(&[MetadataRecord::FeatureLevel { name: FeatureLevel::GROUP_1.name.into(), level }]);
+    }
+
+    pub fn configure(&mut self, name: &str, value: &str) {
+        let resource = ConfigResource { kind: ConfigResourceType::Group, name: GROUP.into() };
+        self.publish(&[MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }]);
+    }
+
+    /// Creates or grows a topic.
+    pub fn grow(&mut self, name: &str, partitions: usize) {
+        if self.cluster.image.topics.by_name(name).is_none() {
+            self.cluster.create(name, &[1]);
+        }
+        let topic = self.cluster.image.topics.by_name(name).unwrap().clone();
+        let added = (topic.partitions.len()..partitions).map(|partition| MetadataRecord::Partition {
+            topic_id: topic.id,
+            partition: partition as i32,
+            registration: (**topic.partition(0).unwrap()).clone(),
+        });
+        self.publish(&added.collect::<Vec<_>>());
+    }
+
+    pub fn delete_topic(&mut self, name: &str) {
+        let topic_id = self.cluster.image.topics.id_of(name).unwrap();
+        self.publish(&[MetadataRecord::RemoveTopic { topic_id }]);
+    }
+
+    /// All partitions of those `topics` that exist.
+    pub fn partitions(&self, topics: &[&str]) -> Partitions {
+        let topics = topics.iter().filter_map(|name| self.cluster.image.topics.by_name(name));
+        topics
+            .flat_map(|topic| topic.iter().map(|(partition, _)| TopicIdPartition { topic_id: topic.id, partition }))
+            .collect()
+    }
+
+    pub fn send(&mut self, request: &Request) -> HeartbeatResult {
+        let heartbeat = Heartbeat::new(request, 1, "client".into(), "/host".into())?;
+        let result = self.bench.call(move |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out));
+        self.bench.check_counts();
+        result
+    }
+
+    /// `None` unless it is a consumer group.
+    pub fn describe(&self) -> Option<DescribedGroup> {
+        self.bench.event_loop.shard().describe_consumer_group(GROUP).ok()
+    }
+
+    pub fn may_commit(&self, member: &str, epoch: i32, partition: TopicIdPartition) -> Result<(), ErrorCode> {
+        let mut commit = bench::commit(GROUP, epoch, member, "", 0);
+        commit.topics[0].topic_id = partition.topic_id;
+        commit.topics[0].partitions[0].partition = partition.partition;
+        self.bench.event_loop.shard().validate_commit(&Committer {
+            transactional: false,
+            api_version: 9,
+            commit: &commit,
+        })
+    }
+
+    fn by_name(&self, partitions: &Partitions) -> impl Iterator<Item = (SmolStr, Vec<i32>)> {
+        let name = |id| SmolStr::new(&self.cluster.image.topics.by_id(TopicId(id)).unwrap().name);
+        by_topic(partitions).map(move |(id, partitions)| (name(id), partitions))
+    }
+
+    pub fn classic_join(&self, member: &str, topics: &[&str], owned: &Partitions) -> JoinGroupRequest {
+        let owned = self.by_name(owned).map(|(topic, partitions)| subscription::TopicPartition { topic, partitions });
+        let subscription = ConsumerProtocolSubscription {
+            topics: topics.iter().map(SmolStr::new).collect(),
+            owned_partitions: owned.collect(),
+            ..Default::default()
+        };
+        JoinGroupRequest {
+            protocols: vec![JoinProtocol { name: "range".into(), metadata: subscription.to_bytes(1).unwrap() }],
+            rebalance_timeout_ms: REBALANCE_TIMEOUT.as_millis() as i32,
+            ..bench::rejoin(GROUP, member)
+        }
+    }
+
+    pub fn classic_assignment(&self, partitions: &Partitions, user_data: Option<Bytes>) -> Bytes {
+        let topics =
+            self.by_name(partitions).map(|(topic, partitions)| assignment::TopicPartition { topic, partitions });
+        ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data }.to_bytes(1).unwrap()
+    }
+}
+
+pub fn join(member: &str, topics: &[&str]) -> Request {
+    Request {
+        rebalance_timeout_ms: REBALANCE_TIMEOUT.as_millis() as i32,
+        subscribed_topic_names: Some(topics.iter().map(SmolStr::new).collect()),
+        ..heartbeat(member, 0, Some(&Partitions::new()))
+    }
+}
+
+pub fn heartbeat(member: &str, epoch: i32, owned: Option<&Partitions>) -> Request {
+    let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
+    Request {
+        group_id: GROUP.into(),
+        member_id: member.into(),
+        member_epoch: epoch,
+        topic_partitions: owned.map(|owned| by_topic(owned).map(topic).collect()),
+        ..Default::default()
+    }
+}
+
+pub fn partitions_in(assignment: &Assignment) -> Partitions {
+    assignment.topic_partitions.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect()
+}

@@ -1,0 +1,148 @@
+//! Offsets, the administrative APIs, and the stored records.
+
+use super::*;
+use crate::coordinator::group::modern::LoadedRecords;
+use crate::coordinator::group::offset_rules::Committer;
+use crate::coordinator::group::{ListGroupsFilter, OffsetDeleteRequest};
+use crate::coordinator::{CoordinatorRecord, DecodeError};
+
+/// Commits offset 7 as an administrator.
+fn commit(f: &mut Fixture, topic: &str) {
+    f.bench.ask(GroupRequest::CommitOffsets(bench::commit(GROUP, -1, "", topic, 7))).unwrap();
+}
+
+#[test]
+fn an_old_epoch_commits_only_the_partitions_held_since_then() {
+    let f = &mut Fixture::new(&[]);
+    let (mut x, y) = f.pair();
+    let kept = *x.owned.first().unwrap();
+    let moved = *y.owned.first().unwrap();
+    let stale = Err(ErrorCode::StaleMemberEpoch);
+    assert_eq!(f.may_commit("x", 2, moved), stale);
+    f.send(&heartbeat("y", -1, None)).unwrap();
+    x.beat(f);
+    f.bench.fail_over(true);
+    assert_eq!([1, 2, 4, 5].map(|epoch| f.may_commit("x", epoch, kept)), [stale, Ok(()), Ok(()), stale]);
+    assert_eq!([2, 3, 4].map(|epoch| f.may_commit("x", epoch, moved)), [stale, stale, Ok(())]);
+    assert_eq!(f.may_commit("y", 3, moved), Err(ErrorCode::UnknownMemberId));
+}
+
+#[test]
+fn offset_requests_without_a_member_epoch_follow_kafkas_rules() {
+    let f = &mut Fixture::new(&[]);
+    f.pair();
+    let shard = f.bench.event_loop.shard();
+    for (member, epoch, transactional, api_version, expected) in [
+        ("x", 3, false, 8, Err(ErrorCode::UnsupportedVersion)),
+        ("x", 3, true, 3, Ok(())),
+        ("", -1, false, 9, Err(ErrorCode::UnknownMemberId)),
+        ("", -1, true, 2, Ok(())),
+    ] {
+        let commit = &bench::commit(GROUP, epoch, member, "a", 0);
+        assert_eq!(shard.validate_commit(&Committer { transactional, api_version, commit }), expected);
+    }
+    assert_eq!(shard.validate_fetch(GROUP, None, -1), Ok(()));
+    assert_eq!(shard.validate_fetch(GROUP, Some("x"), 3), Ok(()));
+    assert_eq!(shard.validate_fetch(GROUP, Some("x"), 2), Err(ErrorCode::StaleMemberEpoch));
+    assert_eq!(shard.validate_fetch(GROUP, Some("z"), 3), Err(ErrorCode::UnknownMemberId));
+}
+
+#[test]
+fn groups_are_listed_by_type_and_state() {
+    let f = &mut Fixture::new(&[]);
+    f.bench.stable("old", 1);
+    f.pair();
+    let mut list = |state: &str, group_type: &str| {
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        let filter = ListGroupsFilter { states: words(state), types: words(group_type) };
+        let Ok(GroupResponse::List(groups)) = f.bench.ask(GroupRequest::List(filter)) else { panic!() };
+        groups.iter().map(|group| format!("{} {}", group.group_id, group.group_type)).collect::<Vec<_>>()
+    };
+    assert_eq!(list("STABLE", ""), ["old classic", "g consumer"]);
+    assert_eq!(list("", "Consumer"), ["g consumer"]);
+    assert_eq!(list("", "classic streams"), ["old classic"]);
+    assert!(list("Reconciling", "consumer").is_empty());
+    assert_eq!(f.bench.describe(GROUP).error, Some(CoordinatorError::GroupIdNotFound));
+    assert_eq!(f.bench.event_loop.shard().describe_consumer_group("old").unwrap_err().code, ErrorCode::GroupIdNotFound);
+}
+
+#[test]
+fn a_group_is_deleted_without_a_trace_once_its_members_are_removed() {
+    let f = &mut Fixture::new(&[]);
+    commit(f, "a");
+    Consumer::join(f, &as_static(join_by_pattern("x", "a")));
+    Consumer::join(f, &join("y", &[]));
+    let delete = |f: &mut Fixture| match f.bench.ask(GroupRequest::DeleteGroups(vec![GROUP.into()])) {
+        Ok(GroupResponse::DeleteGroups(results)) => results[0].1,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(delete(f), Some(CoordinatorError::NonEmptyGroup));
+    for (member, instance, error) in [
+        ("z", None, Some(CoordinatorError::UnknownMemberId)),
+        ("y", Some("instance"), Some(CoordinatorError::FencedInstanceId)),
+        ("", Some("instance"), None),
+        ("y", None, None),
+    ] {
+        let Ok(GroupResponse::Leave(left)) = f.bench.ask(bench::leave(GROUP, member, instance)) else { panic!() };
+        assert_eq!(left[0].error, error);
+    }
+    assert_eq!(delete(f), None);
+    assert!(f.bench.event_loop.live_keys().is_empty());
+    assert_eq!(f.bench.budget.usage().bytes, 0);
+    assert_eq!(f.bench.event_loop.next_deadline(), Some(f.bench.config.offsets_retention_check_interval));
+}
+
+#[test]
+fn offsets_of_subscribed_topics_neither_expire_nor_can_be_deleted() {
+    let f = &mut Fixture::new(&[]);
+    f.bench.config.offsets_retention = 10 * SECOND;
+    f.bench.config.offsets_retention_check_interval = 10 * SECOND;
+    f.bench.fail_over(true);
+    let topics = ["a", "deleted", "expired"];
+    topics.iter().for_each(|topic| commit(f, topic));
+    Consumer::join(f, &join_by_pattern("x", "a"));
+    let delete = OffsetDeleteRequest {
+        group_id: GROUP.into(),
+        topics: vec![("a".into(), vec![0]), ("deleted".into(), vec![0])],
+    };
+    let Ok(GroupResponse::DeleteOffsets(errors)) = f.bench.ask(GroupRequest::DeleteOffsets(delete)) else { panic!() };
+    assert_eq!(errors[0].1, [(0, Some(CoordinatorError::GroupSubscribedToTopic))]);
+    assert_eq!(topics.map(|topic| f.bench.fetch(GROUP, topic, 0)), [7, -1, 7]);
+    f.bench.pass(30 * SECOND);
+    assert_eq!(topics.map(|topic| f.bench.fetch(GROUP, topic, 0)), [7, -1, -1]);
+    f.bench.pass(30 * SECOND);
+    assert!(f.describe().is_none() && f.bench.event_loop.live_keys().is_empty());
+}
+
+#[test]
+fn a_group_and_its_offsets_load_in_reversed_key_order() {
+    let f = &mut Fixture::new(&[]);
+    commit(f, "a");
+    f.pair();
+    let before = (f.describe(), f.bench.budget.usage());
+    for direction in [1, -1] {
+        let mut records = f.bench.records();
+        records.sort_by_key(|record| direction * i32::from(record.key[1]));
+        f.bench.log.clear();
+        records.into_iter().for_each(|record| f.bench.append_foreign(record));
+        f.bench.fail_over(true);
+        assert_eq!((f.describe(), f.bench.budget.usage()), before);
+        assert_eq!(f.bench.fetch(GROUP, "a", 0), 7);
+    }
+}
+
+#[test]
+fn a_truncated_or_newer_record_stops_the_load() {
+    let f = &mut Fixture::new(&[]);
+    Consumer::join(f, &join_by_pattern("x", "a")).beat(f);
+    let records = f.bench.records();
+    let types: std::collections::BTreeSet<_> = records.iter().map(|record| record.key[1]).collect();
+    assert_eq!(types, [3, 5, 6, 7, 8, 16].into());
+    for CoordinatorRecord { key, value } in records {
+        let load = |value| LoadedRecords::default().replay(&CoordinatorRecord { key: key.clone(), value: Some(value) });
+        let value = value.unwrap();
+        assert!((0..value.len()).all(|length| load(value.slice(..length)).is_err()));
+        assert!(matches!(load(vec![0, 1].into()), Err(DecodeError::UnknownVersion { version: 1, .. })));
+        assert_eq!(load(value), Ok(true));
+    }
+}
