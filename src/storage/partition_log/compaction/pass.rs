@@ -120,14 +120,6 @@ impl PartitionLog {
 }
 
 impl CleanerPass {
-    /// No batch that ends at or above this offset changes. It drops if the map fills up.
-    pub(crate) fn end(&self) -> i64 {
-        match self.phase {
-            Phase::Mapping { cleanable_end } => cleanable_end.max(self.filter.end),
-            Phase::Rewriting(_) | Phase::Done => self.filter.end,
-        }
-    }
-
     /// Works on about `max_bytes` of batches, and queues at most one write. Does nothing while the
     /// previous one is in flight: await [`PartitionLog::when_written`] between steps. A step that
     /// failed may be retried. **Blocks**, but never waits for a commit.
