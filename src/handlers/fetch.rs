@@ -6,6 +6,8 @@ use super::endpoints::{alive_endpoint, leader_of};
 use crate::replica::{
     ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic, PartitionResult,
 };
+use bytes::Bytes;
+use rookery_protocol::batch::HEADER_BYTES;
 use rookery_protocol::codec::{Records, SmolStr};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::fetch::{
@@ -148,10 +150,17 @@ fn partition_data(image: &MetadataImage, version: i16, read: PartitionResult) ->
                 Some(d) => EpochEndOffset { epoch: d.epoch.0, end_offset: d.end_offset },
                 None => EpochEndOffset::default(),
             },
-            records: Some(read.batches.into_iter().collect()),
+            records: Some(without_empty_batches(read.batches).collect()),
             ..Default::default()
         },
     }
+}
+
+/// Compaction keeps empty batches for new replicas, and kafka-go panics on two in a row. A consumer
+/// needs one only at the end of a response, to advance its position.
+fn without_empty_batches(mut batches: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
+    let last = batches.pop();
+    batches.into_iter().filter(|batch| batch.len() > HEADER_BYTES).chain(last)
 }
 
 fn endpoints(image: &MetadataImage, context: &RequestContext, leaders: BTreeSet<i32>) -> Vec<NodeEndpoint> {
@@ -160,4 +169,23 @@ fn endpoints(image: &MetadataImage, context: &RequestContext, leaders: BTreeSet<
     }
     let found = leaders.into_iter().filter_map(|id| alive_endpoint(image, NodeId(id), &context.connection.listener));
     found.map(|e| NodeEndpoint { node_id: e.node_id, host: e.host, port: e.port, rack: e.rack }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
+
+    #[test]
+    fn a_consumer_gets_an_empty_batch_only_at_the_end_of_a_response() {
+        let batch = |offset| {
+            let mut builder = RecordBatchBuilder::new().place(offset, 0);
+            builder.push(0, None, None, &[]);
+            let batch = builder.build().unwrap();
+            if offset == 2 { batch } else { batch.without_records() }.into_bytes()
+        };
+        let sent = without_empty_batches((0..5).map(batch).collect());
+        let offsets: Vec<i64> = sent.map(|batch| RecordBatchHeader::parse(&batch).unwrap().base_offset).collect();
+        assert_eq!(offsets, [2, 4]);
+    }
 }
