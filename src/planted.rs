@@ -177,6 +177,24 @@ mod switch {
         LateMarkerEndsNextTransaction,
         /// A leader tells a gap that may be its own: it may have been deposed.
         TrustOwnGap,
+        /// A member receives an active task that another member holds.
+        AssignHeldTask,
+        /// A member receives a task that another thread of its process holds.
+        ShareTaskInProcess,
+        /// A static member keeps its tasks when it returns in another process.
+        CarryTasksToOtherProcess,
+        /// A loaded member no longer holds the tasks that it is revoking.
+        ForgetRevokingTasks,
+        /// An old member epoch may commit a task that has moved away and back.
+        IgnoreTaskEpoch,
+        /// A task assignment is not repeated after a lost response.
+        SendTasksOnlyOnce,
+        /// Every coordinator counts endpoint epochs from the same number.
+        ReuseEndpointEpoch,
+        /// A task assignment computed for an earlier group epoch is stored.
+        StoreOutdatedTasks,
+        /// A streams group ignores topic changes made during a failover.
+        TrustLoadedTasks,
         /// The coordinator aborts a transaction without fencing its producer.
         AbortWithoutEpochBump,
         /// A write is verified although its transaction is ending.

@@ -163,6 +163,7 @@ fn only_reads(key: ApiKey) -> bool {
             | DescribeTransactions
             | ListConfigResources
             | ListGroups
+            | StreamsGroupDescribe
             | ListPartitionReassignments
             | ListTransactions
     )

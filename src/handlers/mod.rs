@@ -119,6 +119,8 @@ mod produce_verification;
 mod record_validation;
 mod remove_raft_voter;
 mod request;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod transactions;
 mod txn_offset_commit;

@@ -104,6 +104,7 @@ impl Row {
                 crate::storage::simulate_transactions(seed);
                 Ok(())
             }
+            "streams" => crate::coordinator::group::simulate_streams(seed).map(drop),
             "cluster" => cluster::run(seed).map(drop),
             "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),

@@ -7,6 +7,7 @@
 //! | `classic`, `classic_requests` | JoinGroup, SyncGroup, Heartbeat and LeaveGroup |
 //! | `modern` | what groups with broker-side assignment share; how to add a group type |
 //! | `consumer` | consumer groups (KIP-848), with their own states and invariants |
+//! | `streams` | streams groups (KIP-1071), likewise |
 //! | `administration` | lists, describes and deletes groups |
 //! | `offsets`, `offset_*` | offset commits, fetches and expiry |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
@@ -77,6 +78,7 @@ mod offsets;
 mod record_limit;
 mod records;
 mod shard;
+mod streams;
 mod timer_key;
 mod transactional_offsets;
 mod types;
@@ -99,6 +101,8 @@ pub(crate) use modern::{GroupError, GroupType, ProtocolConfigs};
 pub(crate) use offsets::{FetchedOffsets, FetchingMember};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
+#[cfg(test)]
+pub(crate) use streams::simulate as simulate_streams;
 pub(crate) use transactional_offsets::TransactionalCommit;
 #[cfg(test)]
 pub(crate) use transactional_offsets::simulation::simulate_offsets;

@@ -6,8 +6,8 @@
 //! once, when the whole log is read.
 
 use super::ModernGroup;
-use crate::coordinator::group::consumer;
 use crate::coordinator::group::types::{GroupId, STRING_BYTES_MAX};
+use crate::coordinator::group::{consumer, streams};
 use crate::coordinator::{CoordinatorRecord, DecodeError, LiveKeys};
 use bytes::{Buf, Bytes};
 use rookery_protocol::codec::{DecodeLimits, Decoder, Encoder};
@@ -15,7 +15,7 @@ use rookery_protocol::messages::Message;
 use rookery_protocol::messages::data::GroupMetadataKey;
 use std::collections::BTreeMap;
 
-const KINDS: &[GroupKind] = &[consumer::KIND];
+const KINDS: &[GroupKind] = &[consumer::KIND, streams::KIND];
 
 type Restored = Result<Box<dyn ModernGroup>, DecodeError>;
 
