@@ -182,7 +182,7 @@ fn transactions_are_atomic_and_every_input_is_processed_once_under_faults() {
 #[test]
 fn two_internal_topics_requested_at_once_are_both_created() {
     const SECOND: InternalTopic = InternalTopic {
-        name: "__transaction_state",
+        name: "__share_group_state",
         partitions: 5,
         replication_factor: 2,
         configs: &[("cleanup.policy", "compact")],
