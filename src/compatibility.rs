@@ -3,6 +3,7 @@
 
 mod checks;
 mod tools;
+mod unit_tests;
 
 use crate::config::definitions::{OWN, remark};
 use rookery_protocol::messages::ApiKey;
@@ -52,6 +53,33 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | A write that waits for no follower times out after `timeout_ms`, but no sooner than 30 s. In Kafka it never does. \
 | A stalled disk produces an error instead of a request that hangs. |
 
+### Transactions
+
+| difference | reason |
+|---|---|
+| A request waits up to 1 s for the previous transaction's markers before it gets CONCURRENT_TRANSACTIONS. \
+| Clients would back off for longer than the markers take. |
+| InitProducerId with a stale epoch is fenced. Kafka first aborts the open transaction. \
+| A fenced producer must not disturb its successor. |
+| EndTxn 0–4 closes its connection if a newer connection added partitions to the transaction. \
+| It may be a delayed request for an earlier transaction ([protocol versions](transactions.md#protocol-versions)). |
+| A transaction has at most 100,000 partitions; more get INVALID_REQUEST. | Its state is stored in one record. |
+
+### Consumer and streams groups
+
+| difference | reason |
+|---|---|
+| Heartbeats are more frequent after a change ([timing](groups.md#timing)). | Rebalances finish sooner. |
+| Only the built-in assignors are available. | There is no JVM to load others. |
+| [Regular expressions](groups.md#regular-expressions) have size limits and no Unicode classes. \
+| Matching must be cheap, and topic names are ASCII. |
+| A static member may repeat its join. | The first response may have been lost. |
+| A downgrade to classic waits until the remaining members are reconciled, and then rebalances once. \
+| No partition has two owners during the conversion. |
+| A streams group has at most 4,096 subtopologies and 100,000 tasks. | This bounds the assignor's work. |
+| A commit for another member's active task gets STALE_MEMBER_EPOCH, even with the current epoch. \
+| Only the owner may move a task's offsets. |
+
 ### Memory limits
 
 A Kafka broker accepts the following until its heap is full. Rookery refuses the one request and keeps serving other
@@ -64,6 +92,7 @@ clients. Each limit can be raised ([memory](memory.md)).
 | offsets in one OffsetCommit: 16 MiB by default | `memory.budget` | INVALID_COMMIT_OFFSET_SIZE |
 | groups, members and offsets | `group.state.max.bytes` | INVALID_COMMIT_OFFSET_SIZE or GROUP_MAX_SIZE_REACHED |
 | producer ids | `producer.state.max.bytes` | POLICY_VIOLATION |
+| transactional ids | `transaction.state.max.bytes` | POLICY_VIOLATION |
 
 ### Internal topics
 
@@ -78,7 +107,8 @@ SyncGroup gets UNKNOWN_SERVER_ERROR and the broker logs the group's size.
 The coordinator compacts the topic itself, and `offsets.retention.minutes` expires offsets. |
 | `compression.type` has no effect. | The coordinator's compaction keeps the topic small. |
 | CreatePartitions is refused. | Groups are hashed to partitions, so most groups would lose their offsets. |
-| `__transaction_state` and `__share_group_state` cannot be created. | There are no transactions or share groups yet. |
+| Only FindCoordinator creates `__transaction_state`. | It needs the `transaction.state.log.*` settings. |
+| `__share_group_state` cannot be created. | There are no share groups yet. |
 ";
 
 const LOGGERS: &str = "
@@ -103,6 +133,8 @@ const DEFAULTS: &str = "
 | `replica.lag.time.max.ms` | `30000` | a stalled follower delays `acks=all` for less time |
 | `leader.imbalance.check.interval.seconds` | `300` | a restarted broker takes back its load sooner |
 | `log.retention.check.interval.ms` | `300000` | expired records are deleted sooner |
+| `group.consumer.min.heartbeat.interval.ms`, `group.streams.min.heartbeat.interval.ms` | `5000` \
+| a group can choose to notice changes sooner |
 | `max.connections`, `queued.max.request.bytes` | no limit | the node stays within `memory.budget` |
 ";
 
@@ -153,7 +185,14 @@ const OTHERS: &str = "
 const GROUPS: &str = "
 ## Group and client metrics configs
 
-They can be set, described and listed, but have no effect yet.
+A group config overrides the broker config of the same name with the prefix `group.` ([groups](groups.md)).
+
+| config | default | description |
+|---|---|---|
+";
+
+const GROUPS_NOTHING: &str = "
+The others can be set, described and listed, but have no effect.
 
 | reason | configs |
 |---|---|
@@ -184,7 +223,11 @@ fn text() -> String {
     for def in broker_configs() {
         if let Effect::Does(what) = def.effect {
             let live = if def.is_dynamic { "yes" } else { "" };
-            let (remark, shown) = (remark(def.name), quoted(checks::of_config(def.name)));
+            let remark = remark(def.name);
+            let shown = match unit_tests::of_config(def.name) {
+                Some(_) => "a unit test".to_owned(),
+                None => quoted(checks::of_config(def.name)),
+            };
             writeln!(out, "| `{}` | {} | {live} | {what}{remark} | {shown} |", def.name, default(def))
                 .expect("into a string");
         }
@@ -197,6 +240,12 @@ fn text() -> String {
         writeln!(out, "| `{}` | {} | {} |", def.name, default(def), def.documentation()).expect("into a string");
     }
     out += GROUPS;
+    for def in GROUP_CONFIGS {
+        if let Effect::Does(what) = def.effect {
+            writeln!(out, "| `{}` | {} | {what} |", def.name, default(def)).expect("into a string");
+        }
+    }
+    out += GROUPS_NOTHING;
     without_effect(&mut out, GROUP_CONFIGS.iter().chain(CLIENT_METRICS_CONFIGS));
     out
 }
@@ -241,7 +290,8 @@ fn difference(key: ApiKey) -> &'static str {
         }
         ApiKey::Fetch => {
             "only leaders serve consumers: fetching from followers (KIP-392) is not supported yet. A request with a \
-             replica id gets INVALID_REQUEST, because followers use the peer listener"
+             replica id gets INVALID_REQUEST, because followers use the peer listener. Batches that compaction \
+             has emptied are left out unless they end the response, because kafka-go crashes on two in a row"
         }
         ApiKey::OffsetCommit | ApiKey::JoinGroup | ApiKey::SyncGroup => "see [memory limits](#memory-limits)",
         ApiKey::OffsetFetch => {
@@ -255,13 +305,27 @@ fn difference(key: ApiKey) -> &'static str {
             "sizes exclude deleted records at once, because partitions have no segment files of their own"
         }
         ApiKey::UpdateFeatures => {
-            "the only feature is `metadata.version`; its levels describe Rookery's metadata format"
+            "the levels of `metadata.version` describe Rookery's formats, and `transaction.version` 0 disables \
+             transactions; see [upgrading](upgrading.md)"
         }
         ApiKey::IncrementalAlterConfigs => {
             "an unknown operation gets INVALID_REQUEST, which names the cause; Kafka returns UNKNOWN_SERVER_ERROR"
         }
         ApiKey::FindCoordinator => "version 6 only adds share groups",
-        ApiKey::InitProducerId => "version 6 only adds two-phase commit (KIP-939), and is not stable in Kafka",
+        ApiKey::InitProducerId => {
+            "version 6 only adds two-phase commit (KIP-939), and is not stable in Kafka. See \
+             [transactions](#transactions)"
+        }
+        ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn => "see [transactions](#transactions)",
+        ApiKey::WriteTxnMarkers => {
+            "accepts only an operator's abort; a commit gets INVALID_REQUEST. Coordinators use the peer listener"
+        }
+        ApiKey::DescribeTransactions => {
+            "a transaction that is ending lists all its partitions, not only those without a marker"
+        }
+        ApiKey::ConsumerGroupHeartbeat | ApiKey::StreamsGroupHeartbeat => {
+            "see [consumer and streams groups](#consumer-and-streams-groups)"
+        }
         _ => "",
     }
 }
@@ -269,13 +333,11 @@ fn difference(key: ApiKey) -> &'static str {
 /// Why a request is not answered yet.
 fn missing(key: ApiKey) -> &'static str {
     match key as i16 {
-        24..=28 | 65 | 66 => "no transactions yet",
         17 | 29..=31 | 36 | 38..=41 | 50 | 51 => "no authentication and no ACLs yet",
         48 | 49 => "no quotas yet",
-        68 | 69 => "only the classic group protocol is supported",
         71 | 72 => "no client metrics yet; Kafka also offers it only with a metrics plugin",
         76..=79 | 83..=87 | 90..=92 => "no share groups yet",
-        88 | 89 | 93 => "no streams groups yet",
+        93 => "no topology description plugins",
         94 => "not needed: removing a voter leaves no registration behind",
         _ => "not yet",
     }

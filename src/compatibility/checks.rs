@@ -3,14 +3,15 @@
 //! One is named where it fails unless the request, the tool or the config does what it is there for. Many others send the same requests.
 
 use super::tools::TOOLS;
+use super::unit_tests;
 use rookery_protocol::messages::ApiKey;
 use rookery_protocol::versions::APIS;
 use rookery_raft::image::config_def::{
     ConfigDef, DURABILITY, Effect, TOPIC_CONFIGS, broker_configs, topic_config_of_broker_config,
 };
 use std::collections::BTreeSet;
-use std::fs::{read_dir, read_to_string};
-use std::path::{Path, PathBuf};
+use std::fs::{read, read_dir};
+use std::path::Path;
 
 /// The checks that show a request; none for one that is not answered.
 pub fn of_request(key: ApiKey) -> &'static [&'static str] {
@@ -32,7 +33,7 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
         ApiKey::CreateTopics => &["java create", "tools create"],
         ApiKey::DeleteTopics => &["java delete", "tools delete"],
         ApiKey::DeleteRecords => &["java delete-records", "tools delete-records"],
-        ApiKey::InitProducerId => &["java kill-leader", "confluent kill-leader"],
+        ApiKey::InitProducerId => &["confluent kill-leader", "java txn-fencing"],
         // Before a consumer goes on at a committed offset, it asks whether the log still has it.
         ApiKey::OffsetForLeaderEpoch => &["java commit-resume"],
         ApiKey::DescribeConfigs => &["configs topic-configs"],
@@ -56,6 +57,17 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
         ApiKey::DescribeTopicPartitions => &["java create", "tools describe"],
         ApiKey::AddRaftVoter => &["java voters", "configs quorum-add"],
         ApiKey::RemoveRaftVoter => &["java voters", "configs quorum-remove"],
+        ApiKey::AddPartitionsToTxn => &["confluent txn-commit", "java-2.1 txn-commit"],
+        ApiKey::AddOffsetsToTxn => &["confluent txn-offsets", "java-2.1 txn-offsets"],
+        ApiKey::EndTxn => &["java txn-abort", "confluent txn-kill"],
+        ApiKey::WriteTxnMarkers => &["tools transactions-abort"],
+        ApiKey::TxnOffsetCommit => &["java txn-offsets", "confluent txn-offsets"],
+        ApiKey::DescribeTransactions => &["tools transactions-describe"],
+        ApiKey::ListTransactions => &["tools transactions-list"],
+        ApiKey::ConsumerGroupHeartbeat => &["java consumer-rebalance", "confluent consumer-migration"],
+        ApiKey::ConsumerGroupDescribe => &["java consumer-rebalance"],
+        ApiKey::StreamsGroupHeartbeat => &["streams-groups exactly-once"],
+        ApiKey::StreamsGroupDescribe => &["streams-groups tool-describe"],
         _ => &[],
     }
 }
@@ -75,7 +87,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         | "offsets.commit.timeout.ms"
         | "offsets.topic.replication.factor"
         | "replica.lag.time.max.ms" => &["effects sessions"],
-        "cleanup.policy" => &["effects cleanup-policy", "effects retention-ms"],
+        "cleanup.policy" => &["effects cleanup-policy", "effects compact-and-delete"],
         "compression.gzip.level" => &["effects gzip-level"],
         "compression.type" => &["effects compression-type"],
         "compression.zstd.level" => &["effects zstd-level"],
@@ -85,6 +97,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
             &["effects refused-settings", "effects server-properties"]
         }
         "controller.quorum.voters" | "log.dirs" | "node.id" | "process.roles" => &["effects nodes"],
+        "delete.retention.ms" => &["effects delete-retention"],
         "delete.topic.enable" => &["effects no-delete"],
         "fetch.max.bytes" | "max.incremental.fetch.session.cache.slots" => &["effects fetch"],
         "follower.replication.throttled.rate" | "follower.replication.throttled.replicas" => &["effects throttle"],
@@ -92,9 +105,12 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         | "group.max.session.timeout.ms"
         | "group.max.size"
         | "group.min.session.timeout.ms" => &["effects members"],
+        "log.cleaner.backoff.ms" => &["effects cleaner-backoff"],
+        "log.cleaner.enable" => &["effects cleaner-enable"],
         "log.retention.check.interval.ms" | "retention.ms" => &["effects retention-ms"],
         "log.retention.hours" => &["effects retention-hours"],
         "log.retention.minutes" => &["effects retention-minutes"],
+        "max.compaction.lag.ms" => &["effects max-compaction-lag"],
         "max.connection.creation.rate"
         | "max.connections"
         | "max.connections.per.ip"
@@ -105,6 +121,8 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         "message.timestamp.after.max.ms" => &["effects timestamp-after"],
         "message.timestamp.before.max.ms" => &["effects timestamp-before"],
         "message.timestamp.type" => &["effects timestamp-type"],
+        "min.cleanable.dirty.ratio" => &["effects dirty-ratio"],
+        "min.compaction.lag.ms" => &["effects min-compaction-lag"],
         "min.insync.replicas" => &["effects min-insync"],
         "num.partitions" => &["effects num-partitions"],
         "offset.metadata.max.bytes"
@@ -117,7 +135,12 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
             &["effects replica-fetches"]
         }
         "retention.bytes" => &["effects retention-bytes"],
+        "segment.ms" => &["effects segment-ms"],
         "socket.request.max.bytes" => &["effects request-too-large"],
+        "transaction.max.timeout.ms" | "transactional.id.expiration.ms" => &["effects transaction-timeouts"],
+        "transaction.state.log.min.isr"
+        | "transaction.state.log.num.partitions"
+        | "transaction.state.log.replication.factor" => &["effects transaction-topic"],
         "unclean.leader.election.enable" => &["effects unclean"],
         _ => &[],
     }
@@ -127,13 +150,14 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
 fn program(client: &str) -> String {
     let files: &[&str] = match client {
         "kcat" => &["kcat.sh"],
-        "tools" => &["tools.sh"],
+        "tools" => &["tools.sh", "exactly_once/tool.py"],
         "configs" => &["configs.sh"],
         "connect" => &["connect.sh"],
-        "confluent" => &["confluent.py"],
-        "effects" => &["effects.py"],
-        "java" | "streams" => &["java/Checks.java", "java/4.4"],
-        "java-2.1" => &["java/Checks.java", "java/2.1"],
+        "confluent" => &["confluent.py", "consumer_groups.py", "exactly_once/transactions.py"],
+        "effects" => &["effects.py", "exactly_once/settings.py"],
+        "java" => &["java/Checks.java", "java/4.4", "exactly_once/transactions.py"],
+        "streams" | "streams-groups" => &["java/4.4"],
+        "java-2.1" => &["java/Checks.java", "java/2.1", "exactly_once/transactions.py"],
         "franz" => &["go/franz.go"],
         "kafkajs" => &["node/checks.js"],
         _ => panic!("where are the checks of {client}?"),
@@ -143,13 +167,16 @@ fn program(client: &str) -> String {
 
 /// The text of a file in `tests/clients`, or of all files in a folder there.
 fn of_clients(path: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(path);
-    let files: Vec<PathBuf> = match read_dir(&path) {
-        Ok(folder) => folder.map(|entry| entry.expect("an entry").path()).collect(),
-        Err(_) => vec![path],
-    };
-    let text = |file: &PathBuf| read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    files.iter().map(text).collect()
+    text_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(path))
+}
+
+/// The text of a file, or of all files below a folder.
+pub fn text_of(path: &Path) -> String {
+    if let Ok(folder) = read_dir(path) {
+        return folder.map(|entry| text_of(&entry.expect("an entry").path())).collect();
+    }
+    let bytes = read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Whether there is `report NAME …` or `expect NAME …`, as in a shell, or `check("NAME", …)` and the like.
@@ -167,6 +194,7 @@ fn what_works_is_shown_by_checks_that_exist() {
     // What `durability` does shows when machines lose power, and to no client before.
     let is_shown = |def: &&ConfigDef| matches!(def.effect, Effect::Does(_)) && def.name != DURABILITY;
     let configs = TOPIC_CONFIGS.iter().chain(broker_configs()).filter(is_shown);
+    let configs = configs.filter(|def| unit_tests::of_config(def.name).is_none());
     let configs = configs.map(|def| (def.name, of_config(def.name)));
     for (what, checks) in requests.chain(tools).chain(configs) {
         assert!(!checks.is_empty(), "{what}: name a check of tests/clients that shows it");

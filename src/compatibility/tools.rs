@@ -19,9 +19,13 @@ const NO_SHARE_GROUPS: &str = "does not work: there are no share groups yet";
 /// All of Kafka 4.4, by name.
 #[rustfmt::skip]
 pub const TOOLS: &[Tool] = &[
-    tool("connect-distributed", "works, but not `exactly.once.source.support`, which needs transactions", &["connect distributed"]),
+    tool("connect-distributed", "works", &["connect distributed", "connect exactly-once-source"]),
     tool("connect-internal-topics", "works", &["connect internal-topics"]),
-    tool("connect-mirror-maker", "works, without ACL sync and exactly-once delivery: there are no ACLs or transactions yet", &["connect mirror-maker"]),
+    tool(
+        "connect-mirror-maker",
+        "works, without ACL sync because there are no ACLs yet; its exactly-once mode is not tested",
+        &["connect mirror-maker"],
+    ),
     tool("connect-plugin-path", "does not contact a broker", &[]),
     tool("connect-standalone", "works", &["connect standalone"]),
     tool("kafka-acls", "does not work: there are no ACLs yet", &[]),
@@ -58,8 +62,8 @@ pub const TOOLS: &[Tool] = &[
     tool("kafka-e2e-latency", "works; `rookery bench end-to-end` shows more", &["tools e2e-latency"]),
     tool(
         "kafka-features",
-        "works with `--feature metadata.version=LEVEL`; `--release-version` does not apply, because the levels \
-         describe Rookery's metadata format and not Kafka releases",
+        "works with `--feature NAME=LEVEL`; `--release-version` does not apply, because the levels of \
+         `metadata.version` describe Rookery's metadata format and not Kafka releases",
         &["configs features-describe"],
     ),
     tool("kafka-get-offsets", "works", &["tools get-offsets"]),
@@ -98,9 +102,13 @@ pub const TOOLS: &[Tool] = &[
     tool("kafka-share-groups", NO_SHARE_GROUPS, &[]),
     tool("kafka-storage", "not needed: a node creates its data directory when it first starts", &[]),
     tool("kafka-streams-application-reset", "works", &["streams application-reset"]),
-    tool("kafka-streams-groups", "does not work: there are no streams groups yet; applications with the classic protocol are listed by `kafka-consumer-groups`", &[]),
+    tool("kafka-streams-groups", "works", &["streams-groups tool-describe", "streams-groups tool-reset-and-delete"]),
     tool("kafka-topics", "works", &["tools create", "tools describe", "tools list", "tools delete"]),
-    tool("kafka-transactions", "does not work: there are no transactions yet", &[]),
+    tool(
+        "kafka-transactions",
+        "works",
+        &["tools transactions-find-hanging", "tools transactions-abort", "tools transactions-force-terminate"],
+    ),
     tool("kafka-verifiable-consumer", "works", &["tools verifiable-consumer"]),
     tool("kafka-verifiable-producer", "works", &["tools verifiable-producer"]),
     tool("kafka-verifiable-share-consumer", NO_SHARE_GROUPS, &[]),
