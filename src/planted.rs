@@ -219,6 +219,28 @@ mod switch {
         IgnoreLease,
         /// A damaged batch is mended with one of another leader epoch.
         RepairFromAnotherEpoch,
+        /// The leader raises the horizon to its own clean offset.
+        HorizonIgnoresFollowers,
+        /// A replica that the horizon has passed continues with its old log.
+        KeepLeftOutLog,
+        /// A follower keeps a log that was compacted under records that the leader lacks.
+        KeepLogWithoutBasis,
+        /// A follower copies compacted batches without the leader's basis.
+        CopyWithoutBasis,
+        /// Followers keep their logs although an incomplete copy was elected.
+        KeepLineage,
+        /// The position of a follower that must restart its log counts.
+        CountRestartingFollower,
+        /// A replica compacts above its high watermark.
+        CleanUncommitted,
+        /// A clean batch is repaired from a replica that has cleaned less.
+        RepairFromLessCleaned,
+        /// A compacted batch is repaired with one that still needs its marker.
+        RepairWithTransactionalBatch,
+        /// A batch is repaired from a replica whose basis this log lacks.
+        RepairWithoutBasis,
+        /// A pass continues after a repair has restored records behind it.
+        ContinuePassAfterRepair,
         /// A store that was opened anew without some of its synced data goes on under the same broker epoch.
         LossyReopenKeepsEpoch,
         /// Metadata from before this life is acted on.

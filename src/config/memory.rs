@@ -87,6 +87,12 @@ impl MemoryShares {
         self.coordinators - 2 * self.transaction_coordinator()
     }
 
+    /// Bytes for the log cleaner's key maps and buffers. They come from the part of the budget that
+    /// the default state limits leave.
+    pub(crate) fn cleaner(&self) -> usize {
+        usize::try_from(self.budget.saturating_sub(OWN) / 16).unwrap_or(usize::MAX)
+    }
+
     /// The limit for one kind of state, in bytes: its setting, or a third of what is shared out (an
     /// eighth for transactions).
     ///

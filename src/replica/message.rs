@@ -9,12 +9,16 @@
 //! is the header, the others are the record batches, exactly the `Bytes` that the log handed out; nothing is copied.
 //! A reader bounds every count by the bytes that are left, so a hostile peer cannot make it reserve memory.
 
+mod compaction;
+
+pub(crate) use compaction::CompactionStates;
+
 use super::error::ReplicaError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use uuid::Uuid;
 
-/// The format written by this build, and the only one it reads.
+/// The format of the messages in this file. Version 1 prefixes them with compaction states.
 pub const VERSION: u8 = 0;
 
 /// Bytes that are no message of this room.
@@ -105,6 +109,18 @@ pub struct DivergingEpoch {
     pub epoch: LeaderEpoch,
     /// Where that epoch ends in the leader's log.
     pub end_offset: i64,
+}
+
+impl DivergingEpoch {
+    /// The logs share no epoch: the follower must restart with an empty log at `log_start`.
+    pub(crate) fn restart_at(log_start: i64) -> Self {
+        Self { epoch: LeaderEpoch::NONE, end_offset: log_start }
+    }
+
+    /// The argument of [`restart_at`](Self::restart_at), if this is a restart.
+    pub(crate) fn restart_offset(self) -> Option<i64> {
+        (self.epoch == LeaderEpoch::NONE).then_some(self.end_offset.max(0))
+    }
 }
 
 /// The answer for one partition.

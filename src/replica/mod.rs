@@ -5,7 +5,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`replica_manager`] | the entry point; applies metadata, and runs retention, scrub and repair |
+//! | [`replica_manager`] | the entry point; applies metadata; runs retention, compaction and repair |
 //! | [`partition`] | one replica: its role, its locks, and the operations on its log |
 //! | [`leader`] | serves follower brokers; computes the high watermark and ISR changes |
 //! | [`follower`] | fetches from leader brokers |
@@ -55,7 +55,9 @@ pub use leader::{high_watermark, isr, isr_task, replica_service, replica_session
 pub use partition::{consumer_read, leader_ops as partition_leader, purgatory};
 
 #[cfg(test)]
-pub(crate) use simulation::{newcomers::run as simulate_newcomers, run_lives as simulate_lives};
+pub(crate) use simulation::{
+    compacted::run as simulate_compacted, newcomers::run as simulate_newcomers, run_lives as simulate_lives,
+};
 
 #[cfg(test)]
 pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::Violation> {
@@ -76,6 +78,7 @@ pub use partition::{Clock, Partition, ReplicaConfig, Role};
 pub use partition_leader::{AppendOutcome, AppendRequest, RequiredAcks};
 pub use producer_admission::ProducerAdmission;
 pub use replica_lane::ReplicaLane;
+pub(crate) use replica_manager::cleaner::CompactionProblem;
 pub use replica_manager::delete_records::RecordsDeleted;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};

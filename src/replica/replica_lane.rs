@@ -2,7 +2,9 @@
 
 use super::error::ReplicaError;
 use super::follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};
-use super::message::{BatchRequest, BatchResponse, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use super::message::{
+    BatchRequest, BatchResponse, CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
+};
 use super::replica_manager::ReplicaManager;
 use super::replica_manager::repair::KIND_BATCH;
 use crate::peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
@@ -28,9 +30,12 @@ impl PeerService for ReplicaLane {
             let service = self.manager.get().and_then(|manager| manager.service());
             match kind {
                 KIND_FETCH => {
-                    let response = match (ReplicaFetchRequest::decode(body), service) {
+                    let response = match (CompactionStates::decode(body, ReplicaFetchRequest::decode), service) {
                         // A broker speaks for itself only.
-                        (Ok(request), Some(service)) if request.broker == from.node_id => service.fetch(request).await,
+                        (Ok((request, states)), Some(service)) if request.broker == from.node_id => {
+                            let (response, states) = service.fetch_with(request, states).await;
+                            return Ok(states.encode(response.encode()));
+                        }
                         (Ok(_), _) => ReplicaFetchResponse::refused(&ReplicaError::InconsistentClusterId),
                         (Err(error), _) => {
                             tracing::warn!(node = from.node_id.0, %error, "cannot decode a replica fetch request");
@@ -48,15 +53,13 @@ impl PeerService for ReplicaLane {
                     };
                     Ok(vec![Bytes::from_static(if taken { &[0] } else { &[1] })])
                 }
-                KIND_BATCH => {
-                    let response = match (BatchRequest::decode(body), self.manager.get()) {
-                        (Ok(request), Some(manager)) if request.broker == from.node_id => {
-                            manager.batch_for(request).await
-                        }
-                        _ => BatchResponse::refused(&ReplicaError::InconsistentClusterId),
-                    };
-                    Ok(response.encode())
-                }
+                KIND_BATCH => match (CompactionStates::decode(body, BatchRequest::decode), self.manager.get()) {
+                    (Ok((request, states)), Some(manager)) if request.broker == from.node_id => {
+                        let (response, states) = manager.batch_for(request, states).await;
+                        Ok(states.encode(response.encode()))
+                    }
+                    _ => Ok(BatchResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
+                },
                 _ => Err(PeerError::UnknownKind(kind)),
             }
         })

@@ -14,7 +14,7 @@ use crate::peer::{
     ProbeOutcome,
 };
 use crate::storage::tail_cache::TailCache;
-use crate::storage::{AppendOrigin, LogConfig, LogDirectory, MemoryStore, TimestampType};
+use crate::storage::{AppendOrigin, CleanerPolicy, LogConfig, LogDirectory, MemoryStore, TimestampType};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -43,6 +43,17 @@ pub(crate) const TOPIC: TopicId = TopicId(Uuid::from_u128(7));
 pub(crate) const OTHER_TOPIC: TopicId = TopicId(Uuid::from_u128(8));
 pub(crate) const P: TopicIdPartition = TopicIdPartition { topic_id: TOPIC, partition: 0 };
 pub(crate) const Q: TopicIdPartition = TopicIdPartition { topic_id: OTHER_TOPIC, partition: 0 };
+
+/// Cleans every committed record at once, and expires tombstones soon.
+pub(crate) const EAGER_POLICY: CleanerPolicy = CleanerPolicy {
+    min_dirty_ratio: 0.0,
+    min_lag_ms: 0,
+    max_lag_ms: i64::MAX,
+    delete_retention_ms: 20,
+    segment_bytes: 0,
+    segment_ms: 0,
+    load_factor: 0.9,
+};
 
 /// The first partition of a topic, as a consumer names it.
 pub(crate) fn named(name: &str) -> NamedPartition {

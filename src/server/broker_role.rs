@@ -78,6 +78,9 @@ impl BrokerRole {
         let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
         let replica_config = settings::replicas(config, node.unpackers.clone(), scrub_progress);
         let replicas = ReplicaManager::new(replica_config, logs, Arc::new(node.clock), node.pool.clone(), rng.random());
+        if config.settings.text("log.cleaner.enable") != "false" {
+            replicas.enable_cleaner(config.limits.memory.cleaner());
+        }
         let wiring = Wiring::new(node, replicas.clone(), space);
         let broker = wiring.start_broker();
 

@@ -11,7 +11,7 @@ use super::room::Room;
 use crate::admin::why::Scene;
 use crate::admin::{
     BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView,
-    PartitionSummary, PartitionTrouble, Problem, QuorumSummary, TopicTrouble, VoterSummary,
+    PartitionSummary, PartitionTrouble, Problem, QuorumSummary, TopicTrouble, VoterSummary, compaction_warnings,
 };
 use crate::broker::{
     BrokerState, Changed, LocalMetadata, Metadata, MetadataCell, QuorumAdmin, QuorumChangeError, VoterChange,
@@ -246,6 +246,8 @@ impl NodeView for View {
     fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.admin.outdated_settings().into_iter().collect();
         warnings.extend(self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning));
+        let problems = self.replicas.get().map(|replicas| replicas.compaction_problems()).unwrap_or_default();
+        warnings.extend(compaction_warnings(&problems, &self.metadata.image()));
         let Some(damage) = self.replicas.get().map(|replicas| replicas.damage()) else { return warnings };
         let repairing = damage.batches - damage.nowhere_sound;
         if repairing > 0 {

@@ -98,6 +98,7 @@ impl Row {
         let run = || match self.simulation.as_str() {
             "replicas" => crate::replica::simulate(seed),
             "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
+            "compacted" => crate::replica::simulate_compacted(seed).map(drop),
             "lives" => crate::replica::simulate_lives(seed),
             "transaction_shard" => crate::coordinator::transaction::simulation::simulate(seed).map(drop),
             "log" => {

@@ -100,4 +100,5 @@ pub use partition_log::{
     RepairError, Scrubbed, TimestampType,
 };
 pub(crate) use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
+pub(crate) use partition_log::{PeerBatch, Repaired};
 pub(crate) use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

@@ -5,6 +5,7 @@
 //! consumers. No check needs a controller.
 
 mod availability;
+pub(super) mod compaction;
 mod tolerance;
 mod transactions;
 

@@ -13,8 +13,8 @@
 //! It is of records below the high watermark, and its [`Place`] names the leader epoch in which they were. A leader's log does not change there. Who finds it has checked, as for
 //! any read, that the offset is still in the log, and checks afterwards that the replica still leads in that epoch. An error is not kept: whoever comes reads again, and is told.
 //!
-//! Compaction is the exception. A superseded record is harmless, but an aborted one needs its index
-//! entry, so a read-ahead is used only while the aborted-transaction index has the same version.
+//! Compaction is the exception. An old record may have lost its tombstone or its aborted index
+//! entry, so a read-ahead is used only if neither the cleaner nor that index has changed the log.
 //!
 //! One lock guards the table, for a glance; never during a read.
 
@@ -94,6 +94,7 @@ struct Ahead {
     place: Place,
     high_watermark: i64,
     aborted_index_version: u64,
+    cleaner_rewrites: u64,
     memory: Held,
     /// Empty after an error, or if the first batch is too large.
     read: OnceLock<LogRead>,
@@ -150,10 +151,11 @@ impl ReadAhead {
         }
     }
 
-    /// Skips a read-ahead that was planned with a higher bound or another version of the index.
+    /// Skips a read-ahead that was planned with a higher bound or before the log was compacted.
     fn find(&self, place: Place, log: &PartitionLog, upper_bound: i64) -> Option<Arc<Ahead>> {
         let ahead = self.reads.lock().get(&place).filter(|ahead| ahead.high_watermark <= upper_bound).cloned()?;
-        (ahead.aborted_index_version == log.aborted_index_version()).then_some(ahead)
+        (ahead.aborted_index_version == log.aborted_index_version() && ahead.cleaner_rewrites == log.cleaner_rewrites())
+            .then_some(ahead)
     }
 
     /// An answer is given: forgets what it has taken, and begins to read what follows, as far as that is on the disk too. Must be called inside a tokio runtime.
@@ -194,6 +196,7 @@ impl ReadAhead {
         }
         let place = Place { offset: next_offset, ..place };
         let aborted_index_version = log.aborted_index_version();
+        let cleaner_rewrites = log.cleaner_rewrites();
         match self.reads.lock().entry(place) {
             Entry::Occupied(_) => None,
             Entry::Vacant(vacant) => {
@@ -201,6 +204,7 @@ impl ReadAhead {
                     place,
                     high_watermark,
                     aborted_index_version,
+                    cleaner_rewrites,
                     memory: budget.spare(*max_bytes)?,
                     read: OnceLock::new(),
                 };

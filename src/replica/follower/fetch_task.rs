@@ -15,7 +15,7 @@ use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::peer::{Lane, PeerPool};
 use crate::replica::context::Clock;
 use crate::replica::error::ReplicaError;
-use crate::replica::message::{ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use crate::replica::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
 use crate::replica::partition::Partition;
 use crate::replica::replicas::Replicas;
 use crate::storage::{self, StorageError};
@@ -109,6 +109,12 @@ impl FetchTask {
         self.wake.notify_one();
     }
 
+    /// See [`Fetcher::mention`].
+    pub(super) fn mention(&self, id: TopicIdPartition) {
+        self.fetcher.lock().mention(id);
+        self.wake.notify_one();
+    }
+
     /// Follow it no more; whether nothing is left to follow.
     pub fn leave(&self, id: TopicIdPartition) -> bool {
         let mut fetcher = self.fetcher.lock();
@@ -185,13 +191,15 @@ impl Stream {
         }
     }
 
-    async fn fetch(&self, mut request: ReplicaFetchRequest) -> Option<ReplicaFetchResponse> {
+    async fn fetch(&self, mut request: ReplicaFetchRequest) -> Option<(ReplicaFetchResponse, CompactionStates)> {
         let room = self.surroundings.replicas.answer_bytes_max();
         request.max_bytes = request.max_bytes.min(u32::try_from(room).unwrap_or(u32::MAX));
         let patience = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
-        let body = vec![request.encode()];
+        let replicas = request.changed.iter().filter_map(|asked| self.surroundings.replicas.replica(asked.id));
+        let states: CompactionStates = replicas.map(|replica| (replica.id(), replica.compaction_state())).collect();
+        let body = states.encode(vec![request.encode()]);
         match self.surroundings.pool.call(self.source, Lane::Replication, KIND_FETCH, body, patience).await {
-            Ok(body) => match ReplicaFetchResponse::decode(body) {
+            Ok(body) => match CompactionStates::decode(body, ReplicaFetchResponse::decode) {
                 Ok(response) => Some(response),
                 Err(error) => {
                     tracing::warn!(source = self.source.0, %error, "cannot decode a replica fetch response");
@@ -215,21 +223,16 @@ impl Stream {
         }
     }
 
-    async fn answered(&self, response: Option<ReplicaFetchResponse>) {
+    async fn answered(&self, response: Option<(ReplicaFetchResponse, CompactionStates)>) {
         let now = self.surroundings.clock.now();
-        let events = match response {
-            Some(response) => self.fetcher.lock().on_response(response, now),
-            None => {
-                self.fetcher.lock().on_failure(now);
-                return;
-            }
-        };
+        let Some((response, states)) = response else { return self.fetcher.lock().on_failure(now) };
+        let events = self.fetcher.lock().on_response(response, now);
         let has_records =
             |event: &FetchEvent| matches!(event, FetchEvent::Records { batches, .. } if !batches.is_empty());
         let awaits_sync = events.iter().any(has_records);
         let mut writing = Vec::new();
         for event in events {
-            writing.extend(self.apply(event).await);
+            writing.extend(self.apply(event, &states).await);
         }
         // One commit, or a few, takes all of them; of a log that fails nothing is said.
         for written in writing {
@@ -242,7 +245,11 @@ impl Stream {
     }
 
     /// What is to be on disk before the next fetch, if something is.
-    async fn apply(&self, event: FetchEvent) -> Option<oneshot::Receiver<Result<(), StorageError>>> {
+    async fn apply(
+        &self,
+        event: FetchEvent,
+        states: &CompactionStates,
+    ) -> Option<oneshot::Receiver<Result<(), StorageError>>> {
         let (id, leader_epoch) = match &event {
             FetchEvent::Records { id, leader_epoch, .. }
             | FetchEvent::Diverged { id, leader_epoch, .. }
@@ -256,10 +263,11 @@ impl Stream {
             FetchEvent::Records { batches, .. } => batches.iter().map(Bytes::len).sum(),
             _ => 0,
         };
+        let compaction = states.get(id);
         let mut written = None;
         let applied = match event {
             FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => {
-                let mut appended = partition.append_as_follower(leader_epoch, asked, &batches, high_watermark);
+                let mut appended = partition.append_fetched(leader_epoch, asked, &batches, high_watermark, compaction);
                 let is_catching_up = copied > 0 && partition.lag() > 0;
                 // The next fetch says where the log starts, and a client may be told that its records are gone: not before they are.
                 let starts_later = appended.is_ok() && log_start > partition.log().offsets().log_start;
@@ -273,7 +281,7 @@ impl Stream {
                 appended
             }
             FetchEvent::Diverged { asked, diverging, .. } => {
-                blocking(&partition, move |p| p.truncate(leader_epoch, asked, diverging)).await
+                blocking(&partition, move |p| p.resolve_divergence(leader_epoch, asked, diverging, compaction)).await
             }
             FetchEvent::OutOfRange { asked, log_start, .. } => {
                 let restarted = blocking(&partition, move |p| p.restart(leader_epoch, asked, log_start)).await;

@@ -229,8 +229,13 @@ impl Fetcher {
     pub fn set_room(&mut self, id: TopicIdPartition, has_room: bool) {
         let Some(state) = self.partitions.get_mut(&id).filter(|state| state.has_room != has_room) else { return };
         state.has_room = has_room;
-        // Those are mentioned when that is over.
-        if !state.busy && !self.resting.contains_key(&id) {
+        self.mention(id);
+    }
+
+    /// Includes a partition in the next request although its position has not changed.
+    pub(crate) fn mention(&mut self, id: TopicIdPartition) {
+        // A busy or resting partition is mentioned when that ends.
+        if self.partitions.get(&id).is_some_and(|state| !state.busy) && !self.resting.contains_key(&id) {
             self.changed.insert(id);
         }
     }

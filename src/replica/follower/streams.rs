@@ -22,6 +22,13 @@ use std::sync::Arc;
 pub(crate) struct FetchTasks(Mutex<BTreeMap<NodeId, FetchTask>>);
 
 impl FetchTasks {
+    /// Has the stream from `leader` report the partition's compaction state again.
+    pub fn cleaned(&self, leader: NodeId, id: TopicIdPartition) {
+        if let Some(stream) = self.0.lock().get(&leader) {
+            stream.mention(id);
+        }
+    }
+
     /// Notifies the stream from `leader` that the partition is on disk up to `synced`.
     pub fn synced(&self, leader: NodeId, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
         if let Some(stream) = self.0.lock().get(&leader) {

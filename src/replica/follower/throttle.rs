@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The default of `follower.replication.throttled.rate`: none.
-const UNLIMITED: u64 = i64::MAX as u64;
+pub const UNLIMITED: u64 = i64::MAX as u64;
 /// At a rate of nothing. Another rate ends every pause.
 const FOR_EVER: Duration = Duration::from_secs(3600);
 

@@ -17,8 +17,10 @@ use crate::replica::consumer::answer_budget;
 use crate::replica::context::ReplicaContext;
 use crate::replica::error::ReplicaError;
 use crate::replica::message::{
-    FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
+    CompactionStates, DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse,
+    ReplicaProgress,
 };
+use crate::replica::partition::horizon::FollowerLog;
 use crate::storage::{self, ReadLimit};
 use parking_lot::Mutex;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
@@ -134,6 +136,15 @@ impl ReplicaService {
 
     /// Takes in what a fetch says, and counts it.
     pub fn begin(&self, request: &ReplicaFetchRequest) -> Result<Arc<SessionSlot>, ReplicaError> {
+        self.begin_with(request, &CompactionStates::default())
+    }
+
+    /// [`begin`](Self::begin) with the follower's compaction states.
+    pub(crate) fn begin_with(
+        &self,
+        request: &ReplicaFetchRequest,
+        states: &CompactionStates,
+    ) -> Result<Arc<SessionSlot>, ReplicaError> {
         if request.cluster != self.cluster {
             return Err(ReplicaError::InconsistentClusterId);
         }
@@ -142,10 +153,11 @@ impl ReplicaService {
             return Err(ReplicaError::StaleBrokerEpoch);
         }
         let opens = request.session.epoch == 0;
-        let slot = if opens { self.open(request, known) } else { known.ok_or(ReplicaError::FetchSessionNotFound)? };
+        let slot =
+            if opens { self.open(request, states, known) } else { known.ok_or(ReplicaError::FetchSessionNotFound)? };
         let taking_in = slot.taking_in.lock();
         if !opens {
-            slot.session.lock().resume(request)?;
+            slot.session.lock().resume_with(request, states)?;
         }
         for id in &request.forgotten {
             if let Some(partition) = self.replicas.replica(*id) {
@@ -159,7 +171,9 @@ impl ReplicaService {
         for asked in &request.changed {
             let heard = match self.replicas.replica(asked.id) {
                 None => Err(ReplicaError::UnknownTopicOrPartition),
-                Some(partition) => partition.follower_fetch(request.broker, request.broker_epoch, asked),
+                Some(partition) => {
+                    partition.follower_reports(request.broker, request.broker_epoch, asked, states.get(asked.id))
+                }
             };
             if let Err(error) = heard {
                 // A read a moment later may find it right; the follower must mention it again all the same.
@@ -170,13 +184,18 @@ impl ReplicaService {
         Ok(slot)
     }
 
-    fn open(&self, request: &ReplicaFetchRequest, known: Option<Arc<SessionSlot>>) -> Arc<SessionSlot> {
+    fn open(
+        &self,
+        request: &ReplicaFetchRequest,
+        states: &CompactionStates,
+        known: Option<Arc<SessionSlot>>,
+    ) -> Arc<SessionSlot> {
         let id = self.next_session.fetch_add(2, Ordering::Relaxed);
         let slot = Arc::new(SessionSlot {
             broker: request.broker,
             broker_epoch: request.broker_epoch,
             taking_in: Mutex::new(()),
-            session: Mutex::new(ReplicaSession::open(id, request)),
+            session: Mutex::new(ReplicaSession::open_with(id, request, states)),
             opened: self.context.clock.now(),
             answered: Mutex::new(None),
             copied: Mutex::new(None),
@@ -285,26 +304,44 @@ impl ReplicaService {
         limit: ReadLimit,
         may_block: bool,
     ) -> Option<FetchedPartition> {
-        let refusal = slot.session.lock().refusal(asked.id);
-        if let Some(error) = refusal {
-            return Some(refused(asked, &error));
-        }
-        let result = match self.replicas.replica(asked.id) {
-            None => Err(ReplicaError::UnknownTopicOrPartition),
-            Some(replica) => match replica.follower_read(slot.broker, slot.broker_epoch, asked) {
-                Err(error) => Err(error),
-                Ok(mut read) if limit.max_bytes > 0 || limit.at_least_one => {
-                    let done = if may_block { read.read(limit).map(|()| true) } else { read.try_read(limit) };
-                    match done {
-                        Ok(false) => return None,
-                        Ok(true) => read.confirm(&replica),
-                        Err(error) => Err(error),
-                    }
-                }
-                Ok(read) => read.confirm(&replica),
-            },
+        self.try_read(slot, asked, limit, may_block).unwrap_or_else(|error| Some(refused(asked, &error)))
+    }
+
+    /// `None` if the records are on disk and `may_block` is false.
+    fn try_read(
+        &self,
+        slot: &SessionSlot,
+        asked: FetchPartition,
+        limit: ReadLimit,
+        may_block: bool,
+    ) -> Result<Option<FetchedPartition>, ReplicaError> {
+        let reported = {
+            let session = slot.session.lock();
+            session.refusal(asked.id).map_or(Ok(session.reported(asked.id)), Err)?
         };
-        Some(result.unwrap_or_else(|error| refused(asked, &error)))
+        let replica = self.replicas.replica(asked.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
+        let mut read = replica.follower_read(slot.broker, slot.broker_epoch, asked)?;
+        let FollowerLog::Continues(before) = replica.check_follower_log(&asked, reported)? else {
+            let response = read.confirm(&replica)?;
+            slot.session.lock().set_read_in(asked.id, reported);
+            let diverging = Some(DivergingEpoch::restart_at(response.log_start));
+            return Ok(Some(FetchedPartition { diverging, ..response }));
+        };
+        if limit.max_bytes > 0 || limit.at_least_one {
+            if may_block {
+                read.read(limit)?;
+            } else if !read.try_read(limit)? {
+                return Ok(None);
+            }
+        }
+        // The cleaner runs beside the read. The later state covers whatever it has removed, but no
+        // single horizon describes batches that were read partly before and partly after a change.
+        let after = replica.compaction_state();
+        if after.horizon != before.horizon && after.horizon > asked.wanted {
+            return Err(ReplicaError::OffsetNotAvailable);
+        }
+        slot.session.lock().set_read_in(asked.id, after);
+        read.confirm(&replica).map(Some)
     }
 
     /// What a follower has synced while its fetch is parked here; without positions, that it waits for the answer. An error tells it
@@ -347,13 +384,23 @@ impl ReplicaService {
 
     /// Serves one fetch, however long it waits. Not cancelled half-way: what was collected would be lost for the session.
     pub async fn fetch(self: &Arc<Self>, request: ReplicaFetchRequest) -> ReplicaFetchResponse {
-        let slot = match self.begin(&request) {
+        self.fetch_with(request, CompactionStates::default()).await.0
+    }
+
+    /// [`fetch`](Self::fetch) with the compaction states of both sides.
+    pub(crate) async fn fetch_with(
+        self: &Arc<Self>,
+        request: ReplicaFetchRequest,
+        states: CompactionStates,
+    ) -> (ReplicaFetchResponse, CompactionStates) {
+        let refuse = |error| (ReplicaFetchResponse::refused(&error), CompactionStates::default());
+        let slot = match self.begin_with(&request, &states) {
             Ok(slot) => slot,
-            Err(error) => return ReplicaFetchResponse::refused(&error),
+            Err(error) => return refuse(error),
         };
         let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(self.max_wait);
         let bytes = request.max_bytes as usize;
-        drop(request);
+        drop((request, states));
         let deadline = tokio::time::sleep(wait);
         tokio::pin!(deadline);
         let mut force = false;
@@ -367,8 +414,7 @@ impl ReplicaService {
                 collected => collected,
             };
             if let Collected::Answer(partitions) = partitions {
-                let session_id = slot.session.lock().id();
-                return ReplicaFetchResponse { error: 0, session_id, partitions };
+                return slot.response(partitions);
             }
             tokio::select! {
                 biased;
@@ -376,7 +422,7 @@ impl ReplicaService {
                 () = slot.wake.notified() => {
                     let current = self.sessions.get(slot.broker).is_some_and(|now| Arc::ptr_eq(&now, &slot));
                     if !current {
-                        return ReplicaFetchResponse::refused(&ReplicaError::FetchSessionNotFound);
+                        return refuse(ReplicaError::FetchSessionNotFound);
                     }
                 }
             }
@@ -385,6 +431,13 @@ impl ReplicaService {
 }
 
 impl SessionSlot {
+    /// The response for the partitions that were just collected.
+    pub(crate) fn response(&self, partitions: Vec<FetchedPartition>) -> (ReplicaFetchResponse, CompactionStates) {
+        let session = self.session.lock();
+        let states = session.states_of(&partitions);
+        (ReplicaFetchResponse { error: 0, session_id: session.id(), partitions }, states)
+    }
+
     /// Its id, for the answer.
     pub fn session_id(&self) -> u64 {
         self.session.lock().id()

@@ -6,22 +6,28 @@
 //!
 //! * **ready**: its log end moved, the follower mentioned it, or its term changed: read it for the next answer, and wake
 //!   a parked fetch;
-//! * **quiet**: only its high watermark or log start moved: goes along with the next answer, wakes nobody.
+//! * **quiet**: only its high watermark, log start or compaction state changed: goes along with the
+//!   next response, and does not wake a parked fetch.
 //!
 //! A partition whose records were sent waits until the follower mentions it again; new records meanwhile need no mark,
 //! because mentioning it makes it ready. Request order is checked by the session epoch, so a fetch or a progress message
 //! that was overtaken by a newer session is refused.
 
 use crate::replica::error::ReplicaError;
-use crate::replica::message::{FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
+use crate::replica::message::{CompactionStates, FetchPartition, FetchedPartition, ReplicaFetchRequest, SessionTurn};
+use crate::storage::CompactionState;
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
 struct Known {
     asked: FetchPartition,
-    /// High watermark and log start that the follower was told.
-    told: Option<(i64, i64)>,
+    /// The follower's compaction state at that position.
+    reported: CompactionState,
+    /// The compaction state that belongs to the last read.
+    read_in: CompactionState,
+    /// The high watermark, log start and compaction state in the last response.
+    told: Option<(i64, i64, CompactionState)>,
     /// An answer went out that the follower has to react to before it can be served again.
     answered: bool,
     /// Why this mention did not count when it came: the answer, whatever a later read would find.
@@ -45,6 +51,10 @@ pub struct ReplicaSession {
 impl ReplicaSession {
     /// Opens a session with the first fetch of it; `id` is not 0.
     pub fn open(id: u64, request: &ReplicaFetchRequest) -> Self {
+        Self::open_with(id, request, &CompactionStates::default())
+    }
+
+    pub(super) fn open_with(id: u64, request: &ReplicaFetchRequest, states: &CompactionStates) -> Self {
         let mut session = Self {
             id,
             broker_epoch: request.broker_epoch,
@@ -55,7 +65,7 @@ impl ReplicaSession {
             // Until its first answer the follower does not know the session's name, and could say nothing meanwhile.
             called_back: true,
         };
-        session.absorb(request);
+        session.absorb(request, states);
         session
     }
 
@@ -66,6 +76,14 @@ impl ReplicaSession {
 
     /// The next fetch of this session.
     pub fn resume(&mut self, request: &ReplicaFetchRequest) -> Result<(), ReplicaError> {
+        self.resume_with(request, &CompactionStates::default())
+    }
+
+    pub(super) fn resume_with(
+        &mut self,
+        request: &ReplicaFetchRequest,
+        states: &CompactionStates,
+    ) -> Result<(), ReplicaError> {
         if request.session.id != self.id || request.broker_epoch != self.broker_epoch {
             return Err(ReplicaError::FetchSessionNotFound);
         }
@@ -74,11 +92,11 @@ impl ReplicaSession {
         }
         self.epoch = request.session.epoch;
         self.called_back = false;
-        self.absorb(request);
+        self.absorb(request, states);
         Ok(())
     }
 
-    fn absorb(&mut self, request: &ReplicaFetchRequest) {
+    fn absorb(&mut self, request: &ReplicaFetchRequest, states: &CompactionStates) {
         for id in &request.forgotten {
             self.known.remove(id);
             self.ready.remove(id);
@@ -87,9 +105,33 @@ impl ReplicaSession {
         for asked in &request.changed {
             let told = self.known.get(&asked.id).filter(|known| known.asked.leader_epoch == asked.leader_epoch);
             let told = told.and_then(|known| known.told);
-            self.known.insert(asked.id, Known { asked: *asked, told, answered: false, refused: None });
+            let known = Known {
+                asked: *asked,
+                reported: states.get(asked.id),
+                read_in: CompactionState::default(),
+                told,
+                answered: false,
+                refused: None,
+            };
+            self.known.insert(asked.id, known);
             self.ready.insert(asked.id);
         }
+    }
+
+    /// The compaction state that the follower sent with its position.
+    pub(super) fn reported(&self, id: TopicIdPartition) -> CompactionState {
+        self.known.get(&id).map(|known| known.reported).unwrap_or_default()
+    }
+
+    /// Records the compaction state that must accompany the read that was just made.
+    pub(super) fn set_read_in(&mut self, id: TopicIdPartition, state: CompactionState) {
+        if let Some(known) = self.known.get_mut(&id) {
+            known.read_in = state;
+        }
+    }
+
+    pub(super) fn states_of(&self, reads: &[FetchedPartition]) -> CompactionStates {
+        reads.iter().filter_map(|read| Some((read.id, self.known.get(&read.id)?.read_in))).collect()
     }
 
     /// Whether a progress message belongs to the fetch that is parked here.
@@ -160,7 +202,7 @@ impl ReplicaSession {
     pub fn is_news(&mut self, read: &FetchedPartition) -> bool {
         let Some(known) = self.known.get(&read.id) else { return false };
         let speaks = read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
-        if !speaks && known.told != Some((read.high_watermark, read.log_start)) {
+        if !speaks && known.told != Some((read.high_watermark, read.log_start, known.read_in)) {
             self.quiet.insert(read.id);
         }
         speaks
@@ -169,14 +211,16 @@ impl ReplicaSession {
     /// This read is in the answer that goes out.
     pub fn told(&mut self, read: &FetchedPartition) {
         if let Some(known) = self.known.get_mut(&read.id) {
-            known.told = Some((read.high_watermark, read.log_start));
+            known.told = Some((read.high_watermark, read.log_start, known.read_in));
             known.answered = read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
         }
     }
 
     /// Whether the follower knows this high watermark and log start already.
     pub fn knows(&self, read: &FetchedPartition) -> bool {
-        self.known.get(&read.id).is_some_and(|known| known.told == Some((read.high_watermark, read.log_start)))
+        self.known
+            .get(&read.id)
+            .is_some_and(|known| known.told == Some((read.high_watermark, read.log_start, known.read_in)))
     }
 }
 

@@ -92,6 +92,8 @@ pub struct FollowerReplica {
     pub fetched: Option<Fetched>,
     /// Where its log starts, as this life of it has said in this leader epoch; −1: not said.
     log_start: i64,
+    /// The clean offset that this incarnation has reported in this leader epoch, or 0.
+    clean_offset: i64,
     /// When it last had everything; members of the ISR start with the benefit of the doubt.
     pub last_caught_up: Option<Duration>,
     /// Where the leader's log ended at some moment: once that is synced, it had everything then.
@@ -101,7 +103,7 @@ pub struct FollowerReplica {
 impl FollowerReplica {
     fn new(view: Option<BrokerView>, last_caught_up: Option<Duration>) -> Self {
         let broker_epoch = view.map_or(BrokerEpoch::UNKNOWN, |view| view.epoch);
-        Self { broker_epoch, view, fetched: None, log_start: -1, last_caught_up, goal: None }
+        Self { broker_epoch, view, fetched: None, log_start: -1, clean_offset: 0, last_caught_up, goal: None }
     }
 
     fn set_view(&mut self, view: Option<BrokerView>) {
@@ -117,6 +119,7 @@ impl FollowerReplica {
             self.broker_epoch = epoch;
             self.fetched = self.fetched.filter(|_| planted!(CountEarlierLifeOfFollower));
             (self.log_start, self.goal) = (-1, None);
+            self.clean_offset = 0;
         }
         epoch == self.broker_epoch || planted!(CountEarlierLifeOfFollower)
     }
@@ -327,6 +330,18 @@ impl LeaderState {
         if let Some(follower) = self.followers.get_mut(&from) {
             follower.log_start = log_start;
         }
+    }
+
+    /// Records a follower's clean offset, unless an earlier incarnation reports it.
+    pub(crate) fn follower_cleaned(&mut self, from: NodeId, broker_epoch: BrokerEpoch, clean_offset: i64) {
+        if let Some(follower) = self.followers.get_mut(&from).filter(|known| known.broker_epoch == broker_epoch) {
+            follower.clean_offset = clean_offset;
+        }
+    }
+
+    /// The assigned follower with the lowest clean offset, in sync or not, and that offset.
+    pub(crate) fn least_cleaned_follower(&self) -> Option<(NodeId, i64)> {
+        self.followers.iter().map(|(id, follower)| (*id, follower.clean_offset)).min_by_key(|(_, offset)| *offset)
     }
 
     /// Below this offset no replica that could lead has records any more; −1 while one of them has not said where its log starts. Kafka waits for all live

@@ -142,7 +142,7 @@ impl Partition {
         Ok(position(&self.follows(leader_epoch)?.log))
     }
 
-    fn follows(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {
+    pub(super) fn follows(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {
         let role = self.role.read();
         if matches!(role.role, Role::Follower(_)) && role.leader_epoch == leader_epoch {
             Ok(role)

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`leader_ops`] | appends, deletions and follower fetches on a leader |
 //! | `follower_ops` | appends and truncations on a follower |
+//! | `horizon`, `cleaning` | compacted logs: consistency between replicas; cleaning and repair |
 //! | [`consumer_read`] | a consumer's read, and its upper bound |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
 //! | `transactions` | markers, verification guards, and the oldest open transaction |
@@ -51,8 +52,10 @@
 //!   values change only under the `role` write lock, so an append that checked them earlier is in
 //!   the purgatory by then.
 
+mod cleaning;
 pub mod consumer_read;
 mod follower_ops;
+pub(super) mod horizon;
 pub mod leader_ops;
 mod offset_lookup;
 pub(super) mod offset_spec;
@@ -174,6 +177,8 @@ pub struct Partition {
     pub(super) readers: Arc<Readers>,
     pub(super) refused: RefusedProducers,
     unknown_producers: UnknownProducers,
+    compaction: Mutex<horizon::Compaction>,
+    truncation: Mutex<()>,
 }
 
 impl Partition {
@@ -209,6 +214,8 @@ impl Partition {
             readers: Arc::default(),
             refused: RefusedProducers::default(),
             unknown_producers: UnknownProducers::default(),
+            compaction: Mutex::default(),
+            truncation: Mutex::default(),
         });
         partition.listen(&log);
         partition

@@ -1,5 +1,5 @@
-//! The background task of a broker's replicas. It drives ISR proposals, repair and the scrub, and
-//! schedules the periodic work:
+//! The background task of a broker's replicas. It drives ISR proposals, repair, the scrub and the
+//! cleaner, and schedules the periodic work:
 //!
 //! | period | work |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | 5 s | checkpoints of high watermarks and producer state |
 //! | `log.retention.check.interval.ms` | retention |
 
+use super::cleaner::Cleaner;
 use super::open_transactions::OpenTransactions;
 use super::reconcile::Reconciler;
 use super::repair::Repair;
@@ -35,6 +36,7 @@ pub(super) struct Maintenance {
     pub reconciler: Arc<Reconciler>,
     pub repair: Arc<Repair>,
     pub scrub: Scrub,
+    pub cleaner: Arc<Cleaner>,
     pub retention: Arc<Retention>,
     pub retention_interval: Duration,
 }
@@ -57,7 +59,8 @@ impl Maintenance {
         let mut retaining = None;
         let repairing = self.repair.run();
         let scrubbing = self.scrub.run();
-        tokio::pin!(proposing, repairing, scrubbing);
+        let cleaning = self.cleaner.run();
+        tokio::pin!(proposing, repairing, scrubbing, cleaning);
         loop {
             tokio::select! {
                 biased;
@@ -65,6 +68,7 @@ impl Maintenance {
                 () = &mut proposing => return,
                 () = &mut repairing => return,
                 () = &mut scrubbing => return,
+                () = &mut cleaning => return,
                 _ = lag.tick() => {
                     if let Some(source) = self.reconciler.streams.broken_stream() {
                         tracing::error!(leader = source.0, "a replica fetcher panicked");

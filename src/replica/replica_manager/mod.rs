@@ -13,6 +13,7 @@
 //! | `StoreFailure` | `store_failure.rs` | takes all replicas offline when the store fails |
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
+//! | `Cleaner` | `cleaner/` | schedules log compaction |
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
 //! | `ConsumerFetches`, `OffsetFinder` | `../consumer/` | Fetch and ListOffsets |
 //! | `OpenTransactions` | `open_transactions.rs` | gauges of transactions that hold back partitions |
@@ -30,6 +31,7 @@
 //! delete what their leaders delete. Safety does not depend on the levels: a record that slips past
 //! one is an ordinary record. The next maintenance tick reclaims the space of deleted logs.
 
+pub(super) mod cleaner;
 #[cfg(test)]
 mod consumer_fetch_tests;
 pub mod delete_records;
@@ -69,7 +71,7 @@ use super::follower::fetcher::FetcherConfig;
 use super::follower::streams::FollowerStreams;
 use super::leader::isr_task::IsrChannel;
 use super::leader::replica_service::ReplicaService;
-use super::message::{BatchRequest, BatchResponse};
+use super::message::{BatchRequest, BatchResponse, CompactionStates};
 use super::named_topic::NamedTopic;
 use super::partition::Partition;
 use super::partition::consumer_read::IsolationLevel;
@@ -80,6 +82,7 @@ use super::traffic::TopicTraffic;
 use super::unpackers::Unpackers;
 use crate::peer::PeerPool;
 use crate::storage::{LogDirectory, StorageError};
+use cleaner::{Cleaner, CleanerConfigs, CompactionProblem};
 use delete_records::{RecordDeleter, RecordsDeleted};
 use events::EventRouter;
 use logs::Logs;
@@ -179,7 +182,22 @@ impl ReplicaManager {
             streams,
         ));
 
-        let repair = Repair::new(context.clone(), table.clone(), reconciler.clone(), events.signals.clone(), pool);
+        let configs = CleanerConfigs { topics: config.topic_configs.clone(), broker: config.broker_configs.clone() };
+        let cleaner = Arc::new(Cleaner::new(
+            context.clone(),
+            table.clone(),
+            events.fetch_tasks.clone(),
+            events.signals.clone(),
+            configs,
+        ));
+        let repair = Repair::new(
+            context.clone(),
+            table.clone(),
+            reconciler.clone(),
+            cleaner.clone(),
+            events.signals.clone(),
+            pool,
+        );
         let retention = Retention {
             context: context.clone(),
             table: table.clone(),
@@ -197,6 +215,7 @@ impl ReplicaManager {
             reconciler: reconciler.clone(),
             repair: Arc::new(repair),
             scrub: Scrub::new(config.scrub.clone(), context.clone(), logs.clone()),
+            cleaner,
             retention: Arc::new(retention),
             retention_interval: config.retention_interval,
         };
@@ -400,8 +419,22 @@ impl ReplicaManager {
     }
 
     /// Reads one committed batch for a replica whose own copy is damaged.
-    pub(crate) async fn batch_for(&self, request: BatchRequest) -> BatchResponse {
-        self.maintenance.repair.batch_for(request).await
+    pub(crate) async fn batch_for(
+        &self,
+        request: BatchRequest,
+        states: CompactionStates,
+    ) -> (BatchResponse, CompactionStates) {
+        self.maintenance.repair.batch_for(request, states).await
+    }
+
+    /// Lets [`run`](Self::run) compact logs, with `memory_bytes` for key maps and buffers.
+    pub(crate) fn enable_cleaner(&self, memory_bytes: usize) {
+        self.maintenance.cleaner.enable(memory_bytes);
+    }
+
+    /// The compacted logs that keep records that they should have removed.
+    pub(crate) fn compaction_problems(&self) -> Vec<(TopicIdPartition, CompactionProblem)> {
+        self.maintenance.cleaner.problems()
     }
 
     /// The scrub's progress and findings.

@@ -7,6 +7,7 @@ use crate::replica::consumer::read_ahead::KEPT;
 use crate::replica::testing::*;
 use crate::storage::MemoryStore;
 use rookery_protocol::batch::RecordBatchHeader;
+use rookery_protocol::compression::DecompressionLimits;
 
 /// Nine batches of one record.
 struct Behind {
@@ -125,4 +126,15 @@ async fn nothing_is_read_ahead_at_the_end_or_while_answers_need_the_memory() {
     let answers = budget.reserve(budget.total() / 4, 0).await;
     assert_eq!(behind.fetch(0, 2).await, Ok(vec![0, 1]));
     assert_eq!(behind.held(), answers.bytes());
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_that_were_compacted_since_they_were_read_are_not_served() {
+    let behind = Behind::read_ahead().await;
+    behind.store.set_reads_left(None);
+    let mut pass = behind.manager.partition(P).unwrap().begin_cleaning(&EAGER_POLICY, 4096).unwrap().unwrap();
+    while !pass.step(1 << 20, DecompressionLimits::of(1 << 20), 0).unwrap().is_done {
+        behind.store.commit();
+    }
+    assert_eq!(behind.fetch(2, 2).await, Ok(vec![8]), "the fetch crosses the gap to the empty last batch");
 }

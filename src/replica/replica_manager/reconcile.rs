@@ -239,6 +239,7 @@ impl Reconciler {
         }
         if !delta.configs.is_empty() || delta.changed_features().next().is_some() {
             self.refresh_logs(image);
+            self.signals.cleaner_needed.notify_one();
             self.replicas.refresh_throttle(image);
             // A replica that is still throttled pauses again after its next response.
             self.streams.release_throttled();

@@ -21,6 +21,11 @@
 //! watermark and by the log itself ([`PartitionLog::repair`](crate::storage::PartitionLog::repair)). The high watermark on both sides: what is below it is
 //! in every log for good, so neither a truncation nor another leader can make of it the copy of another record.
 //!
+//! Replicas of a compacted log can hold different versions of a batch. Both messages carry the
+//! sender's compaction state, and the log decides whether a version is safe. A peer that has
+//! cleaned too little starts a pass. If in-sync replicas offer only unsafe versions for
+//! [`INCOMPATIBLE_MAX`], the log is marked failed and copied again.
+//!
 //! # How a log is given up
 //!
 //! | replica | becomes | when |
@@ -42,15 +47,16 @@
 //! One task repairs. The reconciler replaces logs, as it makes every change to the table. Only the
 //! logs know what is damaged; this module only remembers how long each batch has waited.
 
+use super::cleaner::Cleaner;
 use super::reconcile::Reconciler;
 use super::signals::Signals;
 use crate::peer::{Lane, PeerPool};
 use crate::replica::context::ReplicaContext;
 use crate::replica::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
-use crate::replica::message::{BatchRequest, BatchResponse};
+use crate::replica::message::{BatchRequest, BatchResponse, CompactionStates};
 use crate::replica::partition::{Partition, Role};
 use crate::replica::table::PartitionTable;
-use crate::storage::{self, RepairError, StorageError};
+use crate::storage::{self, PeerBatch, RepairError, Repaired, StorageError};
 use bytes::Bytes;
 use rookery_raft::ids::{DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::PartitionRegistration;
@@ -66,6 +72,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Between two rounds while something is damaged, and while no replica has a sound copy of it.
 const AGAIN: Duration = Duration::from_secs(1);
 const AGAIN_NOWHERE: Duration = Duration::from_secs(30);
+/// How long a repair waits for a peer whose compacted copy fits.
+const INCOMPATIBLE_MAX: Duration = Duration::from_secs(600);
 /// Batches read for other replicas at once.
 const BATCHES_MAX: usize = 2;
 
@@ -116,6 +124,7 @@ pub(super) struct Repair {
     context: Arc<ReplicaContext>,
     table: Arc<PartitionTable>,
     reconciler: Arc<Reconciler>,
+    cleaner: Arc<Cleaner>,
     signals: Arc<Signals>,
     pool: PeerPool,
     /// Marked while there are [`LogNews`] for the controller.
@@ -129,6 +138,7 @@ impl Repair {
         context: Arc<ReplicaContext>,
         table: Arc<PartitionTable>,
         reconciler: Arc<Reconciler>,
+        cleaner: Arc<Cleaner>,
         signals: Arc<Signals>,
         pool: PeerPool,
     ) -> Self {
@@ -136,6 +146,7 @@ impl Repair {
             context,
             table,
             reconciler,
+            cleaner,
             signals,
             pool,
             given_up: watch::Sender::new(()),
@@ -233,13 +244,19 @@ impl Repair {
             return Mended::Later;
         }
         let mut somewhere = false;
+        let mut incompatible = Vec::new();
         for source in self.sources(partition.id()) {
-            match self.fetch_batch(source, partition.id(), leader_epoch, last_offset).await {
+            match self.fetch_batch(source, partition, leader_epoch, last_offset).await {
                 Some(Ok(copy)) => {
                     let partition = Arc::clone(partition);
-                    let mended = storage::blocking(move || partition.repair(leader_epoch, last_offset, &copy)).await;
+                    let mended =
+                        storage::blocking(move || partition.repair_from(leader_epoch, last_offset, &copy)).await;
                     match mended {
-                        Some(Ok(())) => return Mended::Done,
+                        Some(Ok(Repaired::Queued)) => return Mended::Done,
+                        Some(Ok(Repaired::Incompatible)) => {
+                            somewhere = true;
+                            incompatible.push(source);
+                        }
                         Some(Err(error @ RepairError::WrongCopy(_))) => {
                             tracing::warn!(source = source.0, last_offset, %error, "rejected another replica's copy of a damaged batch");
                         }
@@ -251,6 +268,10 @@ impl Repair {
                 Some(Err(_)) | None => somewhere = true,
             }
         }
+        let is_in_sync = |id| self.table.image.load().partition(partition.id()).is_some_and(|p| p.isr.contains(id));
+        if self.context.clock.now().saturating_sub(since) > INCOMPATIBLE_MAX && incompatible.iter().any(is_in_sync) {
+            partition.give_up("a batch is damaged, and the other replicas have compacted it differently");
+        }
         log.note_nowhere_sound(last_offset, !somewhere);
         if somewhere { Mended::Later } else { Mended::Nowhere }
     }
@@ -258,20 +279,26 @@ impl Repair {
     async fn fetch_batch(
         &self,
         source: NodeId,
-        id: TopicIdPartition,
+        partition: &Partition,
         leader_epoch: LeaderEpoch,
         last_offset: i64,
-    ) -> Option<Result<Bytes, i16>> {
+    ) -> Option<Result<PeerBatch, i16>> {
+        let id = partition.id();
         let cluster = self.table.image.load().cluster.cluster_id()?;
         let (broker, broker_epoch) = (self.context.node, self.context.broker_epoch());
         let request = BatchRequest { cluster, broker, broker_epoch, id, leader_epoch, last_offset };
-        let answer = self.pool.call(source, Lane::Replication, KIND_BATCH, vec![request.encode()], ANSWER_MAX).await;
+        let body = CompactionStates::from_iter([(id, partition.compaction_state())]).encode(vec![request.encode()]);
+        let answer = self.pool.call(source, Lane::Replication, KIND_BATCH, body, ANSWER_MAX).await;
         let answer = answer.inspect_err(
             |error| tracing::info!(source = source.0, %error, "cannot fetch another replica's copy of a damaged batch"),
         );
-        match BatchResponse::decode(answer.ok()?) {
-            Ok(BatchResponse { error: 0, batch }) => Some(Ok(batch)),
-            Ok(BatchResponse { error, .. }) => Some(Err(error)),
+        match CompactionStates::decode(answer.ok()?, BatchResponse::decode) {
+            Ok((BatchResponse { error: 0, batch }, states)) => {
+                let state = states.get(id);
+                let is_removed = batch.is_empty() && last_offset < state.basis_offset;
+                Some(Ok(PeerBatch { batch: (!is_removed).then_some(batch), state }))
+            }
+            Ok((BatchResponse { error, .. }, _)) => Some(Err(error)),
             Err(error) => {
                 tracing::warn!(source = source.0, %error, "cannot decode another replica's copy of a damaged batch");
                 None
@@ -303,21 +330,34 @@ impl Repair {
     }
 
     /// One committed batch for a replica whose own is damaged.
-    pub(crate) async fn batch_for(self: &Arc<Self>, request: BatchRequest) -> BatchResponse {
-        let Ok(_permit) = self.batches.try_acquire() else { return BatchResponse::refused(&ReplicaError::Overloaded) };
+    /// The batch is empty if compaction has removed it.
+    pub(crate) async fn batch_for(
+        self: &Arc<Self>,
+        request: BatchRequest,
+        states: CompactionStates,
+    ) -> (BatchResponse, CompactionStates) {
+        let refuse = |error| (BatchResponse { error, batch: Bytes::new() }, CompactionStates::default());
+        let Ok(_permit) = self.batches.try_acquire() else { return refuse(ReplicaError::Overloaded.kafka_code()) };
+        let BatchRequest { id, last_offset, .. } = request;
         let this = Arc::clone(self);
         let read = storage::blocking(move || this.read_batch_for(&request)).await;
         match read.unwrap_or(Err(ReplicaError::NotLeaderOrFollower)) {
-            Ok(batch) => BatchResponse { error: 0, batch },
-            // Mended here as well, in time; the asking replica looks elsewhere.
-            Err(ReplicaError::Storage(StorageError::Corrupt(_) | StorageError::NowhereSound(_))) => {
-                BatchResponse { error: CORRUPT_MESSAGE, batch: Bytes::new() }
+            Ok(own) => {
+                if let Some(offset) = states.get(id).awaited_from(&own, last_offset) {
+                    self.cleaner.request(id, offset);
+                }
+                let response = BatchResponse { error: 0, batch: own.batch.unwrap_or_default() };
+                (response, CompactionStates::from_iter([(id, own.state)]))
             }
-            Err(error) => BatchResponse::refused(&error),
+            // This replica repairs its own copy; the requester tries another one.
+            Err(ReplicaError::Storage(StorageError::Corrupt(_) | StorageError::NowhereSound(_))) => {
+                refuse(CORRUPT_MESSAGE)
+            }
+            Err(error) => refuse(error.kafka_code()),
         }
     }
 
-    fn read_batch_for(&self, request: &BatchRequest) -> Result<Bytes, ReplicaError> {
+    fn read_batch_for(&self, request: &BatchRequest) -> Result<PeerBatch, ReplicaError> {
         let image = self.table.image.load_full();
         if image.cluster.cluster_id() != Some(request.cluster) {
             return Err(ReplicaError::InconsistentClusterId);
@@ -328,7 +368,7 @@ impl Repair {
             return Err(ReplicaError::StaleBrokerEpoch);
         }
         let partition = self.table.get(request.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
-        partition.committed_batch(request.leader_epoch, request.last_offset)
+        partition.batch_for_peer(request.leader_epoch, request.last_offset)
     }
 
     /// What is damaged now.

@@ -214,7 +214,7 @@ async fn nobody_gets_a_batch_in_other_epochs_or_one_that_is_not_committed() {
     };
     let ask = |request: BatchRequest| {
         let manager = pair.leader.manager.clone();
-        async move { manager.batch_for(request).await.error }
+        async move { manager.batch_for(request, CompactionStates::default()).await.0.error }
     };
     assert_eq!(ask(right.clone()).await, 0);
     assert_eq!(ask(BatchRequest { last_offset: 3, ..right.clone() }).await, 78, "not committed");
@@ -223,7 +223,7 @@ async fn nobody_gets_a_batch_in_other_epochs_or_one_that_is_not_committed() {
     assert_eq!(ask(BatchRequest { broker: NodeId(3), ..right.clone() }).await, 77, "no replica");
     assert_eq!(ask(BatchRequest { id: Q, ..right.clone() }).await, 77);
     pair.tell(&[change_of(1, ME)]);
-    let ask = pair.leader.manager.batch_for(right.clone()).await;
+    let ask = pair.leader.manager.batch_for(right.clone(), CompactionStates::default()).await.0;
     assert_eq!(ask.error, 74, "an earlier term");
 }
 

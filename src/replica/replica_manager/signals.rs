@@ -7,6 +7,8 @@ pub(super) struct Signals {
     leaderships: watch::Sender<()>,
     /// Wakes the repair task: a log has found damage, or was marked failed.
     pub damage_found: Notify,
+    /// Wakes the cleaner: a config has changed, or another replica waits for a pass.
+    pub cleaner_needed: Notify,
 }
 
 impl Signals {

@@ -5,13 +5,14 @@ use crate::replica::leader::isr_task::{Consequence, consequence};
 use crate::replica::leader::state::{BrokerView, IsrProposal, PartitionState};
 use crate::replica::replica_manager::reconcile::{broker_views, partition_state};
 use rookery_raft::controller::{
-    AlterPartitionRequest, BrokerHeartbeatRequest, Controller as Decider, ControllerConfig, ControllerError,
-    ControllerRequest, ControllerResponse, DiskSpace, FormRequest, IsrChange, RegisterBrokerRequest,
-    UpdateDirectoriesRequest,
+    AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerHeartbeatRequest, Controller as Decider,
+    ControllerConfig, ControllerError, ControllerRequest, ControllerResponse, DiskSpace, ElectLeadersRequest,
+    ElectionRequest, FormRequest, IsrChange, PartitionReassignment, RegisterBrokerRequest, UpdateDirectoriesRequest,
 };
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, PartitionEpoch,
+    TopicPartition,
 };
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{
@@ -103,7 +104,9 @@ impl Controller {
         self.image = Arc::new(delta.apply());
         if let Some(registration) = self.image.partition(PARTITION) {
             let state = partition_state(&self.image, PARTITION, registration);
-            let brokers = broker_views(&self.image, &state);
+            // Includes brokers whose replica is not assigned at the moment.
+            let replicas = self.image.cluster.brokers().map(|broker| broker.id()).collect();
+            let brokers = broker_views(&self.image, &PartitionState { replicas, ..state.clone() });
             let elr = registration.elr.iter().copied().collect();
             self.log.push(Entry { state, elr, brokers, offset: index });
         }
@@ -119,6 +122,19 @@ impl Controller {
         let epoch = self.now().brokers[&id].epoch;
         let why = Conviction::SilentAndPingsUnanswered;
         self.ask(ControllerRequest::FenceBroker { id, epoch, why }).expect("fenced, or not unfenced");
+    }
+
+    pub fn reassign(&mut self, replicas: &[NodeId]) {
+        let partition = TopicPartition { topic: "topic".into(), partition: 0 };
+        let partitions = vec![PartitionReassignment { partition, replicas: Some(replicas.to_vec()) }];
+        let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: true };
+        self.ask(ControllerRequest::AlterPartitionReassignments(request)).expect("a valid request");
+    }
+
+    /// Elects any live replica if the partition has no leader.
+    pub fn elect_uncleanly(&mut self) {
+        let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
+        self.ask(ControllerRequest::ElectLeaders(request)).expect("a valid request");
     }
 
     /// A heartbeat of a broker that has applied this many entries.

@@ -10,6 +10,7 @@
 
 mod controller;
 mod elections;
+mod keyed;
 mod late_answers;
 pub(super) mod newcomers;
 mod no_room;
@@ -19,6 +20,7 @@ mod world;
 use crate::simulation::invariants::Violation;
 use crate::simulation::{every_seed, seeds};
 use world::World;
+pub(super) use world::compacted;
 
 /// One run; fails with the first violation.
 pub(crate) fn run(seed: u64) -> Result<world::Seen, Violation> {

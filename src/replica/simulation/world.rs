@@ -1,12 +1,14 @@
 //! The cluster under simulation: what can happen next, chosen by the seed.
 
+pub(crate) mod compacted;
+
 use super::controller::{Controller, MIN_INSYNC, directory};
 use crate::replica::AppendOutcome;
 use crate::replica::error::ReplicaError;
 use crate::replica::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
 use crate::replica::leader::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
 use crate::replica::leader::state::IsrProposal;
-use crate::replica::message::{ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use crate::replica::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
 use crate::replica::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
 use crate::replica::partition::purgatory::DelayedProduce;
 use crate::replica::partition::{Applied, Clock, Partition, PartitionEvents, ReplicaConfig, ReplicaContext, Role};
@@ -17,7 +19,8 @@ use crate::simulation::invariants::{
 };
 use crate::storage::memory_store::Fault;
 use crate::storage::{
-    AppendOrigin, LogClass, LogConfig, LogDirectory, LogStore, MemoryStore, StorageError, TimestampType,
+    AppendOrigin, CompactionState, LogClass, LogConfig, LogDirectory, LogStore, MemoryStore, StorageError,
+    TimestampType,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -117,9 +120,9 @@ struct Node {
     fetchers: BTreeMap<NodeId, Fetcher>,
     in_flight: BTreeMap<NodeId, u64>,
     /// Answers that their fetch task has taken, and not brought to the log yet: it does nothing else meanwhile.
-    taken: BTreeMap<NodeId, Vec<FetchEvent>>,
+    taken: BTreeMap<NodeId, Vec<(FetchEvent, CompactionState)>>,
     /// What streams that have ended left on their blocking threads: it comes to the log beside all that follows.
-    left_behind: Vec<FetchEvent>,
+    left_behind: Vec<(FetchEvent, CompactionState)>,
     parked: Vec<Parked>,
     applied: usize,
     /// What is on its disk, kept while nothing can change there.
@@ -284,6 +287,8 @@ pub struct World {
     checked: (usize, usize),
     steps: u64,
     healing: bool,
+    /// The workload and the checks of records are those of [`compacted`].
+    is_compacted: bool,
 }
 
 fn open(
@@ -411,6 +416,7 @@ impl World {
             checked: (0, 0),
             steps: 0,
             healing: false,
+            is_compacted: false,
         };
         for at in 0..3 {
             world.apply(at, 1);
@@ -438,6 +444,7 @@ impl World {
         self.controller.at(self.clock.now());
         let at = self.rng.random_range(0..3);
         match self.rng.random_range(0..1000) {
+            0..150 if self.is_compacted => {}
             0..150 => self.produce(),
             150..160 => self.give_up_waiting(),
             160..310 => self.commit(at),
@@ -614,7 +621,8 @@ impl World {
             if let Some(request) = fetcher.next_request(now) {
                 self.next_request += 1;
                 node.in_flight.insert(*source, self.next_request);
-                let bytes = request.encode();
+                let states = CompactionStates::from_iter([(PARTITION, node.partition.compaction_state())]);
+                let bytes = states.encode(vec![request.encode()]).concat().into();
                 self.network.push(Packet::Fetch { from: node.id, to: *source, request: self.next_request, bytes });
             }
             if let Some(progress) = fetcher.next_progress(now) {
@@ -706,13 +714,13 @@ impl World {
     }
 
     fn deliver_fetch(&mut self, from: NodeId, to: NodeId, request: u64, bytes: Bytes) {
-        let asked = ReplicaFetchRequest::decode(bytes).expect("our own bytes");
+        let (asked, states) = CompactionStates::decode(bytes, ReplicaFetchRequest::decode).expect("our own bytes");
         let node = &mut self.nodes[Self::index(to)];
         if !node.up {
             return self.fetch_failed(from, to, request);
         }
-        match node.service.begin(&asked) {
-            Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error)),
+        match node.service.begin_with(&asked, &states) {
+            Err(error) => self.send_answer(to, from, request, &ReplicaFetchResponse::refused(&error).encode()),
             Ok(slot) => {
                 let (replaced, kept) = std::mem::take(&mut node.parked).into_iter().partition(|p| p.from == from);
                 node.parked = kept;
@@ -720,7 +728,7 @@ impl World {
                 let lost = ReplicaFetchResponse::refused(&ReplicaError::FetchSessionNotFound);
                 let replaced: Vec<Parked> = replaced;
                 for parked in replaced {
-                    self.send_answer(to, from, parked.request, &lost);
+                    self.send_answer(to, from, parked.request, &lost.encode());
                 }
                 self.answer_parked(Self::index(to), false);
             }
@@ -732,17 +740,16 @@ impl World {
         for parked in std::mem::take(&mut self.nodes[at].parked) {
             match self.nodes[at].service.collect(&parked.slot, 300, true, force) {
                 Collected::Answer(partitions) => {
-                    let session_id = parked.slot.session_id();
-                    let answer = ReplicaFetchResponse { error: 0, session_id, partitions };
-                    self.send_answer(to, parked.from, parked.request, &answer);
+                    let (response, states) = parked.slot.response(partitions);
+                    self.send_answer(to, parked.from, parked.request, &states.encode(response.encode()));
                 }
                 _ => self.nodes[at].parked.push(parked),
             }
         }
     }
 
-    fn send_answer(&mut self, from: NodeId, to: NodeId, request: u64, answer: &ReplicaFetchResponse) {
-        let bytes = Bytes::from(answer.encode().concat());
+    fn send_answer(&mut self, from: NodeId, to: NodeId, request: u64, segments: &[Bytes]) {
+        let bytes = Bytes::from(segments.concat());
         self.network.push(Packet::Answer { from, to, request, bytes });
     }
 
@@ -757,9 +764,10 @@ impl World {
         if !node.failed {
             node.disk = None;
         }
-        let answer = ReplicaFetchResponse::decode(bytes).expect("our own bytes");
+        let (response, states) = CompactionStates::decode(bytes, ReplicaFetchResponse::decode).expect("our own bytes");
         let fetcher = node.fetchers.get_mut(&source).expect("it sent a request");
-        node.taken.insert(source, fetcher.on_response(answer, now));
+        let events = fetcher.on_response(response, now).into_iter();
+        node.taken.insert(source, events.map(|event| (event, states.get(PARTITION))).collect());
         if self.healing || self.chance(90) {
             self.bring_taken(Self::index(to));
         }
@@ -771,29 +779,29 @@ impl World {
         if !self.nodes[at].failed {
             self.nodes[at].disk = None;
         }
-        for (source, event) in
+        for (source, (event, state)) in
             std::mem::take(&mut self.nodes[at].taken).into_iter().flat_map(|(s, e)| e.into_iter().map(move |e| (s, e)))
         {
-            self.leave_behind(at, &event);
+            self.leave_behind(at, &event, state);
             let node = &mut self.nodes[at];
             // A stream that has ended brings nothing any more.
             let Some(fetcher) = node.fetchers.get_mut(&source) else { continue };
             let (id, epoch, moved) = match event {
                 FetchEvent::Records { id, leader_epoch, asked, batches, high_watermark, .. } => {
-                    let appended = node.partition.append_as_follower(leader_epoch, asked, &batches, high_watermark);
+                    let appended = node.partition.append_fetched(leader_epoch, asked, &batches, high_watermark, state);
                     (id, leader_epoch, appended)
                 }
                 FetchEvent::Diverged { id, leader_epoch, asked, diverging } => {
                     self.seen.truncations += 1;
                     // A truncation that its disk fails in the middle is as if it had not been tried.
                     node.store.set_reads_left(Some(self.aside.random_range(0..4)));
-                    let first = node.partition.truncate(leader_epoch, asked, diverging);
+                    let first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
                     node.store.set_reads_left(None);
                     if let Ok(position) = first {
                         fetcher.moved(id, leader_epoch, position);
                         continue;
                     }
-                    (id, leader_epoch, node.partition.truncate(leader_epoch, asked, diverging))
+                    (id, leader_epoch, node.partition.resolve_divergence(leader_epoch, asked, diverging, state))
                 }
                 FetchEvent::OutOfRange { id, leader_epoch, asked, log_start } => {
                     (id, leader_epoch, node.partition.restart(leader_epoch, asked, log_start))
@@ -807,10 +815,10 @@ impl World {
     }
 
     /// A stream may end while its truncation waits for a thread, and the next one hears the same.
-    fn leave_behind(&mut self, at: usize, event: &FetchEvent) {
+    fn leave_behind(&mut self, at: usize, event: &FetchEvent, state: CompactionState) {
         let cuts = matches!(event, FetchEvent::Diverged { .. } | FetchEvent::OutOfRange { .. });
         if cuts && self.aside.random_range(0..100) < 30 {
-            self.nodes[at].left_behind.push(event.clone());
+            self.nodes[at].left_behind.push((event.clone(), state));
         }
     }
 
@@ -823,9 +831,10 @@ impl World {
         let next = self.aside.random_range(0..node.left_behind.len());
         let before = node.partition.log().offsets().log_end;
         // Nobody asks what came of it.
-        match node.left_behind.swap_remove(next) {
+        let (event, state) = node.left_behind.swap_remove(next);
+        match event {
             FetchEvent::Diverged { leader_epoch, asked, diverging, .. } => {
-                drop(node.partition.truncate(leader_epoch, asked, diverging));
+                drop(node.partition.resolve_divergence(leader_epoch, asked, diverging, state));
             }
             FetchEvent::OutOfRange { leader_epoch, asked, log_start, .. } => {
                 drop(node.partition.restart(leader_epoch, asked, log_start));
@@ -1109,7 +1118,7 @@ impl World {
         if let Some((_, disk)) = node.disk.as_ref().filter(|(end, _)| *end == offsets.synced_end || node.failed) {
             return disk.clone();
         }
-        if node.failed {
+        if node.failed || self.is_compacted {
             return Vec::new();
         }
         let disk = read(&log, offsets.log_start, offsets.synced_end);

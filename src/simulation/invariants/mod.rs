@@ -11,6 +11,7 @@
 //! | `unfenced` | a broker is unfenced only once it has applied its own registration |
 //! | `present_life` | the controller acts on nothing that names an earlier life of a broker |
 //! | `candidates` | every member of ISR and ELR, and whoever is elected, holds everything committed |
+//! | `compacted` | no replica revives a deleted key, loses a live one, or serves an aborted record |
 //! | `no_duplicate` | an idempotent producer's value lies at one offset |
 //! | `in_order` | no batch of an idempotent producer overtakes an earlier one, whichever brokers they go to |
 //! | `no_gap` | a producer that sends in order, several batches ahead, never hears of a gap |
@@ -24,6 +25,7 @@
 
 mod acked_durable;
 mod candidates;
+mod compacted;
 mod exactly_once;
 mod fenced_isr;
 mod fenced_leader;
@@ -42,6 +44,7 @@ mod unfenced;
 
 pub(crate) use acked_durable::AckedDurable;
 pub(crate) use candidates::candidate;
+pub(crate) use compacted::{KeyedEntry, KeyedLog, same_table};
 pub(crate) use exactly_once::{ExactlyOnce, Outcome, Value};
 pub(crate) use fenced_isr::fenced_isr;
 pub(crate) use fenced_leader::FencedLeader;

@@ -22,6 +22,7 @@
 //! 1. **A repair writes nothing that the log did not hold.** The copy has the same last offset as the key, the leader epoch that the epoch cache
 //!    has for it, begins above the batch before it, and is sound. The record at an (epoch, offset) is the same on every replica whose log
 //!    holds it; below the high watermark of both sides nothing is ever cut away. So it is the batch that was there.
+//!    Compaction can make the copies differ; `peer_repair.rs` decides which of them are safe.
 //! 2. **It writes only where there is a batch.** Only a noted batch is mended, one inside [log start, synced end), checked under the log's
 //!    lock together with queueing the write. A truncation, a new log start or a deletion that came before has removed the note, the
 //!    range or the log; one that comes later is behind the repair in the queue and removes it again.
@@ -32,7 +33,7 @@
 use super::super::batch_header::checked;
 use super::super::checksum::{self, BATCH_PREFIX};
 use super::super::error::StorageError;
-use super::super::log_store::StoreOp;
+use super::super::log_store::{ExtendedOp, StoreOp};
 use super::super::producer_state::ProducerState;
 use super::read::{DiskBatch, DiskPass};
 use super::{AppendOrigin, LogState, PartitionLog};
@@ -150,11 +151,14 @@ impl LogState {
         bytes[16] = 2;
         // A log's first batch may begin below the log's start, so the stored base offset counts.
         let stored = i64::from_be_bytes(*batch.first_chunk()?);
-        [base_offset, stored.min(base_offset)].into_iter().find_map(|base_offset| {
+        // Compaction leaves gaps between batches, and between the records of a batch.
+        let is_compacted = base_offset < self.compaction_state().basis_offset;
+        [base_offset, if is_compacted { stored } else { stored.min(base_offset) }].into_iter().find_map(|base_offset| {
             bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
             let header = RecordBatchHeader::parse(&bytes).ok()?;
             let offsets = i64::from(header.last_offset_delta) + 1;
-            let fits = header.last_offset() == last_offset && i64::from(header.records_count) == offsets;
+            let counts = if is_compacted { 0..=offsets } else { offsets..=offsets };
+            let fits = header.last_offset() == last_offset && counts.contains(&header.records_count.into());
             fits.then_some(SalvagedHeader { header, is_verified })
         })
     }
@@ -290,6 +294,17 @@ impl PartitionLog {
     /// Queues a sound copy of a damaged batch under its own key. Everything below `committed_end` is committed, as far as this replica
     /// knows. **Blocks** (reads).
     pub fn repair(self: &Arc<Self>, last_offset: i64, committed_end: i64, copy: &Bytes) -> Result<(), RepairError> {
+        self.queue_repair(last_offset, committed_end, copy, false)
+    }
+
+    /// With `drops_marker`, the same write removes any aborted index entry at `last_offset`.
+    pub(super) fn queue_repair(
+        self: &Arc<Self>,
+        last_offset: i64,
+        committed_end: i64,
+        copy: &Bytes,
+        drops_marker: bool,
+    ) -> Result<(), RepairError> {
         let wrong = |what: &str| RepairError::WrongCopy(what.to_owned());
         let header = checked(copy).map_err(|error| RepairError::WrongCopy(error.to_string()))?;
         let mut state = self.state.lock();
@@ -316,7 +331,13 @@ impl PartitionLog {
         }
         let class = state.extents[extent].class;
         let write = smallvec![StoreOp::PutBatch { class, last_offset, batch: Bytes::copy_from_slice(copy) }];
-        self.submit(&mut state, write, None, None)?;
+        if drops_marker {
+            let entry = vec![ExtendedOp::DeleteAborted(last_offset..last_offset + 1)];
+            self.submit_extended(&mut state, write, entry, None, None)?;
+            state.aborted.remove(last_offset);
+        } else {
+            self.submit(&mut state, write, None, None)?;
+        }
         state.in_flight.back_mut().expect("just submitted").mends = Some(last_offset);
         if let Some(note) = state.damaged.get_mut(&last_offset) {
             note.mending = true;

@@ -51,6 +51,7 @@ mod compaction;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
+mod peer_repair;
 mod producer_memory;
 mod read;
 mod rebuild;
@@ -93,6 +94,7 @@ pub use super::producer_state::AppendOrigin;
 pub use append::{AppendInfo, LeaderAppend};
 pub(crate) use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use damage::{Damage, RepairError, Scrubbed};
+pub(crate) use peer_repair::{PeerBatch, Repaired};
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
 

@@ -1,0 +1,70 @@
+//! The range that a replica may clean, and repair between replicas that have cleaned differently.
+
+use super::{Partition, Role};
+use crate::planted::planted;
+use crate::replica::error::ReplicaError;
+use crate::storage::{
+    CleanerBacklog, CleanerBounds, CleanerPass, CleanerPolicy, PartitionLog, PeerBatch, RepairError, Repaired,
+    StorageError,
+};
+use rookery_protocol::batch::RecordBatchHeader;
+use rookery_raft::ids::LeaderEpoch;
+
+impl Partition {
+    /// How much there is to clean. **Blocks** (may read).
+    pub(crate) fn cleaner_backlog(&self, policy: &CleanerPolicy) -> Result<CleanerBacklog, StorageError> {
+        let log = self.log();
+        log.cleaner_backlog(policy, self.cleaner_bounds(&log), self.context.clock.wall_ms())
+    }
+
+    /// Starts a pass whose key map takes at most `map_bytes`. Returns `None` if nothing can be
+    /// cleaned now. **Blocks** (reads).
+    pub(crate) fn begin_cleaning(
+        &self,
+        policy: &CleanerPolicy,
+        map_bytes: usize,
+    ) -> Result<Option<CleanerPass>, StorageError> {
+        let _truncation = self.truncation.lock();
+        let log = self.log();
+        // A pass would replace the basis, and so hide that an unclean election has removed it.
+        if self.role().0 == Role::Offline || !log.holds_basis() {
+            return Ok(None);
+        }
+        log.begin_cleaning(policy, self.cleaner_bounds(&log), map_bytes, self.context.clock.wall_ms())
+    }
+
+    fn cleaner_bounds(&self, log: &PartitionLog) -> CleanerBounds {
+        let high_watermark = if planted!(CleanUncommitted) { log.offsets().synced_end } else { self.high_watermark() };
+        CleanerBounds { high_watermark, last_stable_offset: log.last_stable_offset(high_watermark) }
+    }
+
+    /// This replica's version of the committed batch that ends at `last_offset`. **Blocks.**
+    pub(crate) fn batch_for_peer(
+        &self,
+        leader_epoch: LeaderEpoch,
+        last_offset: i64,
+    ) -> Result<PeerBatch, ReplicaError> {
+        let state = self.compaction_state();
+        let found = self.committed_batch(leader_epoch, last_offset)?;
+        if self.compaction_state() != state {
+            return Err(ReplicaError::OffsetNotAvailable);
+        }
+        let is_later = RecordBatchHeader::parse(&found).is_ok_and(|header| header.base_offset > last_offset);
+        let is_removed = is_later && last_offset < state.basis_offset;
+        Ok(PeerBatch { batch: (!is_removed).then_some(found), state })
+    }
+
+    /// Queues a peer's version of a damaged batch, fetched in `leader_epoch`. **Blocks** (reads).
+    pub(crate) fn repair_from(
+        &self,
+        leader_epoch: LeaderEpoch,
+        last_offset: i64,
+        peer: &PeerBatch,
+    ) -> Result<Repaired, RepairError> {
+        let role = self.role.read();
+        if role.role == Role::Offline || role.leader_epoch != leader_epoch {
+            return Err(RepairError::NotDamaged);
+        }
+        role.log.repair_from(last_offset, self.high_watermark(), peer)
+    }
+}

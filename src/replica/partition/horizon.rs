@@ -1,0 +1,263 @@
+//! Keeps the replicas of a compacted log consistent, although each one cleans on its own.
+//!
+//! # State
+//!
+//! Every log stores a [`CompactionState`]. A follower sends its own with each fetch position, and
+//! the leader sends its own with each response.
+//!
+//! | field | meaning |
+//! |---|---|
+//! | clean offset | this replica's cleaner has finished a pass up to here |
+//! | horizon | tombstones and transaction markers may be missing below here |
+//! | basis | an offset and epoch; records may be missing because of later records below here |
+//! | lineage | the last leader epoch whose leader was elected with a log that lacked its basis |
+//!
+//! # Invariants
+//!
+//! 1. A log holds no record that a tombstone or marker below its horizon would delete or decide.
+//! 2. The leader raises its horizon only to the lowest clean offset of all assigned replicas, as
+//!    reported in the current leader and broker epochs. So a replica that is away holds it back.
+//! 3. A follower takes over the leader's state before it queues the batches that were read under
+//!    that state.
+//! 4. A follower whose log cannot be completed from the leader's restarts with an empty log, and
+//!    its position does not count until then ([`must_restart`]). Such a follower lacks committed
+//!    records or has not fetched since an unclean election, so it is outside the ISR and ELR.
+//!
+//! Safety rests on 1, 3 and 4, which hold for any pair of logs. Rule 2 makes restarts rare.
+//!
+//! # Locks
+//!
+//! `compaction` is taken before `role`. It makes "take over the state, then append" and "compare
+//! the state, then restart" atomic against a call that an ended fetch stream left behind.
+//! `truncation` is taken before both, on blocking threads only. It keeps a pass from starting with
+//! the high watermark of a log that has been truncated since.
+
+use super::leader_ops::diverges;
+use super::{Partition, Role, RoleState, check_epoch, position};
+use crate::planted::planted;
+use crate::replica::error::ReplicaError;
+use crate::replica::follower::fetcher::FetchPosition;
+use crate::replica::message::{DivergingEpoch, FetchPartition};
+use crate::storage::{CompactionState, LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
+use bytes::Bytes;
+use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+/// What a replica knows about compaction beyond its log's stored state.
+#[derive(Default)]
+pub(super) struct Compaction {
+    /// The clean offset in the leader's last response.
+    leader_clean_offset: i64,
+    /// The write of a new lineage. No follower may adopt a lineage that a crash could take back.
+    unsynced_lineage: Option<oneshot::Receiver<Result<(), StorageError>>>,
+}
+
+/// The leader's decision about a follower's log.
+pub(crate) enum FollowerLog {
+    /// The follower can continue. Holds the leader's state.
+    Continues(CompactionState),
+    /// The follower must restart with an empty log.
+    Restarts,
+}
+
+impl Partition {
+    pub(crate) fn compaction_state(&self) -> CompactionState {
+        self.role.read().log.compaction_state()
+    }
+
+    /// The leader's clean offset, which this replica must reach for the horizon to advance.
+    pub(crate) fn leader_clean_offset(&self) -> i64 {
+        self.compaction.lock().leader_clean_offset
+    }
+
+    /// Decides whether a follower can continue from its position, with the state that it reported.
+    pub(crate) fn check_follower_log(
+        &self,
+        asked: &FetchPartition,
+        follower: CompactionState,
+    ) -> Result<FollowerLog, ReplicaError> {
+        let mut compaction = self.compaction.lock();
+        let role = self.role.read();
+        if !planted!(SkipEpochOfFollower) {
+            check_epoch(&role, asked.leader_epoch)?;
+        }
+        let leader = compaction.state_as_leader(&role)?;
+        let restarts = must_restart(&role.log, leader, asked, follower);
+        Ok(if restarts { FollowerLog::Restarts } else { FollowerLog::Continues(leader) })
+    }
+
+    /// [`follower_fetch`](Self::follower_fetch) for a follower that reports its compaction state.
+    pub(crate) fn follower_reports(
+        &self,
+        from: NodeId,
+        broker_epoch: BrokerEpoch,
+        asked: &FetchPartition,
+        follower: CompactionState,
+    ) -> Result<(), ReplicaError> {
+        let clean_offset = match self.check_follower_log(asked, follower)? {
+            FollowerLog::Restarts if !planted!(CountRestartingFollower) => 0,
+            _ => self.follower_fetch(from, broker_epoch, asked).map(|()| follower.clean_offset.max(asked.log_start))?,
+        };
+        let mut replication = self.replication.lock();
+        if let Some(leading) = replication.leading.as_mut().filter(|led| led.leader_epoch() == asked.leader_epoch) {
+            leading.follower_cleaned(from, broker_epoch, clean_offset);
+        }
+        Ok(())
+    }
+
+    /// Raises a leader's horizon as far as all replicas allow, and notifies the followers.
+    pub(crate) fn advance_horizon(&self) -> Result<(), ReplicaError> {
+        {
+            let mut compaction = self.compaction.lock();
+            let role = self.role.read();
+            let own = compaction.state_as_leader(&role)?.clean_offset;
+            let slowest = self.least_cleaned_follower().filter(|_| !planted!(HorizonIgnoresFollowers));
+            let cleaned_by_all = slowest.map_or(own, |(_, clean_offset)| clean_offset.min(own));
+            role.log.update_compaction_state(|state, _| state.horizon = state.horizon.max(cleaned_by_all))?;
+        }
+        self.context.events.high_watermark_moved(self.id);
+        Ok(())
+    }
+
+    /// On a leader, the follower with the lowest clean offset, and that offset.
+    pub(crate) fn least_cleaned_follower(&self) -> Option<(NodeId, i64)> {
+        self.with_leader(|leading| leading.least_cleaned_follower()).flatten()
+    }
+
+    /// [`append_as_follower`](Self::append_as_follower) for batches that the leader read in the
+    /// state `leader`.
+    pub(crate) fn append_fetched(
+        &self,
+        leader_epoch: LeaderEpoch,
+        asked: OffsetAndEpoch,
+        batches: &[Bytes],
+        high_watermark: i64,
+        leader: CompactionState,
+    ) -> Result<FetchPosition, ReplicaError> {
+        let mut compaction = self.compaction.lock();
+        {
+            let role = self.follows(leader_epoch)?;
+            let end = role.log.end();
+            if end != asked && !planted!(AppendBeyondLogEnd) {
+                return Err(StorageError::EndMoved { expected: asked, end }.into());
+            }
+            let mut is_adopted = false;
+            role.log.update_compaction_state(|own, offsets| is_adopted = adopt(own, offsets, leader))?;
+            if !is_adopted {
+                return Err(ReplicaError::OffsetNotAvailable);
+            }
+            compaction.leader_clean_offset = leader.clean_offset;
+        }
+        self.append_as_follower(leader_epoch, asked, batches, high_watermark)
+    }
+
+    /// Truncates the log, or empties it if the leader demands a restart. Then `reported` is the
+    /// follower's state that the leader judged. **Blocks** (reads).
+    pub(crate) fn resolve_divergence(
+        &self,
+        leader_epoch: LeaderEpoch,
+        asked: OffsetAndEpoch,
+        diverging: DivergingEpoch,
+        reported: CompactionState,
+    ) -> Result<FetchPosition, ReplicaError> {
+        let _truncation = self.truncation.lock();
+        let Some(log_start) = diverging.restart_offset() else { return self.truncate(leader_epoch, asked, diverging) };
+        let _compaction = self.compaction.lock();
+        let role = self.follows(leader_epoch)?;
+        // A log that has been copied again can end at the same place, but not in the same state.
+        if role.log.compaction_state() == reported {
+            let size = role.log.size_bytes();
+            role.log.truncate_fully_and_start_at(log_start, asked)?;
+            self.context.note_deleted(size);
+            self.replication.lock().high_watermark.follow(log_start, log_start, log_start);
+            metrics::counter!("rookery_cleaner_replica_restarts_total").increment(1);
+            tracing::warn!(partition = %self.id, "cannot complete this compacted log from the leader's; copying it again");
+        }
+        Ok(position(&role.log))
+    }
+}
+
+impl Compaction {
+    /// The leader's state. After an unclean election its log may lack its basis: it has then lost
+    /// records that other replicas still hold at the same offsets, so it starts a new lineage.
+    fn state_as_leader(&mut self, role: &RoleState) -> Result<CompactionState, ReplicaError> {
+        if role.role != Role::Leader {
+            return Err(ReplicaError::NotLeaderOrFollower);
+        }
+        let state = role.log.compaction_state();
+        if let Some(kept) = lacks_basis(&role.log, state) {
+            role.log.update_compaction_state(|state, _| {
+                state.horizon = state.horizon.min(kept.end_offset);
+                state.basis_offset = kept.end_offset;
+                state.basis_epoch = kept.epoch.0;
+                if !planted!(KeepLineage) {
+                    state.lineage = role.leader_epoch.0;
+                }
+            })?;
+            self.unsynced_lineage = Some(role.log.when_written());
+            return Err(ReplicaError::OffsetNotAvailable);
+        }
+        if let Some(written) = &mut self.unsynced_lineage {
+            if matches!(written.try_recv(), Err(TryRecvError::Empty)) {
+                return Err(ReplicaError::OffsetNotAvailable);
+            }
+            role.log.failure().map_or(Ok(()), Err)?;
+            self.unsynced_lineage = None;
+        }
+        Ok(state)
+    }
+}
+
+/// Where a leader's log leaves the history under which `state` was compacted, if it does.
+fn lacks_basis(log: &PartitionLog, state: CompactionState) -> Option<DivergingEpoch> {
+    (state.basis_offset > 0).then(|| diverges(log, state.basis_offset, LeaderEpoch(state.basis_epoch))).flatten()
+}
+
+/// Whether fetching from `log` would leave the follower with other keys or transactions than the
+/// leader has.
+fn must_restart(
+    log: &PartitionLog,
+    leader: CompactionState,
+    asked: &FetchPartition,
+    follower: CompactionState,
+) -> bool {
+    if asked.wanted <= asked.log_start {
+        return false;
+    }
+    // A log that was copied from the middle of a gap does not know the epochs in that gap.
+    let is_unverifiable = asked.wanted < leader.basis_offset
+        && asked.wanted > log.offsets().log_start
+        && log.epoch_of(asked.wanted - 1).is_none();
+    let lost_its_basis = lacks_basis(log, follower).is_some() && !planted!(KeepLogWithoutBasis);
+    is_unverifiable || lost_its_basis || !can_continue(follower, asked.wanted, leader)
+}
+
+/// Whether a non-empty log has the leader's lineage, and would receive every tombstone and marker
+/// that its records need.
+fn can_continue(own: CompactionState, log_end: i64, leader: CompactionState) -> bool {
+    let was_left_out = leader.horizon > log_end.max(own.horizon) && !planted!(KeepLeftOutLog);
+    own.lineage == leader.lineage && !was_left_out
+}
+
+/// Prepares a follower's state for batches from the leader. Returns false if it cannot take them.
+fn adopt(own: &mut CompactionState, offsets: LogOffsets, leader: CompactionState) -> bool {
+    let LogOffsets { log_start, log_end, .. } = offsets;
+    if log_start == log_end {
+        *own = CompactionState { clean_offset: own.clean_offset, ..leader };
+        return true;
+    }
+    if !can_continue(*own, log_end, leader) {
+        return false;
+    }
+    // Above the log end, invariant 1 holds only as far as it does for the source of the batches.
+    own.horizon = if leader.horizon > log_end {
+        leader.horizon
+    } else {
+        own.horizon.min(log_end).max(leader.horizon.min(own.clean_offset))
+    };
+    if leader.basis_offset > log_end.max(own.basis_offset) && !planted!(CopyWithoutBasis) {
+        own.basis_offset = leader.basis_offset;
+        own.basis_epoch = leader.basis_epoch;
+    }
+    true
+}

@@ -1,0 +1,81 @@
+//! Reads the cleaner's broker and topic configs from the metadata, so changes need no restart.
+
+use crate::replica::follower::throttle::UNLIMITED;
+use crate::storage::CleanerPolicy;
+use rookery_protocol::topics::is_internal;
+use rookery_raft::ids::TopicId;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::image::broker_configs::BrokerConfigs;
+use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_raft::record::FeatureLevel;
+use std::sync::Arc;
+use std::time::Duration;
+
+const THREADS_MAX: usize = 16;
+/// Keeps an idle cleaner from spinning.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+/// The smallest key map, and the smallest step.
+const BUFFER_MIN: usize = 4 << 10;
+const STEP_BYTES_MAX: usize = 4 << 20;
+
+/// The `log.cleaner.*` configs, fitted to the cleaner's memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct CleanerSettings {
+    /// Passes that may run at once; 0 if the cleaner is disabled.
+    pub threads: usize,
+    pub backoff: Duration,
+    /// The key map of one pass.
+    pub map_bytes: usize,
+    /// What one step reads. It needs as much again for its output.
+    pub step_bytes: usize,
+    /// Reads plus writes of all passes.
+    pub bytes_per_second: u64,
+}
+
+pub(in crate::replica::replica_manager) struct CleanerConfigs {
+    pub topics: Arc<TopicConfigs>,
+    pub broker: Arc<BrokerConfigs>,
+}
+
+impl CleanerConfigs {
+    /// `memory_bytes` is the cleaner's part of `memory.budget`; 0 disables it.
+    pub(super) fn settings(&self, image: &MetadataImage, memory_bytes: usize) -> CleanerSettings {
+        let number = |name| usize::try_from(self.broker.number(image, name)).unwrap_or(0);
+        let threads = number("log.cleaner.threads").min(THREADS_MAX);
+        let per_thread = |bytes: usize| bytes / threads.max(1);
+        let buffers = number("log.cleaner.io.buffer.size").min(memory_bytes / 4);
+        let step_bytes = per_thread(buffers).clamp(BUFFER_MIN, STEP_BYTES_MAX);
+        let map_bytes_max = per_thread(memory_bytes).saturating_sub(2 * step_bytes);
+        let rate = double(self.broker.text(image, "log.cleaner.io.max.bytes.per.second"));
+        CleanerSettings {
+            threads: if memory_bytes == 0 { 0 } else { threads },
+            backoff: Duration::from_millis(number("log.cleaner.backoff.ms") as u64).max(BACKOFF_MIN),
+            map_bytes: per_thread(number("log.cleaner.dedupe.buffer.size")).min(map_bytes_max).max(BUFFER_MIN),
+            step_bytes,
+            bytes_per_second: if rate > 0.0 { (rate.ceil() as u64).min(UNLIMITED) } else { UNLIMITED },
+        }
+    }
+
+    /// `None` if the topic must not be cleaned. Coordinators trim their internal topics themselves.
+    pub(super) fn policy(&self, image: &MetadataImage, topic_id: TopicId) -> Option<CleanerPolicy> {
+        let topic = &image.topics.by_id(topic_id)?.name;
+        if !image.features.is_finalized(FeatureLevel::METADATA_3) || !image.is_compacted(topic) || is_internal(topic) {
+            return None;
+        }
+        let number = |name| self.topics.number(image, topic, name);
+        Some(CleanerPolicy {
+            min_dirty_ratio: double(self.topics.text(image, topic, "min.cleanable.dirty.ratio")),
+            min_lag_ms: number("min.compaction.lag.ms"),
+            max_lag_ms: number("max.compaction.lag.ms"),
+            delete_retention_ms: number("delete.retention.ms"),
+            segment_bytes: number("segment.bytes").unsigned_abs(),
+            segment_ms: number("segment.ms"),
+            load_factor: double(self.broker.text(image, "log.cleaner.io.buffer.load.factor")).clamp(0.1, 0.95),
+        })
+    }
+}
+
+/// Configs are validated before they are stored.
+fn double(text: &str) -> f64 {
+    text.trim().parse().unwrap_or_default()
+}

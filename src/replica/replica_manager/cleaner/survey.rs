@@ -1,0 +1,177 @@
+//! Decides which logs to clean and in which order, and tracks what keeps a log from being cleaned.
+//!
+//! | a log is due when | priority |
+//! |---|---|
+//! | another replica needs it cleaned, to repair a batch or to advance the horizon | first |
+//! | a record is older than `max.compaction.lag.ms` | first |
+//! | it has reached `min.cleanable.dirty.ratio`, or tombstones can be removed | by dirty ratio |
+
+use super::Cleaner;
+use crate::replica::partition::{Partition, Role};
+use crate::storage::{CleanerBacklog, CleanerPolicy};
+use rookery_raft::ids::{NodeId, TopicIdPartition};
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest that a follower stays behind its leader's clean offset. On a busy log its own next
+/// pass comes first, which saves a pass.
+const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(60);
+/// How long a running broker may hold back the horizon before that is a problem.
+const HELD_BACK_GRACE: Duration = Duration::from_secs(600);
+/// The pause after a failed pass doubles between these bounds.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// Why a compacted log keeps records that it should have removed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum CompactionProblem {
+    /// The last pass failed with this error.
+    Uncleanable(String),
+    /// Expired tombstones or markers wait for the replica on this broker to clean its log.
+    HeldBackBy(NodeId),
+}
+
+/// Measures how long an offset has been short of a target. A target that moves on is measured only
+/// after the earlier one was reached.
+#[derive(Default)]
+struct Lag {
+    target: i64,
+    since: Option<Duration>,
+}
+
+impl Lag {
+    fn update(&mut self, reached: i64, target: i64, now: Duration) -> Option<Duration> {
+        if self.since.is_none() || reached >= self.target.min(target) {
+            *self = Self { target, since: (reached < target).then_some(now) };
+        }
+        self.since.map(|since| now.saturating_sub(since))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct TrackedLog {
+    is_cleaning: bool,
+    /// No pass starts before this time.
+    paused_until: Duration,
+    retry_pause: Duration,
+    failure: Option<String>,
+    /// The clean offset that a repairing replica waits for.
+    requested_offset: i64,
+    behind_leader: Lag,
+    horizon_lag: Lag,
+    held_back_by: Option<NodeId>,
+}
+
+impl Cleaner {
+    /// Checks every compacted log. Returns those that are due, the most urgent last. **Blocks.**
+    pub(super) fn survey(&self) -> Vec<Arc<Partition>> {
+        let table = self.table.load_full();
+        let partitions: Vec<&Arc<Partition>> = table.values().collect();
+        let mut compacted = Vec::new();
+        let mut due = Vec::new();
+        let mut backlogs = Vec::new();
+        for topic in partitions.chunk_by(|a, b| a.id().topic_id == b.id().topic_id) {
+            let Some(policy) = self.policy(topic[0].id()) else { continue };
+            for &partition in topic.iter().filter(|partition| partition.role().0 != Role::Offline) {
+                compacted.push(partition.id());
+                // This fails on a follower. The next survey retries a refused write.
+                let _advanced = partition.advance_horizon();
+                match partition.cleaner_backlog(&policy) {
+                    Ok(backlog) => {
+                        let priority = self.assess(partition, &policy, &backlog);
+                        due.extend(priority.map(|priority| (priority, partition.clone())));
+                        backlogs.push(backlog);
+                    }
+                    Err(error) => self.track(partition.id(), |log| log.failure = Some(error.to_string())),
+                }
+            }
+        }
+        self.tracked.lock().retain(|id, log| log.is_cleaning || compacted.binary_search(id).is_ok());
+        self.publish_gauges(&backlogs);
+        due.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+        due.into_iter().map(|(_, partition)| partition).collect()
+    }
+
+    /// Updates what is tracked about a log. Returns its priority if it should be cleaned now.
+    fn assess(&self, partition: &Partition, policy: &CleanerPolicy, backlog: &CleanerBacklog) -> Option<f64> {
+        let now = self.context.clock.now();
+        let state = partition.compaction_state();
+        let clean_offset = state.clean_offset.max(partition.log().offsets().log_start);
+        let leader_clean_offset = if partition.role().0 == Role::Leader { 0 } else { partition.leader_clean_offset() };
+        let catch_up_delay =
+            Duration::from_millis(policy.delete_retention_ms.unsigned_abs() / 2).min(CATCH_UP_DELAY_MAX);
+        let slowest = partition.least_cleaned_follower().map(|(broker, _)| broker);
+        let is_away = |id| !self.table.image.load().cluster.broker(id).is_some_and(|broker| broker.is_active());
+        self.track(partition.id(), |log| {
+            let held_for = log.horizon_lag.update(state.horizon, backlog.awaited_horizon.unwrap_or(0), now);
+            log.held_back_by =
+                slowest.filter(|id| held_for.is_some_and(|held| held >= HELD_BACK_GRACE || is_away(*id)));
+            let behind_for = log.behind_leader.update(clean_offset, leader_clean_offset, now);
+            let is_awaited =
+                clean_offset < log.requested_offset || behind_for.is_some_and(|behind| behind >= catch_up_delay);
+            if !is_awaited && !backlog.is_due {
+                log.failure = None;
+                return None;
+            }
+            let priority = f64::from(is_awaited || backlog.overdue_ms > 0) + backlog.dirty_ratio;
+            (!log.is_cleaning && now >= log.paused_until).then_some(priority)
+        })
+    }
+
+    /// Has a log cleaned up to `offset` regardless of its dirty ratio.
+    pub fn request(&self, id: TopicIdPartition, offset: i64) {
+        self.track(id, |log| log.requested_offset = offset);
+        self.signals.cleaner_needed.notify_one();
+    }
+
+    pub(super) fn pass_started(&self, id: TopicIdPartition) {
+        self.track(id, |log| log.is_cleaning = true);
+    }
+
+    /// A log whose clean offset has not advanced may still be due, so it waits for one backoff.
+    pub(super) fn pass_ended(&self, id: TopicIdPartition, has_advanced: bool) {
+        let pause = if has_advanced { Duration::ZERO } else { self.settings().backoff.min(RETRY_PAUSE_MAX) };
+        self.track(id, |log| {
+            log.is_cleaning = false;
+            log.failure = None;
+            log.requested_offset = 0;
+            log.retry_pause = Duration::ZERO;
+            log.paused_until = self.context.clock.now() + pause;
+        });
+    }
+
+    pub(super) fn pass_failed(&self, id: TopicIdPartition, error: &impl Display) {
+        tracing::warn!(partition = %id, %error, "failed to compact the log; retrying later");
+        self.track(id, |log| {
+            log.is_cleaning = false;
+            log.failure = Some(error.to_string());
+            log.retry_pause = (log.retry_pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+            log.paused_until = self.context.clock.now() + log.retry_pause;
+        });
+    }
+
+    pub fn problems(&self) -> Vec<(TopicIdPartition, CompactionProblem)> {
+        let mut problems = Vec::new();
+        for (id, log) in self.tracked.lock().iter() {
+            problems.extend(log.failure.clone().map(|error| (*id, CompactionProblem::Uncleanable(error))));
+            problems.extend(log.held_back_by.map(|broker| (*id, CompactionProblem::HeldBackBy(broker))));
+        }
+        problems
+    }
+
+    fn track<T>(&self, id: TopicIdPartition, update: impl FnOnce(&mut TrackedLog) -> T) -> T {
+        update(self.tracked.lock().entry(id).or_default())
+    }
+
+    fn publish_gauges(&self, backlogs: &[CleanerBacklog]) {
+        let max = |of: fn(&CleanerBacklog) -> f64| backlogs.iter().map(of).fold(0.0, f64::max);
+        let count = |has: fn(&TrackedLog) -> bool| self.tracked.lock().values().filter(|log| has(log)).count() as f64;
+        let dirty_bytes: u64 = backlogs.iter().map(|backlog| backlog.dirty_bytes).sum();
+        metrics::gauge!("rookery_cleaner_dirty_bytes").set(dirty_bytes as f64);
+        metrics::gauge!("rookery_cleaner_max_dirty_ratio").set(max(|backlog| backlog.dirty_ratio));
+        metrics::gauge!("rookery_cleaner_max_delay_seconds").set(max(|backlog| backlog.overdue_ms as f64 / 1000.0));
+        metrics::gauge!("rookery_cleaner_uncleanable_partitions").set(count(|log| log.failure.is_some()));
+        metrics::gauge!("rookery_cleaner_held_back_partitions").set(count(|log| log.held_back_by.is_some()));
+    }
+}

@@ -1,0 +1,316 @@
+use super::*;
+use crate::replica::ReplicaManager;
+use crate::replica::message::{DivergingEpoch, FetchPartition};
+use crate::replica::partition::horizon::FollowerLog;
+use crate::replica::replica_manager::repair::Waiting;
+use crate::replica::testing::*;
+use crate::storage::{CompactionState, MemoryStore, ReadLimit};
+use bytes::Bytes;
+use rookery_protocol::batch::{RecordBatchBuilder, RecordBatchHeader};
+use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
+use rookery_raft::record::{ConfigResource, FeatureLevel, MetadataRecord};
+
+const MEMORY: usize = 4 << 20;
+const BROKER_EPOCH: BrokerEpoch = BrokerEpoch(1);
+const EPOCH: LeaderEpoch = LeaderEpoch(0);
+
+/// A broker on which every topic is compacted as soon as it is dirty enough.
+struct Broker {
+    store: Arc<MemoryStore>,
+    clock: Arc<TestClock>,
+    metadata: Log,
+    manager: Arc<ReplicaManager>,
+    cleaner: Arc<Cleaner>,
+}
+
+impl Broker {
+    fn unfinalized(wire: &Wire, node: NodeId, topics: &[MetadataRecord]) -> Self {
+        let store = store();
+        let clock = Arc::new(TestClock::default());
+        let manager = wire.start(node, &store, clock.clone());
+        manager.enable_cleaner(MEMORY);
+        manager.registered(BROKER_EPOCH);
+        let cleaner = manager.maintenance.cleaner.clone();
+        let mut broker = Self { store, clock, metadata: Log::new(), manager, cleaner };
+        broker.apply(&[ME, OTHER].map(|id| registration(id, BROKER_EPOCH.0)));
+        broker.set("log.cleanup.policy", "compact");
+        broker.set("log.roll.ms", "1");
+        broker.apply(topics);
+        broker
+    }
+
+    fn new(topics: &[MetadataRecord]) -> Self {
+        Self::unfinalized(&Wire::default(), ME, topics).finalized()
+    }
+
+    fn finalized(mut self) -> Self {
+        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_3;
+        self.apply(&[MetadataRecord::FeatureLevel { name: name.into(), level }]);
+        self
+    }
+
+    fn apply(&mut self, records: &[MetadataRecord]) {
+        self.metadata.tell(&self.manager, records);
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        let resource = ConfigResource::cluster();
+        self.apply(&[MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }]);
+    }
+
+    fn partition(&self) -> Arc<Partition> {
+        self.manager.partition(P).unwrap()
+    }
+
+    /// Appends one batch per letter; see [`keyed`].
+    fn produce(&self, id: TopicIdPartition, keys: &str) {
+        self.manager.heartbeat_answered(self.cleaner.context.clock.now());
+        for key in keys.bytes() {
+            let partition = self.manager.partition(id).unwrap();
+            partition.append_as_leader(keyed(key, 0, 0), acks_of_leader(LeaderEpoch::NONE)).unwrap();
+        }
+        self.wait();
+    }
+
+    /// Commits, and lets the records age past the cleaner's grace period.
+    fn wait(&self) {
+        for _ in 0..2 {
+            self.store.commit();
+            self.clock.advance(Duration::from_secs(10));
+            self.cleaner.survey();
+        }
+    }
+
+    fn due(&self) -> Vec<TopicIdPartition> {
+        self.cleaner.survey().iter().rev().map(|partition| partition.id()).collect()
+    }
+
+    /// Runs a pass over every log that is due.
+    async fn clean(&self) {
+        for partition in self.cleaner.survey() {
+            let pass = tokio::spawn(self.cleaner.clone().clean(partition, self.cleaner.settings()));
+            while !pass.is_finished() {
+                self.store.commit();
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+        self.wait();
+    }
+
+    /// The offsets of the records that are left.
+    fn offsets(&self) -> Vec<i64> {
+        let log = self.partition().log();
+        let limit = ReadLimit { max_bytes: 0, at_least_one: true };
+        let has_record = |offset: &i64| {
+            let batches = log.read(*offset, offset + 1, limit).unwrap().batches;
+            batches.iter().any(|batch| RecordBatchHeader::parse(batch).unwrap().records_count > 0)
+        };
+        (0..log.offsets().log_end).filter(has_record).collect()
+    }
+}
+
+/// A batch with one record. A capital letter is the tombstone of the small one.
+fn keyed(key: u8, offset: i64, epoch: i32) -> Bytes {
+    let mut batch = RecordBatchBuilder::new().place(offset, epoch);
+    batch.push(0, Some(&[key.to_ascii_lowercase()]), key.is_ascii_lowercase().then_some(b"value"), &[]);
+    batch.build().unwrap().into_bytes()
+}
+
+fn position(leader_epoch: LeaderEpoch, wanted: i64) -> FetchPartition {
+    FetchPartition {
+        id: P,
+        leader_epoch,
+        wanted,
+        synced: wanted,
+        last_fetched_epoch: EPOCH,
+        log_start: 0,
+        max_bytes: 1,
+    }
+}
+
+/// A leader and a follower that have committed the same batches.
+fn pair(keys: &str) -> [Broker; 2] {
+    let wire = Wire::default();
+    let [leader, follower] = [ME, OTHER].map(|id| Broker::unfinalized(&wire, id, &topic("t", TOPIC, ME)).finalized());
+    leader.produce(P, keys);
+    let batches: Vec<_> = keys.bytes().zip(0..).map(|(key, offset)| keyed(key, offset, 0)).collect();
+    let partition = follower.partition();
+    partition.append_as_follower(EPOCH, partition.log().end(), &batches, i64::MAX).unwrap();
+    follower.wait();
+    exchange(&leader, &follower);
+    [leader, follower]
+}
+
+/// One fetch without batches.
+fn exchange(leader: &Broker, follower: &Broker) {
+    let [leader, follower] = [leader, follower].map(Broker::partition);
+    let end = follower.log().end();
+    leader.follower_reports(OTHER, BROKER_EPOCH, &position(EPOCH, end.offset), follower.compaction_state()).unwrap();
+    follower.append_fetched(EPOCH, end, &[], end.offset, leader.compaction_state()).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_cleaned_or_sent_in_a_new_format_before_finalization() {
+    let broker = Broker::unfinalized(&Wire::default(), ME, &alone("t", TOPIC));
+    broker.produce(P, "abab");
+    broker.partition().delete_records(1).unwrap();
+    assert_eq!(broker.due(), []);
+    assert_eq!(broker.partition().compaction_state(), CompactionState::default());
+    let broker = broker.finalized();
+    broker.wait();
+    assert_eq!(broker.due(), [P]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn internal_and_uncompacted_topics_are_not_cleaned() {
+    let mut broker = Broker::new(&[alone("t", TOPIC), alone("__consumer_offsets", OTHER_TOPIC)].concat());
+    broker.produce(P, "aa");
+    broker.produce(Q, "aa");
+    for (policy, due) in [("compact", &[P][..]), ("delete", &[]), ("compact,delete", &[P])] {
+        broker.set("log.cleanup.policy", policy);
+        assert_eq!(broker.due(), due, "{policy}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_dirtiest_log_goes_first() {
+    let broker = Broker::new(&[alone("t", TOPIC), alone("u", OTHER_TOPIC)].concat());
+    broker.produce(P, "ab");
+    broker.produce(Q, "ab");
+    broker.clean().await;
+    for (id, keys, due) in [(P, "a", &[][..]), (P, "aa", &[P]), (Q, "aaaa", &[Q, P]), (P, "aa", &[P, Q])] {
+        broker.produce(id, keys);
+        assert_eq!(broker.due(), due);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_threads_together_fit_the_memory_whatever_is_configured() {
+    let mut broker = Broker::new(&[]);
+    for (threads, bytes) in [("1", "2000000000"), ("1000", "2000000000"), ("3", "0")] {
+        broker.set("log.cleaner.threads", threads);
+        broker.set("log.cleaner.dedupe.buffer.size", bytes);
+        broker.set("log.cleaner.io.buffer.size", bytes);
+        let CleanerSettings { threads, map_bytes, step_bytes, .. } = broker.cleaner.settings();
+        assert!(threads * map_bytes * step_bytes > 0 && threads * (map_bytes + 2 * step_bytes) <= MEMORY);
+    }
+    broker.cleaner.enable(0);
+    assert_eq!(broker.cleaner.settings().threads, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pass_keeps_to_the_io_limit() {
+    let mut broker = Broker::new(&alone("t", TOPIC));
+    broker.set("log.cleaner.io.max.bytes.per.second", "1000");
+    broker.produce(P, "abab");
+    let read_twice = Duration::from_millis(2 * broker.partition().log().size_bytes());
+    let started = Instant::now();
+    broker.clean().await;
+    assert_eq!(broker.offsets(), [2, 3]);
+    assert!(started.elapsed() >= read_twice);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_cannot_be_cleaned_is_reported_until_a_pass_succeeds() {
+    let broker = Broker::new(&alone("t", TOPIC));
+    broker.produce(P, "aa");
+    broker.manager.set_disk_space(DiskSpace::Reserve);
+    broker.clean().await;
+    assert_eq!(broker.cleaner.problems(), [(P, CompactionProblem::Uncleanable("the disk is full".into()))]);
+    broker.manager.set_disk_space(DiskSpace::Scarce);
+    broker.clean().await;
+    assert_eq!((broker.offsets(), broker.cleaner.problems()), (vec![1], vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tombstone_stays_until_the_follower_has_caught_up_with_the_leaders_cleaner() {
+    let [mut leader, mut follower] = pair("aAb");
+    leader.set("log.cleaner.delete.retention.ms", "1");
+    follower.set("log.cleaner.min.cleanable.ratio", "1");
+    leader.clean().await;
+    leader.clock.advance(Duration::from_secs(600));
+    leader.clean().await;
+    assert_eq!(leader.offsets(), [1, 2]);
+    assert_eq!(leader.cleaner.problems(), [(P, CompactionProblem::HeldBackBy(OTHER))]);
+
+    exchange(&leader, &follower);
+    assert_eq!(follower.due(), []);
+    follower.clock.advance(Duration::from_secs(60));
+    follower.clean().await;
+    exchange(&leader, &follower);
+    leader.clean().await;
+    assert_eq!((leader.offsets(), leader.cleaner.problems()), (vec![2], vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_waits_until_the_peer_has_cleaned_as_far() {
+    let [leader, mut follower] = pair("aAb");
+    follower.set("log.cleaner.min.cleanable.ratio", "1");
+    leader.clean().await;
+    leader.store.rot(P, 0, 30);
+    let log = leader.partition().log();
+    log.scrub(0, usize::MAX).unwrap();
+    for damaged in [1, 0] {
+        leader.manager.maintenance.repair.mend(&mut Waiting::default()).await;
+        leader.store.commit();
+        assert_eq!((log.damaged().len(), leader.manager.damage().nowhere_sound), (damaged, 0));
+        follower.clean().await;
+    }
+    assert_eq!(leader.offsets(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_batch_that_the_peer_has_removed_is_removed_too() {
+    let [leader, follower] = pair("abbc");
+    leader.clean().await;
+    follower.store.rot(P, 1, 30);
+    follower.clean().await;
+    assert!(matches!(follower.cleaner.problems()[..], [(P, CompactionProblem::Uncleanable(_))]));
+    follower.manager.maintenance.repair.mend(&mut Waiting::default()).await;
+    follower.store.commit();
+    assert_eq!(follower.offsets(), [0, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_needs_a_tombstone_that_its_peer_has_removed_is_marked_failed() {
+    let [mut leader, follower] = pair("aAb");
+    leader.set("log.cleaner.delete.retention.ms", "1");
+    leader.clean().await;
+    leader.partition().log().update_compaction_state(|state, _| state.horizon = 3).unwrap();
+    leader.clean().await;
+    follower.store.rot(P, 1, 30);
+    follower.partition().log().scrub(0, usize::MAX).unwrap();
+    let mut waiting = Waiting::default();
+    for given_up in [None, Some(EPOCH)] {
+        follower.manager.maintenance.repair.mend(&mut waiting).await;
+        assert_eq!(follower.partition().given_up(), given_up);
+        follower.clock.advance(Duration::from_secs(601));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_restart_leaves_a_log_that_was_copied_again() {
+    let [_, follower] = pair("a");
+    let partition = follower.partition();
+    let end = partition.log().end();
+    let restart =
+        || partition.resolve_divergence(EPOCH, end, DivergingEpoch::restart_at(0), CompactionState::default());
+    let empty = restart().unwrap().end();
+    assert_eq!((empty.offset, partition.high_watermark()), (0, 0));
+    let leader = CompactionState { lineage: 1, ..CompactionState::default() };
+    partition.append_fetched(EPOCH, empty, &[keyed(b'a', 0, 0)], 1, leader).unwrap();
+    assert_eq!(restart().unwrap().end(), end);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_ends_before_the_leaders_first_batch_restarts() {
+    let mut broker = Broker::new(&topic("t", TOPIC, OTHER));
+    let partition = broker.partition();
+    broker.apply(&[change_of(1, OTHER)]);
+    let source = CompactionState { basis_offset: 6, basis_epoch: 1, ..CompactionState::default() };
+    partition.append_fetched(LeaderEpoch(1), partition.log().end(), &[keyed(b'a', 5, 1)], 6, source).unwrap();
+    broker.apply(&[change_of(2, ME)]);
+    let check = |wanted| partition.check_follower_log(&position(LeaderEpoch(2), wanted), CompactionState::default());
+    assert!(matches!(check(3), Ok(FollowerLog::Restarts)), "epoch 1 may have begun below offset 3");
+    assert!(matches!(check(0), Ok(FollowerLog::Continues(_))));
+}

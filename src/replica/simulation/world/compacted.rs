@@ -1,0 +1,316 @@
+//! The world with a compacted partition: values, tombstones and transactions over a few keys.
+//!
+//! Each replica cleans in small steps between the world's other events and faults. In addition, a
+//! replica stays away for longer than `delete.retention.ms`, is unassigned and assigned again with
+//! its old log, is elected cleanly or uncleanly, and repairs batches from its peers. Every replica
+//! is checked as if it were the leader, against the uncompacted history of its last leader epoch.
+
+use super::{PARTITION, World, by_client};
+use crate::replica::partition::Role;
+use crate::replica::simulation::keyed;
+use crate::replica::testing::EAGER_POLICY;
+use crate::replica::{AppendRequest, RequiredAcks};
+use crate::simulation::invariants::{KeyedEntry, KeyedLog, Violation, same_table, stuck};
+use crate::simulation::{every_seed, seeds};
+use crate::storage::{AppendOrigin, CleanerPass, Repaired};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rookery_protocol::batch::TransactionMarker;
+use rookery_protocol::compression::DecompressionLimits;
+use rookery_raft::ids::{LeaderEpoch, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+
+const STEPS: usize = 2500;
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+/// A byte that every batch has, and that its checksum covers.
+const DAMAGED_BYTE: usize = 30;
+
+struct Compacted {
+    world: World,
+    rng: StdRng,
+    passes: [Option<CleanerPass>; 3],
+    /// The replica that neither fetches nor cleans.
+    away: Option<usize>,
+    /// The uncompacted log of each leader epoch's leader.
+    histories: BTreeMap<i32, KeyedLog>,
+    /// The highest high watermark since the last unclean election, and that election's epoch.
+    committed: i64,
+    unclean_epoch: LeaderEpoch,
+    /// The highest clean offset that each replica has had.
+    cleaned: [i64; 3],
+    /// The situations that this run has reached.
+    reached: BTreeSet<&'static str>,
+}
+
+pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
+    let mut run = Compacted {
+        world: World { is_compacted: true, ..World::new(seed) },
+        rng: StdRng::seed_from_u64(seed.rotate_left(32)),
+        passes: Default::default(),
+        away: None,
+        histories: BTreeMap::new(),
+        committed: 0,
+        unclean_epoch: LeaderEpoch::NONE,
+        cleaned: [0; 3],
+        reached: BTreeSet::new(),
+    };
+    for _ in 0..STEPS {
+        run.observe()?;
+        run.step()?;
+    }
+    run.heal()?;
+    Ok(run.reached)
+}
+
+impl Compacted {
+    fn step(&mut self) -> Result<(), Violation> {
+        let at = self.rng.random_range(0..3);
+        match self.rng.random_range(0..1000) {
+            0..300 => self.world.step(),
+            300..520 => self.exchange(at)?,
+            520..580 => {
+                let batch = keyed::random_batch(&mut self.rng);
+                self.append(&batch);
+            }
+            580..860 => self.clean(at),
+            860..920 => self.advance_horizon(at)?,
+            920..965 => self.damage_and_repair(at)?,
+            965..992 => self.check_table(at)?,
+            992..998 => self.leave_or_return(at),
+            _ => self.elect(at),
+        }
+        if let Some(away) = self.away {
+            self.world.time_out_fetch(away);
+        }
+        self.world.settle();
+        Ok(())
+    }
+
+    fn is_online(&self, at: usize) -> bool {
+        self.world.nodes[at].up && !self.world.nodes[at].failed
+    }
+
+    /// One broker does all its work without faults, so that the log makes progress.
+    fn exchange(&mut self, at: usize) -> Result<(), Violation> {
+        if self.away == Some(at) {
+            return Ok(());
+        }
+        self.world.clock.0.fetch_add(5, Ordering::Relaxed);
+        self.world.restart(at);
+        self.world.apply_some(at);
+        self.observe()?;
+        let world = &mut self.world;
+        world.heartbeat(at);
+        world.check_lag(at);
+        world.bring_taken(at);
+        world.nodes[at].store.commit();
+        world.settle();
+        world.tick(at);
+        world.answer_parked(at, true);
+        while !world.network.is_empty() {
+            world.deliver();
+            world.settle();
+        }
+        Ok(())
+    }
+
+    /// Offers a batch to every broker that believes it leads.
+    fn append(&mut self, batch: &bytes::Bytes) {
+        let how = AppendRequest { acks: RequiredAcks::None, origin: AppendOrigin::Coordinator, ..by_client() };
+        for node in self.world.nodes.iter().filter(|node| node.up) {
+            let (Role::Leader, epoch) = node.partition.role() else { continue };
+            node.context.heartbeat_answered(node.context.clock.now());
+            if let Ok(outcome) = node.partition.append_as_leader(batch.clone(), how) {
+                let history = self.histories.get_mut(&epoch.0).expect("the election was observed");
+                history.extend(keyed::entries(&node.partition.log(), outcome.info.first_offset));
+            }
+        }
+    }
+
+    fn clean(&mut self, at: usize) {
+        if !self.is_online(at) || self.away == Some(at) {
+            return;
+        }
+        let node = &mut self.world.nodes[at];
+        let Some(pass) = &mut self.passes[at] else {
+            if self.rng.random_bool(0.2) {
+                node.partition.log().checkpoint(node.partition.high_watermark()).expect("the store is online");
+                self.passes[at] = node.partition.begin_cleaning(&EAGER_POLICY, 4096).expect("the log is intact");
+            }
+            return;
+        };
+        let max_bytes = self.rng.random_range(1..3000);
+        let step = pass.step(max_bytes, DecompressionLimits::of(1 << 20), node.context.clock.wall_ms());
+        if step.map_or(true, |step| step.is_done) {
+            self.passes[at] = None;
+            node.fetchers.values_mut().for_each(|fetcher| fetcher.mention(PARTITION));
+        } else if self.rng.random() {
+            node.store.commit();
+        }
+    }
+
+    fn advance_horizon(&mut self, at: usize) -> Result<(), Violation> {
+        let partition = &self.world.nodes[at].partition;
+        let before = partition.compaction_state().horizon;
+        let _unless_following = partition.advance_horizon();
+        let horizon = partition.compaction_state().horizon;
+        let is_behind = |id: &NodeId| horizon > before.max(self.cleaned[World::index(*id)]);
+        match partition.with_leader(|leading| leading.follower_ids().find(is_behind)).flatten() {
+            Some(id) => Err(Violation::new("horizon", format!("{horizon} is above the clean offset of {id}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Damages a batch and repairs it from a peer. If that peer cannot help, undoes the damage.
+    fn damage_and_repair(&mut self, at: usize) -> Result<(), Violation> {
+        let source = (at + self.rng.random_range(1..3)) % 3;
+        if !self.is_online(at) || !self.is_online(source) {
+            return Ok(());
+        }
+        let node = &self.world.nodes[at];
+        node.store.commit();
+        let log = node.partition.log();
+        let epoch = node.partition.role().1;
+        let batches = keyed::batches(&log, 0, node.partition.high_watermark());
+        let Some(damaged) = batches.choose(&mut self.rng) else { return Ok(()) };
+        let offset = damaged.last_offset();
+        let Ok(peer) = self.world.nodes[source].partition.batch_for_peer(epoch, offset) else { return Ok(()) };
+        node.store.rot(PARTITION, offset, DAMAGED_BYTE);
+        assert_eq!(log.scrub(offset, 0).map(|step| step.damaged), Ok(1));
+        if node.partition.repair_from(epoch, offset, &peer) == Ok(Repaired::Queued) {
+            node.store.commit();
+        } else {
+            node.store.rot(PARTITION, offset, DAMAGED_BYTE);
+            assert_eq!(log.is_still_damaged(offset), Ok(false));
+            self.reached.insert("refused repair");
+            return Ok(());
+        }
+        match peer.batch {
+            Some(copy) if copy == damaged.bytes() => return Ok(()),
+            Some(_) => self.reached.insert("repair with other records"),
+            None => self.reached.insert("repair of a removed batch"),
+        };
+        self.check_table(at)
+    }
+
+    fn leave_or_return(&mut self, at: usize) {
+        if self.away.take().is_some() {
+            return self.world.controller.reassign(&NODES);
+        }
+        self.away = Some(at);
+        self.world.fence(at);
+        if self.rng.random() {
+            self.world.controller.reassign(&[NODES[(at + 1) % 3], NODES[(at + 2) % 3]]);
+        }
+    }
+
+    /// Fences the other brokers and elects this one, or a replica that is in the middle of a copy.
+    fn elect(&mut self, at: usize) {
+        let at = self.world.nodes.iter().position(|node| !node.partition.log().holds_basis()).unwrap_or(at);
+        self.world.fence((at + 1) % 3);
+        self.world.fence((at + 2) % 3);
+        self.world.controller.elect_uncleanly();
+    }
+
+    /// The uncompacted log that a replica's log is a prefix of.
+    fn history(&self, at: usize) -> Option<&KeyedLog> {
+        let log = self.world.nodes[at].partition.log();
+        self.histories.get(&log.end().epoch.0.max(log.compaction_state().lineage))
+    }
+
+    /// Starts the history of new leaders, and checks that every candidate could lead.
+    fn observe(&mut self) -> Result<(), Violation> {
+        self.world.violation.take().map_or(Ok(()), Err)?;
+        let current = self.world.controller.now();
+        if current.state.recovering && current.state.leader_epoch > self.unclean_epoch {
+            self.unclean_epoch = current.state.leader_epoch;
+            self.committed = 0;
+        }
+        for (at, node) in self.world.nodes.iter().enumerate() {
+            if !self.is_online(at) {
+                self.passes[at] = None;
+                continue;
+            }
+            let log = node.partition.log();
+            let end = log.offsets().log_end;
+            self.cleaned[at] = self.cleaned[at].max(log.compaction_state().clean_offset);
+            let is_candidate = current.state.isr.contains(&node.id) || current.elr.contains(&node.id);
+            if is_candidate && end < self.committed {
+                let what = format!("{} ends at {end}, below the committed offset {}", node.id, self.committed);
+                return Err(Violation::new("candidates", what));
+            }
+            let (Role::Leader, epoch) = node.partition.role() else { continue };
+            if epoch >= self.unclean_epoch {
+                self.committed = self.committed.max(node.partition.high_watermark());
+            }
+            if self.histories.contains_key(&epoch.0) {
+                continue;
+            }
+            // An incomplete copy that is elected uncleanly defines the partition's contents.
+            let mut history = if log.holds_basis() {
+                self.check_table(at)?;
+                self.history(at).cloned().unwrap_or_default()
+            } else {
+                self.reached.insert("election of an incomplete copy");
+                keyed::entries(&log, 0)
+            };
+            history.split_off(&end);
+            self.histories.insert(epoch.0, history);
+        }
+        Ok(())
+    }
+
+    fn check_table(&self, at: usize) -> Result<(), Violation> {
+        let log = self.world.nodes[at].partition.log();
+        let Some(history) = self.history(at).filter(|_| self.is_online(at) && log.holds_basis()) else { return Ok(()) };
+        same_table(NODES[at], &keyed::consume(&log), history, log.offsets().log_end)
+    }
+
+    /// Without faults, all replicas get in sync, with one record per live key and no tombstones.
+    fn heal(&mut self) -> Result<(), Violation> {
+        self.world.healing = true;
+        self.away = None;
+        self.world.controller.reassign(&NODES);
+        for round in 0..1000 {
+            for at in 0..3 {
+                self.exchange(at)?;
+                self.clean(at);
+                self.observe()?;
+                self.advance_horizon(at)?;
+            }
+            if round % 20 != 0 || !(0..3).all(|at| self.is_online(at)) || !self.world.is_whole() {
+                continue;
+            }
+            (0..3).try_for_each(|at| self.check_table(at))?;
+            if (0..3).all(|at| self.is_fully_compacted(at)) {
+                return Ok(());
+            }
+            for producer_id in [1, 2] {
+                self.append(TransactionMarker::new(producer_id, 0, 0, false).to_batch(1).bytes());
+            }
+        }
+        let logs = self.world.nodes.iter().map(|node| node.partition.log());
+        let logs: Vec<_> = logs.map(|log| (log.position(), log.compaction_state())).collect();
+        Err(stuck(format!("after healing: {:?} {logs:?}", self.world.controller.now())))
+    }
+
+    fn is_fully_compacted(&self, at: usize) -> bool {
+        let log = self.world.nodes[at].partition.log();
+        let mut keys = BTreeSet::new();
+        let is_needed = |entry: &KeyedEntry| match *entry {
+            KeyedEntry::Record { key, is_tombstone, transaction } => {
+                !is_tombstone && transaction.is_none() && keys.insert(key)
+            }
+            KeyedEntry::Marker { .. } => true,
+        };
+        log.holds_basis() && keyed::entries(&log, 0).values().all(is_needed)
+    }
+}
+
+#[test]
+fn compacted_replicas_never_revive_or_lose_a_key_or_serve_an_aborted_record() {
+    let reached: BTreeSet<_> = every_seed(seeds(40, 2), run).into_iter().flatten().collect();
+    assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || reached.len() == 4, "reached only {reached:?}");
+}
