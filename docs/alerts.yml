@@ -122,6 +122,13 @@ groups:
         annotations:
           summary: "A transaction has held back a partition on {{ $labels.instance }} for {{ $value }} s"
           what_to_do: "`rookery transaction blocking` names its owner; `rookery health --cluster` says how to end it"
+      - alert: RookeryCompactionBlocked
+        expr: rookery_cleaner_uncleanable_partitions + rookery_cleaner_held_back_partitions > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot fully compact {{ $value }} partitions"
+          what_to_do: "`rookery health` on that node names the cause; docs/compaction.md lists the remedies"
       - alert: RookerySlowCommits
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m

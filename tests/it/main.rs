@@ -55,6 +55,7 @@ mod cluster;
 #[cfg(feature = "rocksdb")]
 mod command_line;
 #[cfg(feature = "rocksdb")]
+mod compaction;
 mod confirmations;
 #[cfg(feature = "rocksdb")]
 mod conflicts;

@@ -217,7 +217,7 @@ async fn a_log_that_cannot_be_cleaned_is_reported_until_a_pass_succeeds() {
     broker.manager.set_disk_space(DiskSpace::Reserve);
     broker.clean().await;
     assert_eq!(broker.cleaner.problems(), [(P, CompactionProblem::Uncleanable("the disk is full".into()))]);
-    broker.manager.set_disk_space(DiskSpace::Scarce);
+    broker.manager.set_disk_space(DiskSpace::Low);
     broker.clean().await;
     assert_eq!((broker.offsets(), broker.cleaner.problems()), (vec![1], vec![]));
 }
