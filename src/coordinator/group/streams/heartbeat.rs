@@ -66,7 +66,7 @@ impl StreamsGroup {
         response.member_epoch = member.current.epoch;
         response.heartbeat_interval_ms = self.heartbeat_interval(cx, delay);
         response.status = Some(self.statuses(cx, member, delay, beat.version));
-        // A client reports its tasks again after a failed request, whose response may have had news.
+        // A client reports its tasks again after it has lost a response.
         if is_reassigned || (owned.is_some() && !planted!(SendTasksOnlyOnce)) {
             response.active_tasks = Some(self.assigned_tasks(member, Role::Active));
             response.standby_tasks = Some(self.assigned_tasks(member, Role::Standby));

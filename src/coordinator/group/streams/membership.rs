@@ -60,7 +60,7 @@ impl StreamsGroup {
         member.current.epoch = 0;
         records::put_member(cx, &self.id, id, &member.metadata);
         records::put_target(cx, &self.id, &self.topology, id, &member.target);
-        // The member is now behind every assignment epoch, so reconciling it writes its third record.
+        // Epoch 0 is behind every assignment epoch, so reconciliation writes the third record.
         self.members.insert(id.clone(), member);
         Ok(needs_assignment)
     }
