@@ -76,17 +76,21 @@ start two connect-distributed "$work/distributed.properties"
 url() { # NAME: of a worker's HTTP API
   sed -n 's/.*REST server listening at \(http:[^, ]*\).*/\1/p' "$work/$1" | head -n 1
 }
-create() { # NAME CLASS KEY=VALUE...
+create() { # WORKER NAME CLASS KEY=VALUE...
+  local worker=$1
+  shift
+  [ -n "$(url "$worker")" ] || return 1
   connector "$@" | python3 -c 'import json, sys; print(json.dumps(dict(l.rstrip("\n").split("=", 1) for l in sys.stdin)))' |
-    curl -sS -m 20 -f -X PUT -H 'Content-Type: application/json' -d @- "$(url one)connectors/$1/config" >>"$work/asked" 2>&1
+    curl -sS -m 20 -f -X PUT -H 'Content-Type: application/json' -d @- "$(url "$worker")connectors/$1/config" >>"$work/asked" 2>&1
 }
 running() { # CONNECTOR WORKER
+  [ -n "$(url "$2")" ] || return 1
   curl -sS -m 20 "$(url "$2")connectors/$1/status" 2>/dev/null | grep -q '"tasks":\[{"id":0,"state":"RUNNING"'
 }
 seq 300 >"$work/spread-in"
 why=
-within 40 create spread-in Source "file=$work/spread-in" topic=connect-spread || why="no connector could be made: $(tail -n 2 "$work/asked")"
-within 40 create spread-out Sink "file=$work/spread-out" topics=connect-spread || why+="; no second one"
+within 40 create one spread-in Source "file=$work/spread-in" topic=connect-spread || why="no connector could be made: $(tail -n 2 "$work/asked")"
+within 40 create one spread-out Sink "file=$work/spread-out" topics=connect-spread || why+="; no second one"
 within 40 lines "$work/spread-out" 300 || why+="; not all lines arrived"
 kill -KILL "${pid[one]}"
 seq 301 400 >>"$work/spread-in"
@@ -94,6 +98,74 @@ within 60 lines "$work/spread-out" 400 || why+="; not all lines arrived after a 
 within 20 running spread-in two && within 20 running spread-out two || why+="; not all tasks run"
 report distributed "${why:+$(wrong "$why" one two)}"
 kill "${pid[two]}"
+
+# An exactly-once source (KIP-618) reads a growing file. Its worker is killed in a transaction,
+# together with the leader of its topic, and the other worker takes over.
+worker group.id=connect-once exactly.once.source.support=enabled {config,offset,status}.storage.replication.factor=3 \
+  config.storage.topic=connect-once-configs offset.storage.topic=connect-once-offsets offset.storage.partitions=5 \
+  status.storage.topic=connect-once-status scheduled.rebalance.max.delay.ms=1000 >"$work/once.properties"
+start left connect-distributed "$work/once.properties"
+start right connect-distributed "$work/once.properties"
+feed() {
+  local line=0
+  while :; do
+    echo $((++line))
+    sleep 0.05
+  done
+}
+read_topic() { # ISOLATION: follows the topic into $work/ISOLATION
+  "$here/kafka-tool" console-consumer --bootstrap-server "$BOOTSTRAP" --topic connect-once --partition 0 \
+    --offset earliest --isolation-level "$1" >"$work/$1" 2>"$work/$1.log" &
+  pid[$1]=$!
+}
+count() { # NAME: of a file
+  wc -l <"$work/$1"
+}
+committed() { # LINE
+  grep -qx "$1" "$work/read_committed"
+}
+stop_in_transaction() { # WORKER: leaves it stopped only if it has an open transaction in the topic
+  kill -STOP "${pid[$1]}"
+  tool transactions describe-producers --topic connect-once --partition 0 |
+    awk 'NR > 1 && $NF ~ /^[0-9]+$/ { open = 1 } END { exit !open }' && return
+  kill -CONT "${pid[$1]}"
+  return 1
+}
+exactly_once_source() { # sets $why
+  local owner=left address leader
+  why="no connector"
+  within 120 create left once Source "file=$work/once-in" topic=connect-once exactly.once.support=required \
+    transaction.boundary=interval transaction.boundary.interval.ms=5000 || return
+  why="no committed output"
+  within 120 committed 100 && within 60 running once left && within 60 running once right || return
+  address=$(curl -sS -m 20 "$(url left)connectors/once/status" |
+    python3 -c 'import json, sys; print(json.load(sys.stdin)["tasks"][0]["worker_id"])')
+  [ "$(url left)" = "http://$address/" ] || owner=right
+  leader=$(tool topics --describe --topic connect-once | sed -n 's/.*Leader: \([0-9]*\).*/\1/p')
+  why="no open transaction"
+  within 60 stop_in_transaction "$owner" || return
+  kill -KILL "${pid[$owner]}"
+  node kill "$leader"
+  why=
+  within 120 committed $(($(count once-in) + 100)) || why="no committed output after the kill"
+  node start "$leader"
+  [ -z "$why" ] || return
+  local lines aborted
+  lines=$(count once-in)
+  within 60 committed "$lines" || why="no committed output after the broker's restart; "
+  why+=$(head -n "$lines" "$work/read_committed" | diff - <(seq "$lines") | head -n 5)
+  aborted=$(sort "$work/read_uncommitted" | uniq -d | wc -l)
+  echo "exactly-once source: $lines committed and $aborted aborted lines"
+  [ "$aborted" -gt 0 ] || why+="the kill aborted no output"
+}
+tool topics --create --topic connect-once --partitions 1 --replication-factor 3 >"$work/topics" 2>&1
+feed >"$work/once-in" &
+pid[feed]=$!
+read_topic read_committed
+read_topic read_uncommitted
+exactly_once_source
+report exactly-once-source "${why:+$(wrong "$why" left right)}"
+for name in left right feed read_committed read_uncommitted; do kill -KILL "${pid[$name]}" 2>/dev/null; done
 
 # A topic is copied under another name, with its config; here to the cluster that it came from.
 cat >"$work/mirror.properties" <<END

@@ -102,10 +102,23 @@ public final class Streams {
         again.close();
     }
 
+    private static void checkStreamsProtocol() {
+        StreamsExactlyOnce ledger = new StreamsExactlyOnce("streams");
+        Runnable describe = () -> Checks.check("tool-describe", () -> StreamsGroupsTool.checkDescribe(ledger.id));
+        Checks.check("exactly-once", () -> ledger.run(describe));
+        Checks.check("tool-reset-and-delete", () -> StreamsGroupsTool.checkResetAndDelete(ledger.id));
+    }
+
     public static void main(String[] args) {
         Checks.connect(args[0]);
-        Checks.check("word-count", Streams::checkCounts);
-        Checks.check("application-reset", Streams::checkReset);
+        switch (args[0]) {
+            case "streams-classic" -> Checks.check("exactly-once", () -> new StreamsExactlyOnce("classic").run(() -> {}));
+            case "streams-groups" -> checkStreamsProtocol();
+            default -> {
+                Checks.check("word-count", Streams::checkCounts);
+                Checks.check("application-reset", Streams::checkReset);
+            }
+        }
         System.exit(0);
     }
 }
