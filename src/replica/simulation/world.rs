@@ -975,14 +975,17 @@ impl World {
         }
         self.seen.lost_disks += 1;
         self.nodes[at].gone = self.disk(at);
-        let store_clock = Arc::clone(&self.clock);
-        let store = MemoryStore::new(DirectoryId::NONE, ClusterId::NONE, Arc::new(move || store_clock.now()));
-        self.nodes[at].store = store;
+        self.nodes[at].store = self.empty_store();
         if self.chance(50) {
             return DirectoryState::LogLost;
         }
         self.nodes[at].disk_number += 1;
         DirectoryState::Online
+    }
+
+    fn empty_store(&self) -> Arc<MemoryStore> {
+        let clock = Arc::clone(&self.clock);
+        MemoryStore::new(DirectoryId::NONE, ClusterId::NONE, Arc::new(move || clock.now()))
     }
 
     /// As the store keeper does.

@@ -111,7 +111,7 @@ impl PartitionLog {
 
         self.update_compaction_state(|own, _| {
             own.horizon = own.horizon.max(peer.state.horizon.min(own.clean_offset));
-            if peer.state.basis_offset > own.basis_offset {
+            if peer.state.basis_offset > own.basis_offset && !planted!(RepairWithoutBasis) {
                 own.basis_offset = peer.state.basis_offset;
                 own.basis_epoch = peer.state.basis_epoch;
             }

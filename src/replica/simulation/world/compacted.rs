@@ -77,7 +77,9 @@ impl Compacted {
             580..860 => self.clean(at),
             860..920 => self.advance_horizon(at)?,
             920..965 => self.damage_and_repair(at)?,
-            965..992 => self.check_table(at)?,
+            965..980 => self.check_table(at)?,
+            980..989 => self.elect_during_copy(),
+            989..992 => self.replace_disk(at),
             992..998 => self.leave_or_return(at),
             _ => self.elect(at),
         }
@@ -174,9 +176,13 @@ impl Compacted {
         let log = node.partition.log();
         let epoch = node.partition.role().1;
         let batches = keyed::batches(&log, 0, node.partition.high_watermark());
-        let Some(damaged) = batches.choose(&mut self.rng) else { return Ok(()) };
+        let candidates = (0..8).filter_map(|_| {
+            let own = batches.choose(&mut self.rng)?;
+            Some((own, self.world.nodes[source].partition.batch_for_peer(epoch, own.last_offset()).ok()?))
+        });
+        let differing = candidates.max_by_key(|(own, peer)| peer.batch.as_ref() != Some(own.bytes()));
+        let Some((damaged, peer)) = differing else { return Ok(()) };
         let offset = damaged.last_offset();
-        let Ok(peer) = self.world.nodes[source].partition.batch_for_peer(epoch, offset) else { return Ok(()) };
         node.store.rot(PARTITION, offset, DAMAGED_BYTE);
         assert_eq!(log.scrub(offset, 0).map(|step| step.damaged), Ok(1));
         if node.partition.repair_from(epoch, offset, &peer) == Ok(Repaired::Queued) {
@@ -206,9 +212,28 @@ impl Compacted {
         }
     }
 
-    /// Fences the other brokers and elects this one, or a replica that is in the middle of a copy.
+    /// Makes a follower copy the whole log.
+    fn replace_disk(&mut self, at: usize) {
+        if self.is_online(at) && self.world.controller.can_spare(NODES[at]) {
+            self.world.crash(at);
+            self.world.nodes[at].store = self.world.empty_store();
+            self.world.nodes[at].disk_number += 1;
+            self.world.restart(at);
+        }
+    }
+
+    /// While a copy is incomplete, elects the replica that is away, or else that copy.
+    fn elect_during_copy(&mut self) {
+        if let Some(copy) = self.world.nodes.iter().position(|node| !node.partition.log().holds_basis()) {
+            let elected = self.away.take().unwrap_or(copy);
+            self.world.controller.reassign(&NODES);
+            self.elect(elected);
+        }
+    }
+
+    /// Fences the other brokers and elects this one, uncleanly if need be.
     fn elect(&mut self, at: usize) {
-        let at = self.world.nodes.iter().position(|node| !node.partition.log().holds_basis()).unwrap_or(at);
+        self.world.heartbeat(at);
         self.world.fence((at + 1) % 3);
         self.world.fence((at + 2) % 3);
         self.world.controller.elect_uncleanly();
@@ -265,7 +290,14 @@ impl Compacted {
     fn check_table(&self, at: usize) -> Result<(), Violation> {
         let log = self.world.nodes[at].partition.log();
         let Some(history) = self.history(at).filter(|_| self.is_online(at) && log.holds_basis()) else { return Ok(()) };
-        same_table(NODES[at], &keyed::consume(&log), history, log.offsets().log_end)
+        // The table must not depend on tombstones that only wait for their expiry.
+        let state = log.compaction_state();
+        let mut consumed = keyed::consume(&log);
+        consumed.retain(|offset, entry| {
+            *offset >= state.clean_offset.max(state.horizon)
+                || !matches!(entry, KeyedEntry::Record { is_tombstone: true, .. })
+        });
+        same_table(NODES[at], &consumed, history, log.offsets().log_end)
     }
 
     /// Without faults, all replicas get in sync, with one record per live key and no tombstones.
@@ -311,6 +343,6 @@ impl Compacted {
 
 #[test]
 fn compacted_replicas_never_revive_or_lose_a_key_or_serve_an_aborted_record() {
-    let reached: BTreeSet<_> = every_seed(seeds(40, 2), run).into_iter().flatten().collect();
+    let reached: BTreeSet<_> = every_seed(seeds(30, 4), run).into_iter().flatten().collect();
     assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || reached.len() == 4, "reached only {reached:?}");
 }
