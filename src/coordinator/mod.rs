@@ -107,6 +107,8 @@ pub use live_keys::{LiveKeys, RewriteLimits};
 pub use log::{AppendError, Appended, CoordinatorLog, LogBounds, ReadError};
 pub use memory_log::MemoryLog;
 pub use replica_log::ReplicaLog;
+#[cfg(test)]
+pub(crate) use runtime::REWRITE_EAGERLY;
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::{
     Answer, CoordinatorRecord, CoordinatorShard, DecodeError, Now, Output, RequestId, ShardFactory, ShardOutput,

@@ -41,6 +41,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+#[cfg(test)]
+thread_local! {
+    /// Makes new runtimes on this thread rewrite their logs within the seconds of a simulation.
+    pub(crate) static REWRITE_EAGERLY: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// How the tasks run.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
@@ -73,6 +79,14 @@ impl RuntimeConfig {
             rewrite_interval: Duration::from_secs(30),
             limits,
         }
+    }
+
+    #[cfg(test)]
+    fn rewriting_eagerly(mut self) -> Self {
+        self.rewrite_interval = Duration::from_millis(150);
+        self.limits.rewrite.records_min = 10;
+        self.limits.rewrite.bytes_per_step = 1_000;
+        self
     }
 }
 
@@ -125,6 +139,8 @@ pub struct CoordinatorRuntime<S: CoordinatorShard, L> {
 impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
     /// Leads nothing yet.
     pub fn new(factory: impl ShardFactory<S>, config: RuntimeConfig) -> Self {
+        #[cfg(test)]
+        let config = if REWRITE_EAGERLY.get() { config.rewriting_eagerly() } else { config };
         Self {
             factory: Arc::new(factory),
             loads: Loads::new(config.topic),

@@ -28,6 +28,7 @@ mod watch;
 use super::invariants::{FencedLeader, OneCluster, OneHistory, PartitionInvariants, Violation, stuck};
 use super::network::{End, Network};
 use super::process::{Process, Start};
+use crate::coordinator::REWRITE_EAGERLY;
 use crate::coordinator::wall_clock::SIMULATED_UNIX_MS;
 use crate::replica::purgatory::DelayedProduce;
 use crate::storage::{LogStore, Loss, MemoryStore, inline};
@@ -144,6 +145,7 @@ fn run_world(
     }
     seed_thread(None);
     SIMULATED_UNIX_MS.set(None);
+    REWRITE_EAGERLY.set(false);
     (result, lines)
 }
 

@@ -12,6 +12,7 @@
 use super::invariants::Violation;
 use super::{cluster, every_seed, number};
 use crate::planted;
+use parking_lot::Mutex;
 use rookery_raft::planted as raft;
 use std::collections::BTreeMap;
 use std::fs;
@@ -91,7 +92,17 @@ impl Row {
         let planted: Vec<_> = named.map(Mistake::plant).collect();
         let broken = self.run(seed)?;
         drop(planted);
-        self.run(seed).is_none().then_some(broken)
+        self.passes_unmutated(seed).then_some(broken)
+    }
+
+    /// Rows that share a simulation and a seed share this run.
+    fn passes_unmutated(&self, seed: u64) -> bool {
+        static RESULTS: Mutex<BTreeMap<(String, u64), bool>> = Mutex::new(BTreeMap::new());
+        let key = (self.simulation.clone(), seed);
+        let known = RESULTS.lock().get(&key).copied();
+        let passes = known.unwrap_or_else(|| self.run(seed).is_none());
+        RESULTS.lock().insert(key, passes);
+        passes
     }
 
     fn run(&self, seed: u64) -> Option<&'static str> {

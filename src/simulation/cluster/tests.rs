@@ -128,8 +128,12 @@ fn a_leader_that_is_cut_off_stops_serving() {
 
 /// Runs some seeds; together they have to see all of this.
 fn some_see(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
+    these_see(seeds(8, 2), schedule, expected);
+}
+
+fn these_see(seeds: std::ops::Range<u64>, schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
     let mut total = Seen::default();
-    for seen in every_seed(seeds(8, 2), schedule) {
+    for seen in every_seed(seeds, schedule) {
         seen.0.into_iter().for_each(|(what, count)| total.add_some(what, count));
     }
     println!("{total:?}");
@@ -172,11 +176,12 @@ fn transactions_are_atomic_and_every_input_is_processed_once_under_faults() {
         "late_requests",
         "late_markers",
         "exhausted_epochs",
+        "rewritten_logs",
         "PRODUCER_FENCED",
         "FENCED_INSTANCE_ID",
         "UNSTABLE_OFFSET_COMMIT",
     ];
-    some_see(schedules::transactions, &expected);
+    these_see(seeds(4, 4), schedules::transactions, &expected);
 }
 
 #[test]

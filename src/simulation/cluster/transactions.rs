@@ -19,7 +19,7 @@ mod producer;
 use super::faults::Fault;
 use super::{HEALED_WITHIN, Seen, TROUBLE, Violation, World};
 use crate::coordinator::group::partition_of;
-use crate::coordinator::{CoordinatorLog, CoordinatorRecord, ReplicaLog, encode_batch, wall_clock};
+use crate::coordinator::{CoordinatorLog, CoordinatorRecord, REWRITE_EAGERLY, ReplicaLog, encode_batch, wall_clock};
 use crate::simulation::invariants::ExactlyOnce;
 use applications::{Application, TRANSACTIONAL_IDS};
 use delivery::Flight;
@@ -66,6 +66,8 @@ struct Shared {
     log_ends: Vec<i64>,
     flights: Vec<Flight>,
     next_connection: u64,
+    /// The number of transactions whose producers have asked to end them.
+    ended: u64,
     history: ExactlyOnce,
     seen: Seen,
     /// Lines for the trace.
@@ -79,6 +81,7 @@ struct Workload {
 
 impl World {
     pub(super) fn run_transactions(&mut self) -> Result<Seen, Violation> {
+        REWRITE_EAGERLY.set(true);
         self.producers.clear();
         // These act on the topic of the plain producers.
         self.climate.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
@@ -87,8 +90,7 @@ impl World {
             self.start_with_high_epochs()?;
         }
         let mut workload = self.start_workload();
-        self.next_fault = self.now + 500;
-        (0..TROUBLE).try_for_each(|_| self.tick_with(&mut workload, true))?;
+        self.run_faults(&mut workload)?;
         self.heal();
         self.peer_delays.percent = 0;
         workload.shared.borrow_mut().late_percent = 0;
@@ -98,6 +100,7 @@ impl World {
         let shared = workload.shared.borrow();
         shared.history.check_complete()?;
         shared.seen.0.iter().for_each(|(what, count)| self.seen.add_some(what, *count));
+        self.count_rewritten_logs();
         self.end_whole()
     }
 
@@ -161,6 +164,7 @@ impl World {
             log_ends: Vec::new(),
             flights: Vec::new(),
             next_connection: 0,
+            ended: 0,
             history: ExactlyOnce::default(),
             seen: Seen::default(),
             notes: Vec::new(),
@@ -168,11 +172,35 @@ impl World {
         Workload { applications: applications::all(&shared), shared }
     }
 
+    /// Most faults wait for some transactions, and strike while the last of them is ending. At
+    /// random times they would mostly hit a cluster that is still recovering.
+    fn run_faults(&mut self, workload: &mut Workload) -> Result<(), Violation> {
+        let end = self.now + TROUBLE;
+        while self.now < end {
+            let target = workload.shared.borrow().ended + self.rng.random_range(2..20);
+            let latest = if self.chance(25) { self.now + self.rng.random_range(0..1_000) } else { end };
+            while workload.shared.borrow().ended < target && self.now < latest {
+                self.tick_with(workload)?;
+            }
+            (0..self.rng.random_range(1..25)).try_for_each(|_| self.tick_with(workload))?;
+            self.fault();
+        }
+        Ok(())
+    }
+
+    fn count_rewritten_logs(&mut self) {
+        let image = self.history.newest().expect("the cluster has formed");
+        let replicas = image.topics.partitions().filter_map(|(id, _)| self.machines[0].replica(id));
+        for _ in replicas.filter(|replica| replica.log().offsets().log_start > 0) {
+            self.seen.add("rewritten_logs");
+        }
+    }
+
     fn finish_stage(&mut self, workload: &mut Workload, stage: Stage) -> Result<(), Violation> {
         workload.shared.borrow_mut().stage = stage;
         let deadline = self.now + HEALED_WITHIN;
         loop {
-            self.tick_with(workload, false)?;
+            self.tick_with(workload)?;
             let running = workload.applications.iter().find(|application| application.ends_in <= stage);
             let late =
                 !self.peer_delays.is_empty() || workload.shared.borrow().flights.iter().any(Flight::is_abandoned);
@@ -187,8 +215,8 @@ impl World {
         }
     }
 
-    fn tick_with(&mut self, workload: &mut Workload, faults: bool) -> Result<(), Violation> {
-        self.tick(faults)?;
+    fn tick_with(&mut self, workload: &mut Workload) -> Result<(), Violation> {
+        self.tick(false)?;
         self.update(&mut workload.shared.borrow_mut());
         let mut result = Ok(());
         workload.applications.retain_mut(|application| match (&mut application.run).now_or_never() {

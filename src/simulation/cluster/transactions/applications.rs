@@ -54,7 +54,7 @@ pub(super) fn all(shared: &Rc<RefCell<Shared>>) -> Vec<Application> {
 /// Starts instances until one finishes.
 async fn supervise(client: Client, role: Role, is_rival: bool) -> Result<(), Violation> {
     loop {
-        client.sleep(if is_rival { 300..5_000 } else { 1..200 }).await;
+        client.sleep(if is_rival { 100..2_500 } else { 1..200 }).await;
         if is_rival && client.stage() > Stage::Faults {
             return Ok(());
         }
@@ -115,6 +115,9 @@ async fn process(client: &Client, index: usize, is_rival: bool) -> Result<(), St
         }
         for (sources, partition) in sources.chunks(sources.len().div_ceil(OUTPUTS.len())).zip(OUTPUTS) {
             producer.send(partition, sources).await?;
+        }
+        if client.misbehaves(15) {
+            client.sleep(1..400).await;
         }
         producer.send_offset(&member, INPUTS[index], consumer.position).await?;
         if !finish(client, &mut producer).await? || client.misbehaves(10) {

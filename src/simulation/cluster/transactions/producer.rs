@@ -182,6 +182,7 @@ impl<'a> Producer<'a> {
     pub async fn end(&mut self, commit: bool) -> Result<(), Stop> {
         let transaction = self.transaction.take().expect("a transaction is open");
         self.added.clear();
+        self.client.shared().ended += 1;
         self.record(transaction, if commit { Outcome::Unknown } else { Outcome::Aborted });
         let request = EndTxnRequest {
             transactional_id: self.transactional_id.into(),
