@@ -20,6 +20,7 @@ use super::super::log_store::{
     ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration, StoreHealth,
     StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
+use super::super::partition_meta::PartitionMeta;
 use super::super::time_index::TimeIndexEntry;
 use super::commit::{CommitQueue, CommitThread};
 use super::data_directory::{DataDirectory, DirectoryError, FORMAT_VERSION, JOURNAL_FORMAT, Part};
@@ -516,6 +517,12 @@ fn check_alone(mut found: Vec<StoredBatch>, start: i64, what: &Arc<str>) -> Resu
     if found.is_empty() { Err(StorageError::Corrupt(what.clone())) } else { Ok(found) }
 }
 
+/// Compaction has changed no batch of the partition from this offset on.
+fn cleaned_end(db: &Database, partition: LocalPartitionId) -> Result<i64, StorageError> {
+    let meta = db.get_pinned(keys::meta_key(partition)).map_err(store_error)?;
+    Ok(meta.and_then(|meta| PartitionMeta::decode(&meta)).map_or(0, |meta| meta.cleaner.committed_end))
+}
+
 fn decode_time_entry(partition: LocalPartitionId, key: &[u8], value: &[u8]) -> Result<TimeIndexEntry, StorageError> {
     let offset = keys::offset_of(partition, key).ok_or_else(|| damaged("a key of the time index"))?;
     TimeIndexEntry::decode(offset, value).ok_or_else(|| damaged("an entry of the time index"))
@@ -624,6 +631,10 @@ impl LogStore for RocksDbStore {
             match read(Blocks::Checked) {
                 Err(StorageError::Corrupt(what)) => {
                     self.note_damaged_table(db, class.column_family(), &what);
+                    // There, a damaged key could expose the version that compaction replaced.
+                    if last_offsets.start < cleaned_end(db, partition)? {
+                        return Err(StorageError::Corrupt(what));
+                    }
                     check_alone(read(Blocks::Unchecked)?, last_offsets.start, &what)
                 }
                 read => read,

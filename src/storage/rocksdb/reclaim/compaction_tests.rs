@@ -1,12 +1,13 @@
 //! Log compaction on a real disk: where survivors go, and that space comes back.
 
 use super::super::RocksDbStore;
-use super::super::tests::{RealDisk, copy, files_ending, open, stored, synced};
+use super::super::tests::{EVERYTHING, RealDisk, copy, files_ending, open, stored, synced};
 use super::tests::tables;
 use super::*;
 use crate::storage::compaction_model::{self, EAGER, LIMITS, as_leader, open_log, read_all};
 use crate::storage::{CleanerBounds, LogStore, PartitionLog, StoreHealth};
 use rookery_protocol::batch::RecordBatchBuilder;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// A store that stages batches, as it does after its first reclaim pass.
@@ -70,6 +71,21 @@ fn the_space_of_small_batches_in_the_index_comes_back() {
     assert!(index_bytes() > 1_000_000);
     clean(&log);
     assert!(index_bytes() < 60_000);
+}
+
+#[test]
+fn a_damaged_index_block_of_a_cleaned_range_is_never_read_unchecked() {
+    let temp = tempfile::tempdir().unwrap();
+    let disk = RealDisk(open(temp.path()));
+    let log = open_log(disk.0.clone(), 0);
+    (0..200).for_each(|key| put(&log, &[key], 300));
+    clean(&log);
+    disk.0.reopen().unwrap();
+    let log = open_log(disk.0.clone(), 0);
+    let table = temp.path().join("log").join(tables(&disk.0, log.class())[0].name.trim_start_matches('/'));
+    std::fs::File::options().write(true).open(table).unwrap().write_all_at(b"damage", 1000).unwrap();
+    assert!(matches!(log.read(0, 200, EVERYTHING), Err(StorageError::Corrupt(_))));
+    assert!(log.unreadable().is_some());
 }
 
 #[test]
