@@ -17,6 +17,7 @@ use crate::coordinator::LiveKeys;
 use crate::state_budget::{map_entry_bytes, shared_text_bytes};
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::{Arc, Weak};
 
 #[derive(Debug)]
 enum Slot {
@@ -27,7 +28,8 @@ enum Slot {
 #[derive(Debug)]
 struct ModernSlot {
     group: Box<dyn ModernGroup>,
-    incarnation: u64,
+    /// Dropped with the group, which cancels its background work.
+    alive: Arc<()>,
 }
 
 /// Read access to a group in either form.
@@ -42,7 +44,6 @@ pub(super) enum GroupRef<'a> {
 pub(super) struct GroupTable {
     slots: BTreeMap<GroupId, Slot>,
     modern: BTreeMap<GroupId, ModernSlot>,
-    next_incarnation: u64,
     bytes: usize,
 }
 
@@ -138,24 +139,18 @@ impl GroupTable {
         self.modern.values().map(|slot| &*slot.group)
     }
 
-    /// The shared id of a modern group, and a number that no other group of this table ever has.
-    pub fn incarnation(&self, id: &str) -> Option<(GroupId, u64)> {
-        self.modern.get_key_value(id).map(|(id, slot)| (id.clone(), slot.incarnation))
-    }
-
-    /// The incarnation of the next modern group that is inserted.
-    pub fn next_incarnation(&self) -> u64 {
-        self.next_incarnation
+    /// The shared id of a modern group, and a reference that dangles once the group is removed.
+    pub fn modern_handle(&self, id: &str) -> Option<(GroupId, Weak<()>)> {
+        self.modern.get_key_value(id).map(|(id, slot)| (id.clone(), Arc::downgrade(&slot.alive)))
     }
 
     /// Adds a modern group, or replaces the group of any type with its id.
-    pub fn insert_modern(&mut self, group: Box<dyn ModernGroup>) {
+    pub fn insert_modern(&mut self, group: Box<dyn ModernGroup>, alive: Arc<()>) {
         let id = group.id().clone();
         self.remove(&id);
         self.remove_modern(&id);
         self.bytes += modern_bytes(&*group);
-        self.modern.insert(id, ModernSlot { group, incarnation: self.next_incarnation });
-        self.next_incarnation += 1;
+        self.modern.insert(id, ModernSlot { group, alive });
     }
 
     pub fn remove_modern(&mut self, id: &str) {

@@ -240,7 +240,7 @@ impl CoordinatorShard for GroupShard {
     fn loaded(&mut self, now: Now, out: &mut Out) {
         // Each replaces the simple group that its offsets created.
         for group in std::mem::take(&mut self.loaded_records).into_groups() {
-            self.groups.insert_modern(group);
+            self.groups.insert_modern(group, Arc::default());
         }
         // A group's tombstone and an offset of it may have changed places when the log was rewritten.
         for (group_id, ..) in self.offsets.iter().chain(self.offsets.iter_pending()) {

@@ -8,6 +8,7 @@ use crate::coordinator::group::types::GroupId;
 use crate::coordinator::{Now, ShardOutput};
 use rookery_protocol::error::ErrorCode;
 use std::any::Any;
+use std::sync::{Arc, Weak};
 
 type Out = ShardOutput<GroupShard>;
 
@@ -70,12 +71,12 @@ impl GroupShard {
         event: impl FnOnce(&mut G, &mut GroupContext<'_>) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         let id = group.id().clone();
-        let incarnation = self.groups.next_incarnation();
-        let (groups, mut cx) = self.context(now, id.clone(), incarnation, out);
+        let alive = Arc::new(());
+        let (groups, mut cx) = self.context(now, id.clone(), Arc::downgrade(&alive), out);
         cx.new_group_bytes = (!groups.contains(&id)).then(|| GroupTable::empty_group_bytes(&id) + group.memory_bytes());
         let result = event(&mut group, &mut cx)?;
         self.remove_group(now, &id, out);
-        self.groups.insert_modern(Box::new(group));
+        self.groups.insert_modern(Box::new(group), alive);
         Ok(result)
     }
 
@@ -87,8 +88,8 @@ impl GroupShard {
         out: &mut Out,
         event: impl FnOnce(&mut (dyn ModernGroup + 'static), &mut GroupContext<'_>) -> R,
     ) -> Option<R> {
-        let (group_id, incarnation) = self.groups.incarnation(id)?;
-        let (groups, mut cx) = self.context(now, group_id, incarnation, out);
+        let (group_id, alive) = self.groups.modern_handle(id)?;
+        let (groups, mut cx) = self.context(now, group_id, alive, out);
         groups.update_modern(id, |group| event(group, &mut cx))
     }
 
@@ -96,7 +97,7 @@ impl GroupShard {
         &'a mut self,
         now: Now,
         group_id: GroupId,
-        incarnation: u64,
+        alive: Weak<()>,
         out: &'a mut Out,
     ) -> (&'a mut GroupTable, GroupContext<'a>) {
         let context = GroupContext {
@@ -106,7 +107,7 @@ impl GroupShard {
             random: &mut self.random,
             out,
             group_id,
-            incarnation,
+            alive,
             new_group_bytes: None,
             configs: &self.protocol_configs,
             budget: self.account.budget(),

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::Message;
 use rookery_raft::image::MetadataImage;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The heartbeat interval right after a group changed.
@@ -25,8 +25,8 @@ pub(in crate::coordinator::group) struct GroupContext<'a> {
     /// The largest value that a client may make the group write, in bytes.
     pub record_bytes_max: usize,
     pub(super) group_id: GroupId,
-    /// Distinguishes the group from earlier ones with the same id.
-    pub(super) incarnation: u64,
+    /// Dangles once the group is removed, even if another one takes its id.
+    pub(super) alive: Weak<()>,
     /// The memory of the group itself, if this event creates it.
     pub(super) new_group_bytes: Option<usize>,
     pub(super) configs: &'a ProtocolConfigs,
@@ -64,17 +64,20 @@ impl<'a> GroupContext<'a> {
         Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
-    /// Runs `work` off the event loop, then `then` as a new event, unless the group is gone.
+    /// Runs `work` off the event loop, and `then` as a new event. Both are skipped once the group
+    /// is gone. A group must bound the number of its unfinished calls.
     pub fn offload<G: ModernGroup, T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> T + Send + 'static,
         then: fn(&mut G, &mut GroupContext<'_>, T),
     ) {
         let group_id = self.group_id.clone();
-        let incarnation = self.incarnation;
+        let alive = self.alive.clone();
+        let work = move || (alive.strong_count() > 0).then(|| (work(), alive));
         self.effects.compute(work, move |shard: &mut GroupShard, now, result, out: &mut ShardOutput<GroupShard>| {
+            let Some((result, alive)) = result else { return };
             shard.with_any_modern(now, &group_id, out, |group, cx| {
-                if let Some(group) = group.downcast_mut().filter(|_| cx.incarnation == incarnation) {
+                if let Some(group) = group.downcast_mut().filter(|_| cx.alive.ptr_eq(&alive)) {
                     then(group, cx, result);
                 }
             });

@@ -75,16 +75,11 @@ pub(crate) fn simulate_consumers(seed: u64) -> Result<Seen, Violation> {
     }
     world.fixture.bench.effects_held = false;
     world.fixture.bench.release();
-    for step in 0..QUIET_STEPS_MAX {
-        if world.is_settled() {
-            return Ok(world.seen);
-        }
-        if step % 50 == 49 {
-            world.clients.iter_mut().flatten().for_each(Client::rejoin_if_leader);
-        }
-        world.step(0.0)?;
-    }
-    Err(Violation::new("liveness", format!("{:?} in {:?}", world.clients, world.group())))
+    world.converge()?;
+    // With no other change, only the metadata hash can start this rebalance.
+    world.fixture.grow("b", 4);
+    world.converge()?;
+    Ok(world.seen)
 }
 
 impl World {
@@ -201,6 +196,19 @@ impl World {
         }
         self.seen.commits_of_old_epochs += old_epochs;
         Ok(())
+    }
+
+    fn converge(&mut self) -> Result<(), Violation> {
+        for step in 0..QUIET_STEPS_MAX {
+            if self.is_settled() {
+                return Ok(());
+            }
+            if step % 50 == 49 {
+                self.clients.iter_mut().flatten().for_each(Client::rejoin_if_leader);
+            }
+            self.step(0.0)?;
+        }
+        Err(Violation::new("liveness", format!("{:?} in {:?}", self.clients, self.group())))
     }
 
     fn is_settled(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Reconciliation, timeouts, static members, patterns and pacing.
 
 use super::*;
+use crate::coordinator::effects::Effect;
 use crate::coordinator::group::consumer::pattern::compile;
 
 #[test]
@@ -125,13 +126,14 @@ fn an_assignment_for_a_deleted_group_does_not_reach_its_successor() {
     f.configure("consumer.assignment.interval.ms", "2000");
     f.bench.effects_held = true;
     Consumer::join(f, &join("x", &["a"]));
+    let Some(Effect::Compute(assign)) = f.bench.event_loop.take_effects().pop() else { panic!("no assignor runs") };
+    let assignment = assign();
     f.send(&heartbeat("x", -1, None)).unwrap();
     f.bench.ask(GroupRequest::DeleteGroups(vec![GROUP.into()])).unwrap();
     f.configure("consumer.assignment.interval.ms", "0");
     Consumer::join(f, &join("y", &["a"]));
     let before = f.describe();
-    f.bench.effects_held = false;
-    f.bench.settle();
+    f.bench.event_loop.complete(f.bench.now, assignment);
     assert_eq!(f.describe(), before);
 }
 
