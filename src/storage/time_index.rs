@@ -93,6 +93,18 @@ impl OpenChunk {
     /// Adds a batch; returns the entry if that closed the chunk. A batch without timestamps counts as written at `now_ms`,
     /// so that retention by time reaches it.
     pub fn add(&mut self, batch: &RecordBatchHeader, now_ms: i64) -> Option<TimeIndexEntry> {
+        self.extend(batch, now_ms);
+        if self.bytes < CHUNK_BYTES {
+            return None;
+        }
+        let entry = self.entry_at(batch.last_offset());
+        self.bytes = 0;
+        self.max_timestamp = -1;
+        Some(entry)
+    }
+
+    /// Adds a batch without closing the chunk, for a caller that writes no entries.
+    pub(super) fn extend(&mut self, batch: &RecordBatchHeader, now_ms: i64) {
         let timestamp = match batch.max_timestamp {
             // Compaction has removed the records that had this timestamp.
             _ if batch.records_count == 0 => -1,
@@ -106,13 +118,6 @@ impl OpenChunk {
             self.running_max_timestamp = timestamp;
             self.running_max_offset = batch.last_offset();
         }
-        if self.bytes < CHUNK_BYTES {
-            return None;
-        }
-        let entry = self.entry_at(batch.last_offset());
-        self.bytes = 0;
-        self.max_timestamp = -1;
-        Some(entry)
     }
 
     /// The entry that the chunk would have if it ended at `last_offset`.

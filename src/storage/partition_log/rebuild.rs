@@ -195,7 +195,7 @@ impl PartitionLog {
             };
             at = stored.last_offset + 1;
             if header.last_offset() >= chunk_from {
-                chunk.add(&header, now_ms);
+                chunk.extend(&header, now_ms);
             }
             if header.last_offset() >= producers_from {
                 producers.replay_batch(&header, marker, now_ms);

@@ -111,7 +111,9 @@ impl PartitionLog {
 
     fn keep_latest_in(&self, offsets: Range<i64>, best: &mut Option<LatestBatch>) -> Result<(), StorageError> {
         self.scan(offsets.start, offsets.end, |header, batch| {
-            let largest = header.max_timestamp.max(header.record_timestamp(0));
+            // Compaction sets the largest timestamp exactly, and may remove the first record.
+            let is_filtered = header.records_count <= header.last_offset_delta;
+            let largest = header.max_timestamp.max(if is_filtered { -1 } else { header.record_timestamp(0) });
             let rank = (largest, Reverse(header.last_offset()));
             if largest >= 0 && best.as_ref().is_none_or(|best| rank > best.rank) {
                 *best = Some(LatestBatch { rank, batch: batch.clone() });

@@ -1,7 +1,6 @@
 //! How much of a log may be cleaned, and whether a pass is due.
 
 use super::super::{LogState, PartitionLog};
-use super::span::READ_BYTES;
 use crate::planted::planted;
 use crate::storage::error::StorageError;
 
@@ -181,11 +180,8 @@ impl PartitionLog {
         let from = entry.map_or(state.log_start, |entry| entry.last_offset + 1);
         let position =
             entry.map_or(0, |entry| state.cleaner.stored.net_position(entry.end_position, entry.last_offset));
-        let mut bytes = position.saturating_sub(state.start_position);
+        let bytes = position.saturating_sub(state.start_position);
         drop(state);
-        for stored in self.batches(from..offset, READ_BYTES) {
-            bytes += self.noted(stored)?.batch.len() as u64;
-        }
-        Ok(bytes)
+        Ok(bytes + self.batch_bytes(from..offset)?)
     }
 }

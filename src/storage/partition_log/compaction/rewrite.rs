@@ -71,7 +71,7 @@ impl CleanerPass {
         let span = log.read_span(from.offset..self.filter.end, max_bytes)?;
         let mut cursor = from.clone();
         let changes = self.filter_span(&span, &mut cursor, limits, now_ms)?;
-        let shift = self.old_position_after(&span, cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
+        let shift = self.old_position_of(cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
         let (mut ops, extended) = self.batch_ops(&changes)?;
         let last_offsets = from.chunk_start..cursor.offset;
         if !last_offsets.is_empty() {
@@ -161,17 +161,19 @@ impl CleanerPass {
         Ok(changes)
     }
 
-    /// The position of the span's `end` as the entries above it count. Deriving it from the index,
-    /// instead of adding up removed bytes, also corrects sizes that a repair has changed.
-    fn old_position_after(&self, span: &Span, end: i64) -> Result<u64, StorageError> {
-        let replay = self.log.state.lock().replay_to(end);
-        let entry = self.log.noted(self.log.last_entry_before(&replay, end))?;
-        let covered = entry.map_or(-1, |entry| entry.last_offset);
-        let rest = span.batches.iter().filter(|batch| batch.last_offset() > covered);
-        let rest_bytes: u64 = rest.map(|batch| batch.size() as u64).sum();
+    /// The position of `offset`, counted back from the next entry of the time index. Unlike a sum of
+    /// removed bytes, that is also right after a repair, and if the log starts inside a chunk.
+    fn old_position_of(&self, offset: i64) -> Result<u64, StorageError> {
         let state = self.log.state.lock();
-        let position = entry.map_or(state.start_position, |entry| entry.end_position) + rest_bytes;
-        Ok(position.saturating_add_signed(state.cleaner.stored.shift_at(end) - state.cleaner.stored.shift_at(covered)))
+        let open_chunk = state.chunk.entry_at(state.log_end);
+        let log_end = state.log_end;
+        let settled_end = state.settled_end();
+        drop(state);
+        let next = self.log.index_entries(offset..settled_end, 1)?.pop().unwrap_or(open_chunk);
+        let between = self.log.batch_bytes(offset..log_end.min(next.last_offset + 1))?;
+        let state = self.log.state.lock();
+        let later_shifts = state.cleaner.stored.shift_at(next.last_offset) - state.cleaner.stored.shift_at(offset);
+        Ok(next.end_position.wrapping_sub(between).wrapping_add_signed(-later_shifts))
     }
 
     /// Stages the survivors, and returns the operations on batches and on the aborted index.
