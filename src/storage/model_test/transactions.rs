@@ -5,8 +5,9 @@
 
 use super::{MemoryDisk, Op, Run, TestBatch, header_of, op, run, stamped};
 use crate::storage::{
-    AbortedTransaction, AppendError, AppendOrigin, CheckedAppendError, Durability, LeaderAppend, LogDirectory, LogRead,
-    MarkerRules, MemoryStore, ReadLimit, StorageError, TimestampType, TransactionCheck, VerificationGuard,
+    AbortedTransaction, AppendError, AppendOrigin, CheckedAppendError, Durability, LeaderAppend, LocalPartitionId,
+    LogDirectory, LogRead, MarkerRules, MemoryStore, ReadLimit, StorageError, TimestampType, TransactionCheck,
+    VerificationGuard,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -195,11 +196,15 @@ impl Run<'_> {
     fn known(&self, producer_id: i64) -> Known {
         let producers = self.log.producers();
         let entry = producers.producers().get(&producer_id);
-        // A producer remembers its epoch when the log has forgotten it.
-        let written = self.model.batches.iter().rfind(|(header, _)| header.producer_id == producer_id);
+        let written = || self.model.batches.iter().map(|(header, _)| header).filter(|h| h.producer_id == producer_id);
+        let epoch = written().next_back().map_or(0, |header| header.producer_epoch);
+        let next_sequence = entry.and_then(|entry| entry.batches.back()).map_or(0, |batch| batch.last_sequence + 1);
+        // A producer that the log has forgotten restarts its sequence in a new epoch.
+        let restarts =
+            next_sequence == 0 && written().any(|header| header.producer_epoch == epoch && !header.is_control());
         Known {
-            epoch: written.map_or(0, |(header, _)| header.producer_epoch),
-            next_sequence: entry.and_then(|entry| entry.batches.back()).map_or(0, |batch| batch.last_sequence + 1),
+            epoch: epoch + i16::from(restarts),
+            next_sequence,
             coordinator_epoch: producers.coordinator_epoch(producer_id),
             is_open: entry.is_some_and(|entry| entry.transaction_first_offset.is_some()),
         }
@@ -315,6 +320,10 @@ impl Run<'_> {
         assert_eq!(consumed, self.committed(), "read_committed after {op:?}");
 
         let index = self.log.aborted_transactions(self.model.log_start..i64::MAX).unwrap();
+        if matches!(op, Op::Crash(_)) {
+            let stored = self.disk.store().aborted_transactions(LocalPartitionId(0), 0..i64::MAX, usize::MAX);
+            assert_eq!(stored.unwrap(), index, "the store has entries outside the log");
+        }
         for (position, entry) in index.iter().enumerate() {
             let marker = self.model.held().find(|(header, _)| header.base_offset == entry.marker_offset);
             let marker = marker.and_then(|(_, bytes)| TransactionMarker::parse(bytes));
