@@ -246,3 +246,15 @@ fn a_truncated_or_newer_value_stops_the_load_and_an_unknown_type_is_kept() {
     assert_eq!(with(vec![0, 2].into()), Err(DecodeError::UnknownVersion { record_type: 0, version: 2 }));
     assert_eq!(decode(&CoordinatorRecord { key: vec![0, 9].into(), value: None }), Ok(None));
 }
+
+#[test]
+fn a_loaded_prepare_is_committed_again_before_its_markers_are_sent() {
+    let mut f = Fixture::ongoing(0);
+    f.send(end(epoch(0), true, V1));
+    f.commit();
+    f.reload();
+    f.shard.poll(at(0));
+    assert!(f.shard.jobs.try_recv().is_err());
+    f.commit();
+    assert!(f.shard.jobs.try_recv().unwrap().marker.commit);
+}

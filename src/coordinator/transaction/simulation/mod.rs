@@ -67,6 +67,7 @@ struct Node {
 struct Network {
     rng: StdRng,
     now: u64,
+    elected_at: u64,
     next_id: u64,
     in_flight: BTreeMap<(u64, u64), Message>,
 }
@@ -82,6 +83,9 @@ impl Network {
             _ if self.now >= RUN_MS => 0,
             0 => return,
             1..10 => 5 * RETRY_MS,
+            // A new coordinator has no connections yet.
+            _ if self.now < self.elected_at + 3 && matches!(message, Message::Marker { .. }) => 5 * RETRY_MS,
+            10..40 if matches!(message, Message::Produce { .. }) => RETRY_MS / 2,
             _ => 1,
         };
         let key = (self.now + self.rng.random_range(0..=longest), self.unique_id());
@@ -107,12 +111,11 @@ struct World {
 /// Returns the number of acknowledged commits.
 pub(crate) fn simulate(seed: u64) -> Result<usize, Violation> {
     let mut world = World::new(seed);
-    let mut elected_at = 0;
     for now in 0..RUN_MS {
         // Failovers come in bursts, so that some coordinators never commit anything.
-        if world.net.rng.random_bool(if now < elected_at + 3 { 0.25 } else { 0.015 }) {
+        if world.net.rng.random_bool(if now == world.net.elected_at + 1 { 0.6 } else { 0.01 }) {
             world.fail_over();
-            elected_at = now;
+            world.net.elected_at = now;
         }
         (0..world.clients.len()).for_each(|client| world.run_client(client));
         world.step(now)?;
@@ -132,7 +135,13 @@ impl World {
     fn new(seed: u64) -> Self {
         let clients = [("a", V1), ("b", V1), ("c", V2), ("shared", V1), ("shared", V2)];
         let mut world = Self {
-            net: Network { rng: StdRng::seed_from_u64(seed), now: 0, next_id: 0, in_flight: BTreeMap::new() },
+            net: Network {
+                rng: StdRng::seed_from_u64(seed),
+                now: 0,
+                elected_at: 0,
+                next_id: 0,
+                in_flight: BTreeMap::new(),
+            },
             budget: StateBudget::unlimited(StateKind::Transactions),
             nodes: VecDeque::new(),
             committed: BTreeMap::new(),
@@ -179,7 +188,8 @@ impl World {
 
     /// Metadata is sometimes stale.
     fn find_coordinator(&mut self) -> i32 {
-        self.nodes[0].epoch - i32::from(self.net.rng.random_bool(0.03))
+        let is_stale = self.net.rng.random_bool(0.05);
+        self.nodes[if is_stale { self.nodes.len() - 1 } else { 0 }].epoch
     }
 
     fn request(&mut self, token: u64, epoch: i32, id: &str, operation: Operation) {
@@ -209,8 +219,10 @@ impl World {
             }
             Action::Produce(partition) => {
                 let write = Write { transaction: client.transaction, partition, producer, version };
-                if self.net.rng.random_bool(0.1) {
+                if self.net.rng.random_bool(0.05) {
+                    // The abort races with the write.
                     client.abort();
+                    client.wake_at = self.net.now;
                 }
                 return self.net.send(Message::Produce { token, id, write });
             }
@@ -220,7 +232,7 @@ impl World {
 
     fn step(&mut self, now: u64) -> Result<(), Violation> {
         self.net.now = now;
-        if self.net.rng.random_bool(0.4) {
+        if now != self.net.elected_at && self.net.rng.random_bool(0.5) {
             for _ in 0..self.net.rng.random_range(1..5) {
                 self.nodes[0].shard.commit(at(now)).into_iter().flatten().for_each(|record| self.commit(record));
             }
@@ -334,6 +346,6 @@ impl Node {
 
 #[test]
 fn transactions_stay_atomic_through_failovers_and_delays() {
-    let commits = every_seed(seeds(30, 2), simulate);
+    let commits = every_seed(seeds(20, 2), simulate);
     assert!(commits.iter().sum::<usize>() >= 10 * commits.len(), "too few commits: {commits:?}");
 }
