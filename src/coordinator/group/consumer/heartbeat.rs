@@ -61,6 +61,16 @@ impl GroupShard {
             heartbeat.member_id = new_member_id(&mut self.random);
         }
         let id = &heartbeat.group_id;
+        if heartbeat.epoch == STATIC_LEAVE_EPOCH && heartbeat.instance_id.is_none() {
+            // Kafka always refuses this, but it is how a static member of franz-go 1.22 leaves.
+            let member = self
+                .modern::<ConsumerGroup>(id)
+                .ok()
+                .and_then(|group| group.roster.members().get(&heartbeat.member_id));
+            if member.is_none_or(|member| member.metadata.instance_id.is_none()) {
+                return Err(GroupError::new(ErrorCode::InvalidRequest, "MemberEpoch -2 requires an InstanceId."));
+            }
+        }
         let handle = |group: &mut ConsumerGroup, cx: &mut GroupContext<'_>| group.heartbeat(cx, &heartbeat);
         if heartbeat.epoch != 0 {
             self.with_modern(now, id, out, handle)

@@ -27,6 +27,9 @@ use rookery_protocol::messages::data::ConsumerProtocolAssignment;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 
+/// With this assignor, librdkafka copies each member's own subscription data into its assignment.
+/// No client needs that data back.
+const ECHOING_ASSIGNOR: &str = "cooperative-sticky";
 const MALFORMED: &str = "a subscription or an assignment is malformed";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,7 +135,7 @@ impl ConsumerGroup {
             let chosen = member.protocols.iter().find(|protocol| Some(&protocol.name) == classic.protocol.as_ref());
             let protocol = chosen.or(member.protocols.first()).ok_or(MALFORMED)?;
             let Subscription { metadata, owned } = Subscription::parse(image, protocol).ok_or(MALFORMED)?;
-            let assigned = parse_assignment(image, &member.assignment)?;
+            let assigned = parse_assignment(image, &protocol.name, &member.assignment)?;
             let protocols = member.protocols.clone();
             let metadata = MemberMetadata {
                 instance_id: member.group_instance_id.clone(),
@@ -205,12 +208,16 @@ impl ConsumerGroup {
     }
 }
 
-pub(super) fn parse_assignment(image: &MetadataImage, bytes: &Bytes) -> Result<Partitions, &'static str> {
+pub(super) fn parse_assignment(
+    image: &MetadataImage,
+    assignor: &str,
+    bytes: &Bytes,
+) -> Result<Partitions, &'static str> {
     if bytes.is_empty() {
         return Ok(Partitions::new());
     }
     let assignment = ConsumerProtocolAssignment::from_bytes(bytes.clone()).map_err(|_| MALFORMED)?;
-    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+    if assignor != ECHOING_ASSIGNOR && assignment.user_data.is_some_and(|data| !data.is_empty()) {
         return Err("its assignor sends custom data, which would be lost");
     }
     Ok(with_topic_ids(image, assignment.assigned_partitions.iter().map(|topic| (&*topic.topic, &*topic.partitions))))

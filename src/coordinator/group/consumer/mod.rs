@@ -38,8 +38,10 @@
 //! # Deliberate differences from Kafka
 //!
 //! - Heartbeats are more frequent after a change, and small groups are assigned at once.
-//! - A static member may repeat its join, and may return to a full group.
-//! - An upgrade waits for the partitions that cooperative members are still revoking.
+//! - A static member may repeat its join, leave without its instance id, and return to a full
+//!   group.
+//! - An upgrade waits for the partitions that cooperative members are still revoking, and ignores
+//!   the assignment data of `cooperative-sticky`.
 //! - A downgrade waits until the remaining members are reconciled.
 
 mod assignor;

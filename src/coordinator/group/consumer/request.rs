@@ -93,7 +93,6 @@ fn violated_rule(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Optio
         (request.instance_id.as_deref().is_some_and(is_blank), "InstanceId must not be empty."),
         (request.rack_id.as_deref().is_some_and(is_blank), "RackId must not be empty."),
         (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch must be at least -2."),
-        (epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(), "MemberEpoch -2 requires an InstanceId."),
         (is_join && request.rebalance_timeout_ms == -1, "A join must set RebalanceTimeoutMs."),
         (is_join && !owns_nothing, "A join must have an empty list of TopicPartitions."),
         (is_join && !subscribes, "A join must set SubscribedTopicNames or SubscribedTopicRegex."),

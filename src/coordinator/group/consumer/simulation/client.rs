@@ -226,7 +226,7 @@ impl Client {
             }
             Ok(GroupResponse::Sync(synced)) => {
                 self.must_acknowledge = false;
-                self.receive(parse_assignment(&fixture.bench.image, &synced.assignment).unwrap());
+                self.receive(parse_assignment(&fixture.bench.image, "range", &synced.assignment).unwrap());
             }
             Ok(_) => {}
             Err(error) => {

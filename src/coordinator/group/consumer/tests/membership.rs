@@ -150,7 +150,8 @@ fn a_static_member_returns_to_its_partitions_without_a_rebalance() {
     for epoch in [old.epoch, -1, -2] {
         assert_eq!(f.refusal(&as_static(heartbeat("old", epoch, None))), ErrorCode::FencedInstanceId);
     }
-    f.send(&as_static(heartbeat("new", -2, None))).unwrap();
+    f.send(&heartbeat("new", -2, None)).expect("franz-go omits the instance id");
+    assert_eq!(f.member_count(), 1);
     f.bench.pass(45 * SECOND);
     assert_eq!(f.state(), "Empty");
 }

@@ -29,7 +29,7 @@ fn classic_owner_of_all(f: &mut Fixture) -> JoinGroupResponse {
 fn rejoin(f: &mut Fixture, member: &mut JoinGroupResponse, owned: &Partitions) -> Partitions {
     *member = f.bench.ask_join(f.classic_join(&member.member_id, &["a"], owned));
     match f.bench.ask(GroupRequest::Sync(bench::sync(GROUP, member, Vec::new()))) {
-        Ok(GroupResponse::Sync(synced)) => parse_assignment(&f.bench.image, &synced.assignment).unwrap(),
+        Ok(GroupResponse::Sync(synced)) => parse_assignment(&f.bench.image, "range", &synced.assignment).unwrap(),
         other => panic!("{other:?}"),
     }
 }
@@ -172,4 +172,13 @@ fn a_classic_member_that_only_heartbeats_misses_its_join_or_sync_deadline() {
         }
         assert_eq!(f.member_count(), 1);
     }
+}
+
+#[test]
+fn the_data_that_librdkafka_echoes_in_cooperative_assignments_does_not_prevent_an_upgrade() {
+    let f = &mut Fixture::new(&[]);
+    let mut first = first_join(f);
+    first.protocols[0].name = "cooperative-sticky".into();
+    classic_group(f, first, f.classic_assignment(&f.partitions(&["a"]), Some("echo".into())));
+    assert_eq!((Consumer::join(f, &join("new", &["a"])).owned.len(), f.member_count()), (0, 2));
 }
