@@ -6,6 +6,7 @@
 //! | `producer`, `consumer` | the client side of both transaction protocols and `read_committed` |
 //! | `client` | routing and retries; delays requests and loses responses |
 //! | `delivery` | carries client requests to the handlers; delays markers and verifications |
+//! | `failover` | a test of how long a killed broker delays a producer |
 //!
 //! Applications are futures that the world polls every millisecond. After the faults they finish
 //! [stage by stage](Stage). A stage that never ends is reported as `stuck_transaction`.
@@ -14,6 +15,7 @@ mod applications;
 mod client;
 mod consumer;
 mod delivery;
+mod failover;
 mod producer;
 
 use super::faults::Fault;
