@@ -97,7 +97,10 @@ fn an_upgrade_waits_for_the_brokers_and_the_operator_and_is_then_permanent() {
     assert_eq!(doctor(&cluster).unwrap()["verdict"], "warning");
     cluster.rookery(&["topic", "create", "table", "--config", "cleanup.policy=compact"], "");
     let dry_run = cluster.rookery(&["cluster", "finalize-upgrade", "--dry-run"], "");
-    assert!(String::from_utf8_lossy(&dry_run.stderr).contains("superseded records from:\ntopic table"), "{dry_run:?}");
+    assert!(
+        String::from_utf8_lossy(&dry_run.stderr).contains("superseded records from:\nrookery: topic table"),
+        "{dry_run:?}"
+    );
     assert_eq!(run_json(&cluster, 0, "cluster finalize-upgrade --dry-run")["state"], "ready");
     assert_eq!(metadata_version(&cluster), 1);
 
