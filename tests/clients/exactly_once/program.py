@@ -13,7 +13,7 @@ processes the same record again. After an error it prints `error MESSAGE` and ex
 import queue
 import subprocess
 import threading
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from checks import Failure, expect
 
@@ -33,7 +33,7 @@ class Program:
         self.lines: queue.Queue[str] = queue.Queue()
         threading.Thread(target=self.collect, daemon=True).start()
 
-    def __enter__(self) -> "Program":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
