@@ -216,6 +216,7 @@ impl Compacted {
     fn replace_disk(&mut self, at: usize) {
         if self.is_online(at) && self.world.controller.can_spare(NODES[at]) {
             self.world.crash(at);
+            self.passes[at] = None;
             self.world.nodes[at].store = self.world.empty_store();
             self.world.nodes[at].disk_number += 1;
             self.world.restart(at);
