@@ -131,7 +131,7 @@ impl OpenChunk {
         }
     }
 
-    /// Counts bytes that compaction has removed, as the positions after them do.
+    /// Counts bytes that were removed, as the positions after them do.
     pub(super) fn shift(&mut self, bytes: i64) {
         self.position = self.position.saturating_add_signed(bytes);
     }

@@ -231,7 +231,11 @@ impl Run<'_> {
         };
         match pass.step([0, 30_000, 100_000, 1 << 20][self.random.random_range(0..4)], LIMITS, self.now_ms) {
             Ok(step) if !step.is_done => {}
-            Ok(_) | Err(CleanerError::Superseded) => self.pass = None,
+            Ok(_) => {
+                assert!(self.log.cleaner_rewrites().is_multiple_of(2), "a pass that is done has no write in flight");
+                self.pass = None;
+            }
+            Err(CleanerError::Superseded) => self.pass = None,
             Err(error) => panic!("{error}"),
         }
     }
@@ -300,6 +304,10 @@ impl Run<'_> {
     /// A quiet log stops being due, and then holds nothing but the newest value of each key.
     fn converge(&mut self) -> Result<(), Violation> {
         (1..PRODUCERS).for_each(|producer| self.end_transaction(producer));
+        // Once this expires, only its empty batch marks the log end.
+        let mut tombstone = RecordBatchBuilder::new();
+        tombstone.push(self.now_ms, Some(&[0]), None, &[]);
+        self.append(tombstone.build().unwrap());
         self.high_watermark = self.history.log_end;
         for _ in 0..1000 {
             self.commit_all();
@@ -324,5 +332,5 @@ impl Run<'_> {
 
 #[test]
 fn a_compacted_log_agrees_with_its_uncleaned_history() {
-    every_seed(seeds(16, 10), simulate);
+    every_seed(seeds(40, 10), simulate);
 }

@@ -52,6 +52,7 @@ mod damage;
 #[cfg(test)]
 mod damage_tests;
 mod peer_repair;
+mod positions;
 mod producer_memory;
 mod read;
 mod rebuild;

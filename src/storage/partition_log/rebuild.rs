@@ -29,6 +29,7 @@ pub(super) struct Replay {
     log_start: i64,
     start_position: u64,
     settled_end: i64,
+    synced_end: i64,
     /// The newest producer snapshot at or below `end`, and its offset.
     snapshot: Option<(i64, Bytes)>,
     /// A transaction may be open at `end`, and may have begun anywhere in the log.
@@ -53,6 +54,7 @@ impl LogState {
             log_start: self.log_start,
             start_position: self.start_position,
             settled_end: self.settled_end(),
+            synced_end: self.synced_end,
             cleaner: self.cleaner.stored.clone(),
             step_in_flight: self.step_in_flight().cloned(),
             snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
@@ -205,6 +207,10 @@ impl PartitionLog {
         // A wrong guess could lose the beginning or the end of a transaction.
         if let Some(what) = unverified.filter(|_| replay.has_transactions || producers.has_transactions()) {
             return Err(StorageError::corrupt(what));
+        }
+        // Queued entries may count the deleted part of the first chunk, which the replay missed.
+        if last_entry.is_none() && replay.log_start > 0 && replay.synced_end < replay.end {
+            chunk.shift(self.position_of(replay.end)?.wrapping_sub(chunk.position()).cast_signed());
         }
         Ok(Rebuilt { chunk, producers, replayed, damaged })
     }

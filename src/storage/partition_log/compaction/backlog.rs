@@ -170,18 +170,4 @@ impl PartitionLog {
         self.state.lock().cleaner.dirty_start = Some(first);
         Ok(Some(first))
     }
-
-    /// Bytes of the batches that end below `offset`. Reads at most one chunk of the time index. The
-    /// caller holds `removal`.
-    fn bytes_below(&self, offset: i64) -> Result<u64, StorageError> {
-        let replay = self.state.lock().replay_to(offset);
-        let entry = self.noted(self.last_entry_before(&replay, offset))?;
-        let state = self.state.lock();
-        let from = entry.map_or(state.log_start, |entry| entry.last_offset + 1);
-        let position =
-            entry.map_or(0, |entry| state.cleaner.stored.net_position(entry.end_position, entry.last_offset));
-        let bytes = position.saturating_sub(state.start_position);
-        drop(state);
-        Ok(bytes + self.batch_bytes(from..offset)?)
-    }
 }

@@ -71,7 +71,7 @@ impl CleanerPass {
         let span = log.read_span(from.offset..self.filter.end, max_bytes)?;
         let mut cursor = from.clone();
         let changes = self.filter_span(&span, &mut cursor, limits, now_ms)?;
-        let shift = self.old_position_of(cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
+        let shift = log.position_of(cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
         let (mut ops, extended) = self.batch_ops(&changes)?;
         let last_offsets = from.chunk_start..cursor.offset;
         if !last_offsets.is_empty() {
@@ -159,21 +159,6 @@ impl CleanerPass {
             changes.entries.push(cursor.chunk.entry_at(cursor.offset - 1));
         }
         Ok(changes)
-    }
-
-    /// The position of `offset`, counted back from the next entry of the time index. Unlike a sum of
-    /// removed bytes, that is also right after a repair, and if the log starts inside a chunk.
-    fn old_position_of(&self, offset: i64) -> Result<u64, StorageError> {
-        let state = self.log.state.lock();
-        let open_chunk = state.chunk.entry_at(state.log_end);
-        let log_end = state.log_end;
-        let settled_end = state.settled_end();
-        drop(state);
-        let next = self.log.index_entries(offset..settled_end, 1)?.pop().unwrap_or(open_chunk);
-        let between = self.log.batch_bytes(offset..log_end.min(next.last_offset + 1))?;
-        let state = self.log.state.lock();
-        let later_shifts = state.cleaner.stored.shift_at(next.last_offset) - state.cleaner.stored.shift_at(offset);
-        Ok(next.end_position.wrapping_sub(between).wrapping_add_signed(-later_shifts))
     }
 
     /// Stages the survivors, and returns the operations on batches and on the aborted index.

@@ -38,11 +38,6 @@ impl Span {
 }
 
 impl PartitionLog {
-    /// Reads the batches of a range to add up their sizes. The caller holds `removal`. **Blocks.**
-    pub(super) fn batch_bytes(&self, last_offsets: Range<i64>) -> Result<u64, StorageError> {
-        self.batches(last_offsets, READ_BYTES).map(|stored| Ok(self.noted(stored)?.batch.len() as u64)).sum()
-    }
-
     /// Reads the first batches of a range: about `max_bytes`, and one if there is any. A damaged
     /// batch is noted for repair and fails the read. The caller holds `removal`. **Blocks.**
     pub(super) fn read_span(&self, last_offsets: Range<i64>, max_bytes: usize) -> Result<Span, StorageError> {
