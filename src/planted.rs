@@ -79,6 +79,8 @@ mod switch {
         TruncateCleanedLog,
         /// A member receives a partition that another member holds.
         AssignHeldPartition,
+        /// A member loses a partition that it is about to take.
+        RevokeBeforeAcknowledgement,
         /// A partition is released before its member confirms the revocation.
         ReleaseBeforeRevocation,
         /// A heartbeat returns an assignment that is not committed.

@@ -282,7 +282,8 @@ impl ModernGroup for ConsumerGroup {
         if planted!(LoadGroupWithoutTimers) {
             return;
         }
-        for id in self.roster.members().keys() {
+        for id in &self.roster.members().keys().cloned().collect::<Vec<_>>() {
+            self.roster.expect_acknowledgement(id, cx.now.monotonic);
             self.restart_session(cx, id);
             self.restart_revocation_timer(cx, id);
         }

@@ -146,7 +146,13 @@ impl ConsumerGroup {
         self.update_member(cx, id, accepted.old.as_ref(), accepted.metadata);
         self.advance(cx);
         let is_retry = heartbeat.epoch != self.member(id).current.epoch;
-        let is_changed = self.reconcile(cx, id, heartbeat.epoch, heartbeat.owned.as_ref());
+        let is_join = heartbeat.epoch == 0;
+        let owned = heartbeat.owned.as_ref();
+        let may_change = is_join || self.roster.observe_acknowledgement(id, cx.now.monotonic, owned);
+        let is_changed = may_change && self.reconcile(cx, id, heartbeat.epoch, owned);
+        if is_join || is_changed {
+            self.roster.expect_acknowledgement(id, cx.now.monotonic);
+        }
         self.restart_session(cx, id);
         let current = &self.member(id).current;
         let assignment = (is_changed || is_retry || heartbeat.is_full()).then(|| {

@@ -1,6 +1,6 @@
 //! One member of a consumer group, and the memory that it uses.
 
-use crate::coordinator::group::modern::CurrentAssignment;
+use crate::coordinator::group::modern::{Acknowledgement, CurrentAssignment};
 use crate::coordinator::group::types::JoinProtocol;
 use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicName};
@@ -27,6 +27,8 @@ pub(super) struct Member {
     pub metadata: MemberMetadata,
     pub current: Assignment,
     pub target: Arc<Partitions>,
+    /// Unused for classic members, which apply an assignment before their next request.
+    pub acknowledgement: Acknowledgement,
     /// Not stored.
     pub classic_phase: ClassicPhase,
 }

@@ -38,6 +38,7 @@
 //! # Deliberate differences from Kafka
 //!
 //! - Heartbeats are more frequent after a change, and small groups are assigned at once.
+//! - A member gets up to 5 s to report a new partition before it can lose it again.
 //! - A static member may repeat its join, leave without its instance id, and return to a full
 //!   group.
 //! - An upgrade waits for the partitions that cooperative members are still revoking, and ignores

@@ -12,6 +12,7 @@ use crate::state_budget::{map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::{TopicIdPartition, TopicName};
 use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The first node of each map.
 const ROSTER_BYTES: usize = 4096;
@@ -169,6 +170,17 @@ impl Roster {
         let Some(Member { target: old, .. }) = self.members.get_mut(id) else { return };
         self.index.bytes = self.index.bytes + new.len() * TARGET_BYTES - old.len() * TARGET_BYTES;
         *old = new;
+    }
+
+    pub fn expect_acknowledgement(&mut self, id: &str, now: Duration) {
+        if let Some(member) = self.members.get_mut(id) {
+            member.acknowledgement.expect(now, &member.current);
+        }
+    }
+
+    /// Returns whether the member's assignment may change.
+    pub fn observe_acknowledgement(&mut self, id: &str, now: Duration, owned: Option<&Partitions>) -> bool {
+        self.members.get_mut(id).is_some_and(|member| member.acknowledgement.observe(now, &member.current, owned))
     }
 
     pub fn set_classic_phase(&mut self, id: &str, phase: ClassicPhase) {

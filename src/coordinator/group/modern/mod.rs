@@ -5,6 +5,7 @@
 //! | `access` | finds, creates and replaces groups in a shard |
 //! | `context` | what a group uses during one event: records, timers, memory, background work |
 //! | `current_assignment` | moves one member towards its target: revoke first, then receive |
+//! | `acknowledgement` | holds the next step until the member has taken the last one |
 //! | `records` | encodes records, and collects them while a shard loads |
 //! | `configs` | group configs, their broker defaults and bounds; the enabled protocols |
 //!
@@ -23,11 +24,13 @@
 //! - A loaded group depends on the last value of each key, not on the order of the keys.
 
 mod access;
+mod acknowledgement;
 mod configs;
 mod context;
 mod current_assignment;
 mod records;
 
+pub(super) use acknowledgement::Acknowledgement;
 pub(crate) use configs::ProtocolConfigs;
 pub(super) use context::GroupContext;
 pub(super) use current_assignment::CurrentAssignment;

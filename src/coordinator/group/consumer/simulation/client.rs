@@ -117,6 +117,10 @@ impl Client {
 
     /// Takes one step. `loss` is the probability that it abandons the request in flight.
     pub fn act(&mut self, fixture: &mut Fixture, random: &mut StdRng, loss: f64) -> Result<(), Violation> {
+        // Like librdkafka, it takes partitions even during a request, and reports only changes.
+        if self.protocol == Protocol::Consumer && random.random_bool(0.4) {
+            self.must_acknowledge |= self.take_assigned();
+        }
         let has_surplus = self.owned.keys().any(|partition| !self.assigned.contains(partition));
         match self.in_flight.take() {
             Some(_) if random.random_bool(loss) => {
@@ -142,11 +146,13 @@ impl Client {
         Ok(())
     }
 
-    fn receive(&mut self, assigned: Partitions) {
-        for partition in &assigned {
+    /// Returns whether it took a new partition.
+    fn take_assigned(&mut self) -> bool {
+        let before = self.owned.len();
+        for partition in &self.assigned {
             self.owned.entry(*partition).or_insert(self.epoch);
         }
-        self.assigned = assigned;
+        self.owned.len() > before
     }
 
     fn lose_partitions(&mut self) {
@@ -178,8 +184,7 @@ impl Client {
             Ok(response) => {
                 self.epoch = response.member_epoch;
                 if let Some(assignment) = &response.assignment {
-                    self.receive(partitions_in(assignment));
-                    self.must_acknowledge = true;
+                    self.assigned = partitions_in(assignment);
                 }
             }
             Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::UnreleasedInstanceId) => {}
@@ -226,7 +231,8 @@ impl Client {
             }
             Ok(GroupResponse::Sync(synced)) => {
                 self.must_acknowledge = false;
-                self.receive(parse_assignment(&fixture.bench.image, "range", &synced.assignment).unwrap());
+                self.assigned = parse_assignment(&fixture.bench.image, "range", &synced.assignment).unwrap();
+                self.take_assigned();
             }
             Ok(_) => {}
             Err(error) => {

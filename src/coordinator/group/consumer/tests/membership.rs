@@ -24,6 +24,23 @@ fn a_partition_moves_only_after_its_owner_confirms_the_revocation() {
 }
 
 #[test]
+fn a_member_keeps_partitions_that_it_has_not_reported_yet_for_five_seconds() {
+    let f = &mut Fixture::new(&[]);
+    let mut x = Consumer::join(f, &join("x", &["a"]));
+    let mut y = Consumer::join(f, &join("y", &["a"]));
+    // librdkafka sends this while it fetches the metadata of its first assignment.
+    let nothing_yet = heartbeat("x", x.epoch, Some(&Partitions::new()));
+    for _ in 0..2 {
+        x.send(f, &nothing_yet);
+        assert_eq!((x.owned.len(), y.beat(f)), (4, 0));
+        f.bench.fail_over(true);
+    }
+    f.bench.pass(5 * SECOND);
+    x.send(f, &nothing_yet);
+    assert_eq!((x.owned.len(), y.beat(f)), (2, 2));
+}
+
+#[test]
 fn lost_responses_do_not_fence_but_a_wrong_epoch_does() {
     let f = &mut Fixture::new(&[]);
     let (x, y) = f.pair();
