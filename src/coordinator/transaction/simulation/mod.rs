@@ -59,6 +59,8 @@ struct Node {
     shard: DrivenShard,
     /// Its log holds all committed batches, so an election may keep its tail.
     is_eligible: bool,
+    /// Its last poll wrote a Complete.
+    completed_markers: bool,
     generations: Generations,
     /// Each with the time of its last attempt.
     jobs: BTreeMap<u64, (MarkerJob, u64)>,
@@ -84,12 +86,23 @@ impl Network {
             0 => return,
             1..10 => 5 * RETRY_MS,
             // A new coordinator has no connections yet.
-            _ if self.now < self.elected_at + 3 && matches!(message, Message::Marker { .. }) => 5 * RETRY_MS,
+            _ if self.now < self.elected_at + 3 && matches!(message, Message::Marker { .. }) => 20 * RETRY_MS,
             10..40 if matches!(message, Message::Produce { .. }) => RETRY_MS / 2,
             _ => 1,
         };
         let key = (self.now + self.rng.random_range(0..=longest), self.unique_id());
         self.in_flight.insert(key, message);
+    }
+
+    /// Makes a producer's delayed markers arrive at the worst time: just after its next write.
+    fn release_markers(&mut self, write: &Write) {
+        let follows = |_: &(u64, u64), message: &mut Message| {
+            matches!(message, Message::Marker { partition, marker, .. }
+                if *partition == write.partition && marker.producer == write.producer)
+        };
+        for ((_, id), message) in self.in_flight.extract_if(.., follows).collect::<Vec<_>>() {
+            self.in_flight.insert((self.now, id), message);
+        }
     }
 }
 
@@ -112,8 +125,9 @@ struct World {
 pub(crate) fn simulate(seed: u64) -> Result<usize, Violation> {
     let mut world = World::new(seed);
     for now in 0..RUN_MS {
-        // Failovers come in bursts, so that some coordinators never commit anything.
-        if world.net.rng.random_bool(if now == world.net.elected_at + 1 { 0.6 } else { 0.01 }) {
+        // Failovers favour an uncommitted Complete, and come in bursts in which nothing commits.
+        let chance = if world.nodes[0].completed_markers { 0.1 } else { 0.005 };
+        if world.net.rng.random_bool(if now == world.net.elected_at + 1 { 0.6 } else { chance }) {
             world.fail_over();
             world.net.elected_at = now;
         }
@@ -172,7 +186,14 @@ impl World {
         records.shuffle(&mut self.net.rng);
         let shard = DrivenShard::load(at(self.net.now), epoch, &self.budget, &records, tail);
         let generations = Generations::default();
-        self.nodes.push_front(Node { epoch, shard, is_eligible: true, generations, jobs: BTreeMap::new() });
+        self.nodes.push_front(Node {
+            epoch,
+            shard,
+            is_eligible: true,
+            completed_markers: false,
+            generations,
+            jobs: BTreeMap::new(),
+        });
         self.nodes.truncate(3);
     }
 
@@ -289,6 +310,7 @@ impl World {
                 if !self.partitions[write.partition as usize].0.append(&write, guard, accepted.coordinator_epoch) {
                     result = Err(ErrorCode::InvalidTxnState);
                 }
+                self.net.release_markers(&write);
             }
         }
         let Some(client) = self.clients.iter_mut().find(|client| client.awaited == Some(token)) else { return Ok(()) };
@@ -298,7 +320,9 @@ impl World {
             Err(_) => client.failed(),
         }
         client.awaited = None;
-        client.wake_at = self.net.now + if self.net.rng.random_bool(0.03) { TIMEOUT_MS as u64 } else { 0 };
+        let is_exhausted = client.producer.is_some_and(|producer| producer.epoch == EPOCH_MAX);
+        let stalls = self.net.rng.random_bool(if is_exhausted { 0.3 } else { 0.02 });
+        client.wake_at = self.net.now + if stalls { TIMEOUT_MS as u64 } else { 0 };
         Ok(())
     }
 
@@ -319,7 +343,7 @@ impl World {
 
 impl Node {
     fn poll(&mut self, net: &mut Network) {
-        self.jobs.retain(|_, (job, _)| !job.partitions.is_empty());
+        self.completed_markers = self.jobs.extract_if(.., |_, (job, _)| job.partitions.is_empty()).count() > 0;
         self.shard.poll(at(net.now));
         for answer in self.shard.events.take_answers() {
             let result = answer.result.unwrap_or_else(|error| Err(Refusal::Error(error.into())));
