@@ -129,6 +129,10 @@ mod switch {
         CopyOverridesPendingOffset,
         /// Of two transactional offsets, the one with the later marker wins.
         LastMarkerWins,
+        /// A committed transaction gets abort markers.
+        CommitWritesAbortMarkers,
+        /// An abandoned transaction is never aborted.
+        IgnoreTransactionTimeout,
         /// A read_committed fetch reads up to the high watermark.
         ReadCommittedToHighWatermark,
         /// A transaction completes although one of its markers has failed.

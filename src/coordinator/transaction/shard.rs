@@ -152,7 +152,7 @@ impl TransactionShard {
             self.timers.cancel(&id);
             let marker = Marker {
                 producer: metadata.producer,
-                commit: metadata.state == PrepareCommit,
+                commit: metadata.state == PrepareCommit && !planted!(CommitWritesAbortMarkers),
                 coordinator_epoch: out.coordinator_epoch(),
                 version: metadata.version,
             };
@@ -258,6 +258,7 @@ impl CoordinatorShard for TransactionShard {
         }
         while let Some(id) = self.timers.pop_due(now.monotonic) {
             match self.get(&id).filter(|metadata| metadata.state == Ongoing) {
+                Some(_) if planted!(IgnoreTransactionTimeout) => {}
                 Some(open) => {
                     tracing::info!(transactional_id = ?id, timeout_ms = open.timeout_ms, "transaction timed out; aborting");
                     count_forced_abort("timeout");

@@ -42,6 +42,8 @@ use std::sync::Arc;
 const TOPIC: &str = "ledger";
 const INPUTS: [i32; 2] = [0, 1];
 const OUTPUTS: [i32; 2] = [2, 3];
+/// Milliseconds that a stage may take after the cluster has recovered.
+const STAGE_WITHIN: u64 = 12_000;
 
 /// The stages of a run, in order. Each application ends in one of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -200,7 +202,8 @@ impl World {
 
     fn finish_stage(&mut self, workload: &mut Workload, stage: Stage) -> Result<(), Violation> {
         workload.shared.borrow_mut().stage = stage;
-        let deadline = self.now + HEALED_WITHIN;
+        let mut deadline = self.now + HEALED_WITHIN;
+        let mut has_recovered = false;
         loop {
             self.tick_with(workload)?;
             let running = workload.applications.iter().find(|application| application.ends_in <= stage);
@@ -209,8 +212,12 @@ impl World {
             if running.is_none() && !late && self.is_whole() {
                 return Ok(());
             }
+            if !has_recovered && self.is_whole() {
+                has_recovered = true;
+                deadline = self.now + STAGE_WITHIN;
+            }
             if self.now > deadline {
-                let invariant = if self.is_whole() { "stuck_transaction" } else { "liveness" };
+                let invariant = if has_recovered { "stuck_transaction" } else { "liveness" };
                 let name = running.map(|application| &application.name);
                 return Err(Violation::new(invariant, format!("{stage:?} waits for {name:?}; {}", self.describe())));
             }

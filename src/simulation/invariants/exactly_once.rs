@@ -85,14 +85,20 @@ impl ExactlyOnce {
 
     /// Call it once all transactions have ended and all partitions were read to their ends.
     pub fn check_complete(&self) -> Result<(), Violation> {
+        let mut lost = Ok(());
         for (transaction, outcome) in self.outcomes.iter().enumerate() {
             let records = self.records.iter().filter(|record| record.transaction == transaction);
             let (visible, missing): (Vec<_>, Vec<_>) = records.partition(|record| record.read_at.is_some());
-            if !missing.is_empty() && (!visible.is_empty() || *outcome == Outcome::Committed) {
-                let invariant = if visible.is_empty() { "lost_transaction" } else { "torn_transaction" };
-                return Err(Violation::new(invariant, format!("{outcome:?}: read {visible:?}, but not {missing:?}")));
+            let violation =
+                |invariant| Violation::new(invariant, format!("{outcome:?}: read {visible:?}, but not {missing:?}"));
+            if !missing.is_empty() && !visible.is_empty() {
+                return Err(violation("torn_transaction"));
+            }
+            if !missing.is_empty() && *outcome == Outcome::Committed {
+                lost = lost.and(Err(violation("lost_transaction")));
             }
         }
+        lost?;
         let mut outputs = BTreeMap::<Value, Vec<&Sent>>::new();
         for (value, record) in self.records.iter().enumerate().filter(|(_, record)| record.read_at.is_some()) {
             outputs.entry(record.source.unwrap_or(value)).or_default().extend(record.source.map(|_| record));
