@@ -117,7 +117,7 @@ fn version_2_end_txn_tells_retries_from_new_requests_after_a_failover() {
     let requests = [(5, false), (5, true), (6, false), (6, true), (4, false), (7, false)];
     for (last, expected) in [
         (init(Some(epoch(5))), [fenced, fenced, Ok(epoch(7)), invalid, fenced, fenced]),
-        (end(epoch(5), false, V2), [Ok(epoch(6)), invalid, Ok(epoch(7)), invalid, fenced, fenced]),
+        (end(epoch(5), false, V2), [Ok(epoch(6)), fenced, Ok(epoch(7)), invalid, fenced, fenced]),
         (end(epoch(5), true, V2), [invalid, Ok(epoch(6)), Ok(epoch(7)), invalid, fenced, fenced]),
     ] {
         let responses = requests.map(|(sent, commit)| {
@@ -127,6 +127,15 @@ fn version_2_end_txn_tells_retries_from_new_requests_after_a_failover() {
             f.run(end(epoch(sent), commit, V2))
         });
         assert_eq!(responses, expected, "after {last:?}");
+    }
+}
+
+#[test]
+fn a_commit_after_the_timeout_is_fenced_in_both_versions() {
+    for (first_epoch, version) in [(0, V1), (0, V2), (EPOCH_MAX, V2)] {
+        let mut f = Fixture::ongoing(first_epoch);
+        assert_eq!(f.state_at(TIMEOUT_MS as u64), Some(CompleteAbort));
+        assert_eq!(f.run(end(epoch(first_epoch), true, version)), refused(ProducerFenced));
     }
 }
 

@@ -181,7 +181,9 @@ impl TransactionMetadata {
     ) -> Result<Step, Refusal> {
         if self.is_previous(producer) {
             if self.state.commits().ok_or(ErrorCode::ProducerFenced)? != commit {
-                return Err(ErrorCode::InvalidTxnState.into());
+                // A commit that lost to the timeout. Kafka Streams recovers from PRODUCER_FENCED,
+                // but not from INVALID_TXN_STATE (KAFKA-20785).
+                return Err(if commit { ErrorCode::ProducerFenced } else { ErrorCode::InvalidTxnState }.into());
             }
             let is_exhausted = self.producer.epoch > EPOCH_MAX && !planted!(ReturnExhaustedEpoch);
             let producer = if is_exhausted { fresh? } else { self.producer };
