@@ -1,8 +1,11 @@
 //! Applies `producer.state.max.bytes`: counts the producer ids of all logs, and refuses new ones.
 //!
 //! Only a leader refuses, and only a producer that the partition does not know. Followers and
-//! recovery take whatever the log holds. InitProducerId is never refused: an id uses no memory
-//! until it writes, and then on other brokers than the one that issued it.
+//! recovery take whatever the log holds. An idempotent producer always gets an id: it uses no
+//! memory until it writes, and then on other brokers than the one that issued it.
+//!
+//! A marker cannot be refused, and it creates state even for a producer whose records were. So a
+//! broker at its limit also refuses to coordinate new transactional ids.
 //!
 //! Usage is measured over all logs every second, so replication, truncation, expiry and deletion
 //! need no bookkeeping. Between two measurements each admitted producer is added as an estimate.
@@ -72,12 +75,22 @@ impl ProducerAdmission {
         true
     }
 
+    /// Whether this broker may coordinate a transactional id that does not exist yet.
+    pub(crate) fn admit_transactional_id(&self, id: &str) -> bool {
+        self.account.lock().budget().admit(Growth::New, NEW_PRODUCER_BYTES, &id)
+    }
+
+    /// Whether the usage is high enough for a warning.
+    pub(crate) fn is_near_limit(&self) -> bool {
+        self.account.lock().budget().warning().is_some()
+    }
+
     /// Measures the logs of `replicas` until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, replicas: Arc<ReplicaManager>, stop: CancellationToken) {
         let measuring = async {
             for round in 0_u64.. {
                 tokio::time::sleep(MEASURE_INTERVAL).await;
-                let shrinks = round.is_multiple_of(SHRINK_EVERY) && self.account.lock().budget().warning().is_some();
+                let shrinks = round.is_multiple_of(SHRINK_EVERY) && self.is_near_limit();
                 let replicas = replicas.clone();
                 let measure = move || {
                     if shrinks {
