@@ -17,6 +17,7 @@ use rookery_protocol::messages::data::{ConsumerProtocolAssignment, ConsumerProto
 use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
 use rookery_protocol::messages::metadata::MetadataRequestTopic;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use rookery_protocol::messages::offset_fetch::OffsetFetchRequestTopics;
 use rookery_protocol::messages::sync_group::SyncGroupRequestAssignment;
 use rookery_protocol::messages::{
     FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, MetadataRequest,
@@ -148,11 +149,19 @@ impl Member {
         if synced.assignment.is_empty() {
             return Ok(assignment);
         }
+        let topics = ConsumerProtocolAssignment::from_bytes(synced.assignment)?.assigned_partitions;
+        let named = topics.iter().map(|topic| OffsetFetchRequestTopics {
+            name: topic.topic.clone(),
+            partition_indexes: topic.partitions.clone(),
+            ..Default::default()
+        });
+        // The previous owner may have offsets in an open transaction (KIP-447). A request for all
+        // offsets would miss a partition's first one, and wait for those of other members.
         let mut request = groups::fetch_offsets(&self.join.group_id);
-        // The previous owner may have offsets in an open transaction (KIP-447).
+        request.groups[0].topics = Some(named.collect());
         request.require_stable = true;
         let committed = self.request(&request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await?;
-        for topic in ConsumerProtocolAssignment::from_bytes(synced.assignment)?.assigned_partitions {
+        for topic in topics {
             for partition in topic.partitions {
                 let id = TopicPartition { topic: topic.topic.as_str().into(), partition };
                 let offset = committed.get(&id).copied();

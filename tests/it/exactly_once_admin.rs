@@ -64,6 +64,22 @@ fn readers_see_only_committed_records_until_an_operator_ends_the_open_transactio
 }
 
 #[test]
+fn a_group_member_waits_only_for_pending_offsets_of_its_own_partitions() {
+    let cluster = start();
+    run(&cluster, "topic create other --partitions 1").unwrap();
+    cluster.rookery(&["produce", "t"], "processed\nnew\n");
+    let mut producer = Producer::init(&cluster, "app");
+    producer.send_offset("g", "t", 1).send_offset("g", "other", 0);
+    let consume = "consume t --group g --from-beginning -e";
+    cluster.until("the member waits", || {
+        run(&cluster, &format!("{consume} --timeout 1")).unwrap_err().contains("UNSTABLE_OFFSET_COMMIT").then_some(())
+    });
+    producer.commit();
+    producer.send_offset("g", "other", 0);
+    assert_eq!(run(&cluster, consume).unwrap(), "new\n");
+}
+
+#[test]
 fn a_hanging_transaction_is_reported_with_the_command_that_ends_it() {
     let cluster = start();
     Producer::init(&cluster, "app").produce("t", "open");
