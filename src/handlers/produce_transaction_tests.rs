@@ -103,3 +103,25 @@ async fn an_open_transaction_is_described_and_bounds_only_read_committed() {
         assert_eq!(batches.last().unwrap().unwrap().next_offset(), end);
     }
 }
+
+#[tokio::test]
+async fn without_a_coordinator_a_batch_and_those_behind_it_are_refused_until_it_is_retried() {
+    let (f, id) = with_producer().await;
+    let send =
+        async |version, sequence| produce(&f, version, Some("x"), vec![transactional_batch(id, 0, sequence)]).await;
+    let mut moved = Log(f.metadata.image());
+    let topic_id = moved.0.topics.id_of("__transaction_state").unwrap();
+    moved.entry(&[MetadataRecord::RemoveTopic { topic_id }]);
+    moved.entry(&topic("__transaction_state", TopicId(Uuid::from_u128(22)), OTHER));
+    let reachable = f.metadata.0.send_replace(moved.0);
+    tokio::time::pause();
+    for version in [10, 12] {
+        assert_eq!(send(version, 0).await, ErrorCode::NotEnoughReplicas);
+    }
+    tokio::time::resume();
+
+    f.metadata.0.send_replace(reachable);
+    assert_eq!((send(12, 1).await, log_end(&f)), (ErrorCode::NotEnoughReplicas, 0));
+    assert_eq!([send(12, 0).await, send(12, 1).await], [ErrorCode::None; 2]);
+    assert_eq!(log_end(&f), 2);
+}

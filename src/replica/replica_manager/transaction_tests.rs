@@ -10,6 +10,7 @@ use crate::storage::{MarkerRules, MemoryStore};
 use IsolationLevel::{ReadCommitted, ReadUncommitted};
 use futures_util::FutureExt;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
+use rookery_protocol::compression::DecompressionLimits;
 
 /// The only replica of `t`. It caches no batches, so reads go to the store.
 struct Leader {
@@ -119,6 +120,39 @@ async fn a_consumer_that_catches_up_gets_each_abort_and_no_read_ahead_beyond_its
     // This reads ahead offsets 11 and 12, of which 12 is in the open transaction.
     assert_eq!(fetch(9, ReadUncommitted).await.read.from_disk.unwrap().next_offset, 11);
     assert_eq!(fetch(11, ReadCommitted).await.read.batches.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_aborted_batch_that_was_read_ahead_is_not_served_once_compaction_removes_its_index_entry() {
+    let leader = Leader::start();
+    for sequence in 0..3 {
+        leader.write(1, sequence);
+        leader.end(1, sequence != 1).unwrap();
+    }
+    leader.store.commit();
+    let fetch = async |offset| {
+        let two_batches = full_fetch(&mut sessions(), FINAL_EPOCH, offset, 160);
+        leader.fetch(&two_batches, ReadCommitted, Duration::ZERO).await.unwrap()
+    };
+    assert_eq!(fetch(0).await.read.from_disk.unwrap().next_offset, 2);
+    // A paused clock advances only after the read-ahead has finished.
+    tokio::time::sleep(Duration::from_millis(1)).await;
+
+    let log = leader.partition.log();
+    assert_eq!(log.aborted_transactions(2..4).unwrap().len(), 1);
+    // The first pass removes the aborted record, and the second its marker.
+    for _ in 0..2 {
+        let mut pass = leader.partition.begin_cleaning(&EAGER_POLICY, 4096).unwrap().unwrap();
+        while !pass.step(1 << 20, DecompressionLimits::of(1 << 20), 0).unwrap().is_done {
+            leader.store.commit();
+        }
+        log.update_compaction_state(|state, _| state.horizon = state.clean_offset).unwrap();
+        leader.clock.advance(Duration::from_millis(100));
+    }
+    assert_eq!(log.aborted_transactions(2..4).unwrap(), []);
+    assert!(leader.manager.context.config.answer_budget.in_use() > 0, "the read-ahead is still held");
+    let first = RecordBatchHeader::parse(&fetch(2).await.read.batches[0]).unwrap();
+    assert_eq!((first.base_offset, first.records_count), (2, 0));
 }
 
 #[tokio::test]
