@@ -2,6 +2,7 @@ import java.io.File;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
@@ -33,17 +34,21 @@ public final class Streams {
     }
 
     private static KafkaStreams start(String instance) {
+        // An instance that closes stays a member until its session expires.
+        return start(instance, Map.of("num.standby.replicas", 1, "session.timeout.ms", 6_000));
+    }
+
+    private static KafkaStreams start(String instance, Map<String, Object> config) {
         Properties p = new Properties();
         p.put("application.id", APPLICATION);
         p.put("bootstrap.servers", System.getenv("BOOTSTRAP"));
         p.put("default.key.serde", Serdes.StringSerde.class);
         p.put("default.value.serde", Serdes.StringSerde.class);
         p.put("replication.factor", 3);
-        p.put("num.standby.replicas", 1);
         p.put("commit.interval.ms", 200);
-        p.put("session.timeout.ms", 6_000); // an instance that ends stays a member for so long
         p.put("auto.offset.reset", "earliest");
         p.put("state.dir", STATE.resolve(instance).toString());
+        p.putAll(config);
         KafkaStreams streams = new KafkaStreams(topology(), p);
         streams.start();
         return streams;
@@ -102,6 +107,22 @@ public final class Streams {
         again.close();
     }
 
+    /** The application moves to the streams protocol, then restarts as a static member. */
+    private static void checkProtocolChange() throws Exception {
+        Set<String> group = Set.of(APPLICATION);
+        Checks.waitFor(60, "an empty group",
+            () -> Checks.admin.describeClassicGroups(group).all().get().get(APPLICATION).members().isEmpty());
+        Set<Integer> epochs = new HashSet<>();
+        for (int count : List.of(2_000, 2_500)) {
+            KafkaStreams streams = start("moved", Map.of("group.protocol", "streams", "group.instance.id", "moved"));
+            feed(5_000);
+            expectCounts(count);
+            epochs.add(Checks.admin.describeStreamsGroups(group).all().get().get(APPLICATION).groupEpoch());
+            streams.close();
+        }
+        Checks.expect(epochs.size() == 1, "the restart caused a rebalance: group epochs " + epochs);
+    }
+
     private static void checkStreamsProtocol() {
         StreamsExactlyOnce ledger = new StreamsExactlyOnce("streams");
         Runnable describe = () -> Checks.check("tool-describe", () -> StreamsGroupsTool.checkDescribe(ledger.id));
@@ -117,6 +138,7 @@ public final class Streams {
             default -> {
                 Checks.check("word-count", Streams::checkCounts);
                 Checks.check("application-reset", Streams::checkReset);
+                Checks.check("protocol-change", Streams::checkProtocolChange);
             }
         }
         System.exit(0);

@@ -82,7 +82,9 @@ final class StreamsExactlyOnce {
     /** Asks for one standby: a client config on the classic protocol, else a group config. */
     private List<String> configure() throws Exception {
         if (protocol.equals("classic")) {
-            return List.of("group.protocol=classic", "num.standby.replicas=1", "session.timeout.ms=10000");
+            // With a lower acceptable lag, an instance that starts late gets only warm-up tasks.
+            return List.of("group.protocol=classic", "num.standby.replicas=1", "session.timeout.ms=10000",
+                "acceptable.recovery.lag=1000000");
         }
         var set = new AlterConfigOp(new ConfigEntry("streams.num.standby.replicas", "1"), AlterConfigOp.OpType.SET);
         var group = new ConfigResource(ConfigResource.Type.GROUP, id);

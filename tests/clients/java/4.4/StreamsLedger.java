@@ -14,7 +14,9 @@ import org.apache.kafka.streams.Topology;
 import org.apache.kafka.streams.kstream.JoinWindows;
 import org.apache.kafka.streams.kstream.KStream;
 import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.processor.StandbyUpdateListener;
 import org.apache.kafka.streams.processor.StateRestoreListener;
+import org.apache.kafka.streams.processor.TaskId;
 import org.apache.kafka.streams.state.KeyValueStore;
 
 /**
@@ -56,17 +58,30 @@ public final class StreamsLedger {
         return Long.parseLong(row.split(",")[2]);
     }
 
-    private static final class RestoreCounter implements StateRestoreListener {
+    /** Counts the changelog records that active and standby tasks load into the balance store. */
+    private static final class RestoreCounter implements StateRestoreListener, StandbyUpdateListener {
         @Override
         public void onRestoreStart(TopicPartition partition, String store, long start, long end) {}
 
         @Override
-        public void onBatchRestored(TopicPartition partition, String store, long end, long records) {}
-
-        @Override
-        public void onRestoreEnd(TopicPartition partition, String store, long records) {
+        public void onBatchRestored(TopicPartition partition, String store, long end, long records) {
             if (store.equals(STORE)) System.out.println("restored=" + restored.addAndGet(records));
         }
+
+        @Override
+        public void onRestoreEnd(TopicPartition partition, String store, long records) {}
+
+        @Override
+        public void onUpdateStart(TopicPartition partition, String store, long start) {}
+
+        @Override
+        public void onBatchLoaded(TopicPartition partition, String store, TaskId task, long end, long records,
+                long logEnd) {
+            onBatchRestored(partition, store, end, records);
+        }
+
+        @Override
+        public void onUpdateSuspended(TopicPartition partition, String store, long at, long end, SuspendReason why) {}
     }
 
     private static void printStatus(KafkaStreams streams) {
@@ -94,6 +109,7 @@ public final class StreamsLedger {
         for (String arg : args) config.put(arg.split("=", 2)[0], arg.split("=", 2)[1]);
         KafkaStreams streams = new KafkaStreams(topology(config.getProperty("application.id")), config);
         streams.setGlobalStateRestoreListener(new RestoreCounter());
+        streams.setStandbyUpdateListener(new RestoreCounter());
         streams.setStateListener((state, previous) -> {
             if (state == KafkaStreams.State.ERROR) Runtime.getRuntime().halt(1);
         });
