@@ -168,6 +168,7 @@ impl ModernGroup for StreamsGroup {
     }
 
     fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
+        self.members.expect_acknowledgements(cx.now.monotonic);
         for (id, member) in self.members.iter() {
             restart_session(cx, id);
             restart_revocation(cx, id, member);

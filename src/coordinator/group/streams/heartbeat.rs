@@ -56,7 +56,8 @@ impl StreamsGroup {
             self.raise_epoch(cx);
         }
         let delay = self.update_target(cx);
-        let is_reassigned = self.reconcile(cx, &id, epoch, owned.as_ref());
+        let may_change = beat.is_join() || self.members.observe_acknowledgement(&id, cx.now.monotonic, owned.as_ref());
+        let is_reassigned = may_change && self.reconcile(cx, &id, epoch, owned.as_ref());
 
         response.endpoint_information_epoch = self.current_endpoint_epoch(cx);
         if response.endpoint_information_epoch != beat.request.endpoint_information_epoch {

@@ -1,13 +1,14 @@
 //! The members of a streams group, with the indexes and totals that follow from them.
 
 use super::task::{Role, Task, TaskId, TaskOffsets, Tasks};
-use crate::coordinator::group::modern::{CurrentAssignment, record_bytes};
+use crate::coordinator::group::modern::{Acknowledgement, CurrentAssignment, record_bytes};
 use crate::coordinator::group::types::MemberId;
 use crate::planted::planted;
 use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::StreamsGroupMemberMetadataValue as MemberMetadata;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The member epoch of a static member that has left and keeps its tasks until its session ends.
 pub(super) const AWAY_EPOCH: i32 = -2;
@@ -22,11 +23,12 @@ const MEMBER_OVERHEAD_BYTES: usize = 1536;
 
 type Holders = Vec<(Role, MemberId)>;
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub(super) struct Member {
     pub metadata: MemberMetadata,
     pub current: CurrentAssignment<Task>,
     pub target: Tasks,
+    pub acknowledgement: Acknowledgement,
     /// As last reported; not stored.
     pub offsets: TaskOffsets,
     pub end_offsets: TaskOffsets,
@@ -38,6 +40,7 @@ impl Default for Member {
             metadata: MemberMetadata { instance_id: None, rack_id: None, ..Default::default() },
             current: CurrentAssignment::default(),
             target: Tasks::new(),
+            acknowledgement: Acknowledgement::default(),
             offsets: TaskOffsets::new(),
             end_offsets: TaskOffsets::new(),
         }
@@ -140,6 +143,15 @@ impl Members {
             change(&mut member);
             self.insert(id.clone(), member);
         }
+    }
+
+    pub fn expect_acknowledgements(&mut self, now: Duration) {
+        self.by_id.values_mut().for_each(|member| member.acknowledgement.expect(now, &member.current));
+    }
+
+    /// Returns whether the member's assignment may change.
+    pub fn observe_acknowledgement(&mut self, id: &str, now: Duration, owned: Option<&Tasks>) -> bool {
+        self.by_id.get_mut(id).is_some_and(|member| member.acknowledgement.observe(now, &member.current, owned))
     }
 
     /// Whether the other members allow member `id` of `process_id` to take `task`.

@@ -118,6 +118,9 @@ impl StreamsGroup {
         self.members.update(id, |member| {
             let is_changed = member.current.epoch == 0 || member.current.assigned != current.assigned;
             endpoint_changed = is_changed && member.metadata.user_endpoint.is_some();
+            if is_changed {
+                member.acknowledgement.expect(cx.now.monotonic, &current);
+            }
             member.current = current;
             restart_revocation(cx, id, member);
         });

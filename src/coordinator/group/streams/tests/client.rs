@@ -13,6 +13,8 @@ pub(super) struct Client {
     pub assigned: Tasks,
     /// Also has the tasks that it has not finished revoking.
     pub owned: Tasks,
+    /// The owned tasks that it is still starting, and does not report yet.
+    pub starting: Tasks,
     /// Forgotten when a request fails.
     pub last_reported: Option<Tasks>,
     pub endpoint_epoch: i32,
@@ -47,13 +49,14 @@ impl Client {
             request.process_id = Some(format!("process-{}", self.process).into());
             request.user_endpoint = Some(wire::Endpoint { host: "host".into(), port: self.process as u16 });
         }
-        if self.epoch == 0 || self.last_reported.as_ref() != Some(&self.owned) {
+        let report = &self.owned - &self.starting;
+        if self.epoch == 0 || self.last_reported.as_ref() != Some(&report) {
             let entry = |(index, partitions)| wire::TaskIds { subtopology_id: format!("{index}").into(), partitions };
-            let list = |role| Some(by_subtopology(self.owned.iter().copied(), role).into_iter().map(entry).collect());
+            let list = |role| Some(by_subtopology(report.iter().copied(), role).into_iter().map(entry).collect());
             request.active_tasks = list(Role::Active);
             request.standby_tasks = list(Role::Standby);
             request.warmup_tasks = Some(Vec::new());
-            self.last_reported = Some(self.owned.clone());
+            self.last_reported = Some(report);
         }
         request
     }
@@ -76,7 +79,8 @@ impl Client {
         self.owned.extend(&self.assigned);
     }
 
-    pub fn finish_revocation(&mut self) {
+    pub fn apply_assignment(&mut self) {
+        self.starting.clear();
         self.owned = self.assigned.clone();
     }
 

@@ -148,7 +148,7 @@ impl Fixture {
         for _ in 0..10 {
             for client in &mut *clients {
                 self.heartbeat(client);
-                client.finish_revocation();
+                client.apply_assignment();
             }
             if self.group().state_name() == "Stable" {
                 return;

@@ -58,6 +58,20 @@ fn a_member_that_does_not_revoke_in_time_is_removed_also_after_a_failover() {
 }
 
 #[test]
+fn a_task_that_its_member_is_still_starting_does_not_move() {
+    let mut f = Fixture::new(&[]);
+    let [mut first] = f.stable();
+    first.starting = first.owned.clone();
+    first.last_reported = None;
+    let mut second = Client::new(1, 1);
+    f.heartbeat(&mut second);
+    f.heartbeat(&mut first);
+    f.heartbeat(&mut second);
+    assert_eq!((first.assigned.len(), second.assigned.len()), (6, 0));
+    f.converge(&mut [first, second]);
+}
+
+#[test]
 fn streams_timeouts_follow_the_broker_and_the_bounded_group_configs() {
     for (group_value, interval, heartbeat, session) in [(None, 2, 3, 30), (Some(1), 1, 2, 25), (Some(99_000), 3, 4, 35)]
     {

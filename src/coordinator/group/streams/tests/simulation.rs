@@ -80,7 +80,11 @@ pub(crate) fn simulate(seed: u64) -> Result<usize, Violation> {
         standbys: 1,
     };
     (0..3).for_each(|_| simulation.start_thread(None));
-    for _ in 0..STEPS {
+    for step in 0..STEPS {
+        // The coordinator waits only a few seconds for a member to start its tasks.
+        if step % 20 == 0 {
+            simulation.threads.iter_mut().for_each(|thread| thread.client.starting.clear());
+        }
         simulation.step()?;
         simulation.check()?;
     }
@@ -112,7 +116,7 @@ impl Simulation {
                 self.fixture.bench.effects_held = self.random.random_ratio(1, 3);
             }
             45..70 => self.retry(index),
-            _ => self.threads[index].client.finish_revocation(),
+            _ => self.threads[index].client.apply_assignment(),
         }
         for index in 0..self.threads.len() {
             if self.fixture.bench.now.monotonic >= self.threads[index].sent_at + REQUEST_TIMEOUT {
@@ -186,7 +190,9 @@ impl Simulation {
             }
             Some(Ok(Ok(Ok(reply)))) => {
                 *pending = None;
+                let before = client.owned.clone();
                 client.receive(&reply.outcome.response);
+                client.starting.extend(&client.owned - &before);
                 ensure(client.assigned == reply.assigned, "current_assignment", &client)?;
                 ensure(client.endpoints == reply.endpoints, "current_endpoints", &client)?;
                 self.fixture.create_topics(reply.outcome.topics_to_create);
@@ -196,6 +202,7 @@ impl Simulation {
     }
 
     fn fail_over(&mut self) -> Result<(), Violation> {
+        self.threads.iter_mut().for_each(|thread| thread.client.last_reported = None);
         if self.random.random_ratio(1, 4) {
             self.resize_input();
         }
@@ -254,7 +261,7 @@ impl Simulation {
         for _ in 0..30 {
             for index in 0..self.threads.len() {
                 self.poll(index)?;
-                self.threads[index].client.finish_revocation();
+                self.threads[index].client.apply_assignment();
             }
             self.fixture.bench.pass(Duration::from_millis(200));
             self.check()?;
