@@ -71,9 +71,10 @@ fn a_group_member_waits_only_for_pending_offsets_of_its_own_partitions() {
     let mut producer = Producer::init(&cluster, "app");
     producer.send_offset("g", "t", 1).send_offset("g", "other", 0);
     let consume = "consume t --group g --from-beginning -e";
-    cluster.until("the member waits", || {
-        run(&cluster, &format!("{consume} --timeout 1")).unwrap_err().contains("UNSTABLE_OFFSET_COMMIT").then_some(())
-    });
+    let config = cluster.log(0).with_file_name("client.properties");
+    std::fs::write(&config, "default.api.timeout.ms=1000").unwrap();
+    let impatient = format!("{consume} --command-config {}", config.display());
+    cluster.until("the member waits", || run(&cluster, &impatient).unwrap_err().find("UNSTABLE_OFFSET_COMMIT"));
     producer.commit();
     producer.send_offset("g", "other", 0);
     assert_eq!(run(&cluster, consume).unwrap(), "new\n");
