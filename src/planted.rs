@@ -129,6 +129,8 @@ mod switch {
         CopyOverridesPendingOffset,
         /// Of two transactional offsets, the one with the later marker wins.
         LastMarkerWins,
+        /// A marker that is sent to another broker loses its result and aborts.
+        RemoteMarkersAbort,
         /// A committed transaction gets abort markers.
         CommitWritesAbortMarkers,
         /// An abandoned transaction is never aborted.
@@ -137,7 +139,7 @@ mod switch {
         ReadCommittedToHighWatermark,
         /// A transaction completes although one of its markers has failed.
         MarkerNotRetried,
-        /// Markers are sent before the decision is committed.
+        /// A coordinator's effect starts before its records are committed.
         EffectBeforeCommit,
         /// A coordinator responds before its records are committed.
         RespondBeforeCommit,

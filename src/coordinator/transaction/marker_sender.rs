@@ -113,6 +113,7 @@ impl MarkerSender {
         }
         let broker_epoch = self.broker.image().cluster.broker(me)?.epoch();
         let call = self.generations.begin(broker_epoch, leader);
+        let marker = if planted!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
         let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec() };
         let response = channel::call::<Vec<i16>>(&self.pool, leader, KIND_MARKER, &request).await;
         if matches!(response, Ok(_) | Err(PeerError::Overloaded)) {

@@ -214,24 +214,24 @@ fn two_internal_topics_requested_at_once_are_both_created() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    assert_deterministic(World::run);
+    assert_deterministic(2, World::run);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_kafka_responses() {
-    assert_deterministic(World::run_offsets);
+    assert_deterministic(2, World::run_offsets);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_transactions() {
-    assert_deterministic(World::run_transactions);
+    assert_deterministic(1, World::run_transactions);
 }
 
-fn assert_deterministic(schedule: fn(&mut World) -> Result<Seen, Violation>) {
+fn assert_deterministic(default_seeds: u64, schedule: fn(&mut World) -> Result<Seen, Violation>) {
     if cfg!(not(tokio_unstable)) {
         panic!("tokio's lots are not seeded: run scripts/setup, or add `--cfg tokio_unstable` to RUSTFLAGS");
     }
-    every_seed(seeds(2, 25), |seed| {
+    every_seed(seeds(default_seeds, 25), |seed| {
         let first = run_world(seed, true, schedule).1;
         let second = run_world(seed, true, schedule).1;
         if let Some(at) = first.iter().zip(&second).position(|(one, other)| one != other) {

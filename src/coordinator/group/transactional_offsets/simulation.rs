@@ -2,12 +2,15 @@
 //!
 //! After every step the shard must agree with a model that keeps the whole history: a partition's
 //! offset is its last record that is plain or belongs to a committed transaction.
+//! Responses and effects must wait for the high watermark.
 
 use super::{TransactionalCommit, marker_write, offsets_write};
 use crate::coordinator::batch::LogBatch;
 use crate::coordinator::event_loop::{DirectAppend, DirectWrite};
 use crate::coordinator::group::{GroupRequest, GroupShard, OffsetCommitRequest, OffsetDeleteRequest, bench};
-use crate::coordinator::{Appended, EventLoop, LoopLimits, Now, RewriteLimits};
+use crate::coordinator::{
+    Access, Appended, CoordinatorError, CoordinatorShard, EventLoop, LoopLimits, Now, RewriteLimits, ShardOutput,
+};
 use crate::simulation::invariants::Violation;
 use crate::simulation::{every_seed, seeds};
 use bytes::Bytes;
@@ -65,15 +68,25 @@ struct Run {
     high_watermark: i64,
     /// Each event with the log end after it.
     history: Vec<(i64, Event)>,
+    /// Responses and effects, each with the offset that the high watermark must reach first.
+    waiting: Vec<(i64, oneshot::Receiver<Result<(), CoordinatorError>>)>,
 }
 
 /// Runs one seed, and returns the final log start.
 pub(crate) fn simulate_offsets(seed: u64) -> Result<i64, Violation> {
     let rng = StdRng::seed_from_u64(seed);
-    let mut run = Run { rng, event_loop: load(&[]), log: Arc::default(), high_watermark: 0, history: Vec::new() };
+    let mut run = Run {
+        rng,
+        event_loop: load(&[]),
+        log: Arc::default(),
+        high_watermark: 0,
+        history: Vec::new(),
+        waiting: Vec::new(),
+    };
     for step in 0..STEPS {
         run.step(step);
         run.check()?;
+        run.check_waiting()?;
     }
     Ok(run.log.lock().start)
 }
@@ -181,6 +194,7 @@ impl Run {
         log.batches.retain(|batch| batch.last_offset < end);
         self.history.retain(|(after, _)| *after <= end);
         self.event_loop = load(&log.batches);
+        self.waiting.clear();
         self.event_loop.high_watermark(NOW, self.high_watermark);
     }
 
@@ -200,6 +214,29 @@ impl Run {
             }
         }
         (None, pending)
+    }
+
+    /// Adds a response and an effect that depend on the whole log, and checks all that wait.
+    fn check_waiting(&mut self) -> Result<(), Violation> {
+        let (reply, response) = oneshot::channel();
+        let (started, effect) = oneshot::channel();
+        let request_effect = move |shard: &mut GroupShard, _: Now, _: &mut ShardOutput<GroupShard>| {
+            let effects = CoordinatorShard::effects(shard).expect("a group shard has effects");
+            effects.after_commit(async move { started.send(Ok(())) }, |_, _, _, _| ());
+        };
+        self.event_loop.call(NOW, Access::StableRead, request_effect, reply);
+        self.event_loop.run_effects(NOW);
+        let end = self.log.lock().end();
+        self.waiting.extend([(end, response), (end, effect)]);
+        for (end, receiver) in &mut self.waiting {
+            let done = receiver.try_recv().is_ok();
+            if done != (*end <= self.high_watermark) {
+                let what = format!("a wait for offset {end} at high watermark {}: done is {done}", self.high_watermark);
+                return Err(Violation::new("acked_durable", what));
+            }
+        }
+        self.waiting.retain(|(end, _)| *end > self.high_watermark);
+        Ok(())
     }
 
     fn check(&self) -> Result<(), Violation> {
