@@ -165,6 +165,13 @@ impl PartitionLog {
     ) -> Result<u64, StorageError> {
         let class = state.class();
         let mut epochs = state.epochs.clone();
+        // An epoch in which this replica led without writing must not come to cover a gap: the
+        // records that compaction removed there belong to the epoch before it.
+        if let Some((first, _)) = batches.first()
+            && epochs.latest().is_some_and(|last| last.epoch.0 < first.partition_leader_epoch)
+        {
+            epochs.truncate_from_end(state.log_end);
+        }
         let mut new_epoch = false;
         let mut chunk = state.chunk.clone();
         let mut ops = SmallVec::with_capacity(batches.len() + 1);

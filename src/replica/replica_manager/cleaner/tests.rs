@@ -314,3 +314,21 @@ async fn a_follower_that_ends_before_the_leaders_first_batch_restarts() {
     assert!(matches!(check(3), Ok(FollowerLog::Restarts)), "epoch 1 may have begun below offset 3");
     assert!(matches!(check(0), Ok(FollowerLog::Continues(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_epoch_without_records_before_a_gap_does_not_restart_an_in_sync_follower() {
+    let mut broker = Broker::new(&topic("t", TOPIC, OTHER));
+    let partition = broker.partition();
+    partition.append_as_follower(EPOCH, partition.log().end(), &[keyed(b'a', 0, 0)], 1).unwrap();
+    broker.apply(&[change_of(1, ME)]);
+    assert_eq!(partition.log().epoch_of(1), Some(LeaderEpoch(1)));
+    broker.apply(&[change_of(2, OTHER)]);
+    // The new leader had offsets 1 to 4 from epoch 0, and has compacted them away.
+    let source = CompactionState { basis_offset: 6, basis_epoch: 2, ..CompactionState::default() };
+    partition.append_fetched(LeaderEpoch(2), partition.log().end(), &[keyed(b'a', 5, 2)], 6, source).unwrap();
+    broker.apply(&[change_of(3, ME)]);
+
+    let asked = FetchPartition { last_fetched_epoch: LeaderEpoch(2), ..position(LeaderEpoch(3), 6) };
+    let follower = CompactionState { basis_offset: 5, basis_epoch: 0, ..CompactionState::default() };
+    assert!(matches!(partition.check_follower_log(&asked, follower), Ok(FollowerLog::Continues(_))));
+}
