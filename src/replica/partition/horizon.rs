@@ -141,6 +141,15 @@ impl Partition {
             if end != asked && !planted!(AppendBeyondLogEnd) {
                 return Err(StorageError::EndMoved { expected: asked, end }.into());
             }
+            // An empty log continues under any state, but its producers outlive their records. A
+            // transaction whose marker never arrives would hold back the last stable offset.
+            if leader != CompactionState::default()
+                && role.log.offsets().log_start == end.offset
+                && role.log.oldest_transaction_started_ms().is_some()
+                && !can_continue(role.log.compaction_state(), end.offset, leader)
+            {
+                role.log.truncate_fully_and_start_at(end.offset, end)?;
+            }
             let mut is_adopted = false;
             role.log.update_compaction_state(|own, offsets| is_adopted = adopt(own, offsets, leader))?;
             if !is_adopted {

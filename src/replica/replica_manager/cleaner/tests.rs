@@ -332,3 +332,21 @@ async fn an_epoch_without_records_before_a_gap_does_not_restart_an_in_sync_follo
     let follower = CompactionState { basis_offset: 5, basis_epoch: 0, ..CompactionState::default() };
     assert!(matches!(partition.check_follower_log(&asked, follower), Ok(FollowerLog::Continues(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_log_forgets_an_open_transaction_only_if_its_marker_may_be_gone() {
+    for (horizon, last_stable_offset) in [(1, 1), (2, 3)] {
+        let broker = Broker::new(&topic("t", TOPIC, OTHER));
+        let partition = broker.partition();
+        let log = partition.log();
+        let mut open = RecordBatchBuilder::new().place(0, 0).producer(7, 0, 0).transactional(true);
+        open.push(0, Some(b"a"), None, &[]);
+        partition.append_as_follower(EPOCH, log.end(), &[open.build().unwrap().into_bytes()], 1).unwrap();
+        broker.store.commit();
+        partition.follow_log_start(EPOCH, 1).unwrap();
+
+        let leader = CompactionState { horizon, basis_offset: 3, ..CompactionState::default() };
+        partition.append_fetched(EPOCH, log.end(), &[keyed(b'b', 2, 0)], 3, leader).unwrap();
+        assert_eq!(log.last_stable_offset(3), last_stable_offset);
+    }
+}
