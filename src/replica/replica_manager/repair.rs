@@ -90,9 +90,16 @@ pub struct DamageCounts {
     pub given_up: usize,
 }
 
-/// Since when a damaged batch waits for the high watermark.
+/// How long each damaged batch has waited for its repair.
 #[derive(Default)]
-pub(super) struct Waiting(BTreeMap<(TopicIdPartition, i64), Duration>);
+pub(super) struct Waiting(BTreeMap<(TopicIdPartition, i64), Wait>);
+
+#[derive(Clone, Copy)]
+struct Wait {
+    since: Duration,
+    /// When an in-sync replica first offered a version that is not safe.
+    incompatible_since: Option<Duration>,
+}
 
 /// What the controller does not know yet of logs that were given up.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -177,11 +184,12 @@ impl Repair {
             self.give_up_unreadable(partition);
             for damage in partition.log().damaged() {
                 let key = (*id, damage.last_offset);
-                let since = *waiting.0.get(&key).unwrap_or(&self.context.clock.now());
-                match self.mend_one(partition, damage.last_offset, since).await {
+                let begun = Wait { since: self.context.clock.now(), incompatible_since: None };
+                let mut wait = waiting.0.get(&key).copied().unwrap_or(begun);
+                match self.mend_one(partition, damage.last_offset, &mut wait).await {
                     Mended::Done => {}
                     Mended::Later => {
-                        still.insert(key, since);
+                        still.insert(key, wait);
                         sooner(AGAIN);
                     }
                     Mended::Nowhere => {
@@ -221,7 +229,7 @@ impl Repair {
         }
     }
 
-    async fn mend_one(&self, partition: &Arc<Partition>, last_offset: i64, since: Duration) -> Mended {
+    async fn mend_one(&self, partition: &Arc<Partition>, last_offset: i64, wait: &mut Wait) -> Mended {
         let log = partition.log();
         let looked = storage::blocking({
             let log = log.clone();
@@ -237,7 +245,7 @@ impl Repair {
             return Mended::Later;
         }
         if last_offset >= partition.high_watermark() {
-            let is_stuck = self.context.clock.now().saturating_sub(since) > self.context.config.lag_max;
+            let is_stuck = self.context.clock.now().saturating_sub(wait.since) > self.context.config.lag_max;
             if role == Role::Leader && is_stuck && !log.is_cached(last_offset) && self.has_others(partition.id()) {
                 partition.give_up("an uncommitted batch is damaged");
             }
@@ -269,7 +277,10 @@ impl Repair {
             }
         }
         let is_in_sync = |id| self.table.image.load().partition(partition.id()).is_some_and(|p| p.isr.contains(id));
-        if self.context.clock.now().saturating_sub(since) > INCOMPATIBLE_MAX && incompatible.iter().any(is_in_sync) {
+        let now = self.context.clock.now();
+        if incompatible.iter().any(is_in_sync)
+            && now.saturating_sub(*wait.incompatible_since.get_or_insert(now)) > INCOMPATIBLE_MAX
+        {
             partition.give_up("a batch is damaged, and the other replicas have compacted it differently");
         }
         log.note_nowhere_sound(last_offset, !somewhere);

@@ -350,3 +350,27 @@ async fn an_empty_log_forgets_an_open_transaction_only_if_its_marker_may_be_gone
         assert_eq!(log.last_stable_offset(3), last_stable_offset);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_was_unavailable_gets_time_to_clean_before_the_log_is_marked_failed() {
+    let [mut leader, mut follower] = pair("aAb");
+    leader.clean().await;
+    leader.store.rot(P, 0, 30);
+    let log = leader.partition().log();
+    log.scrub(0, usize::MAX).unwrap();
+    // The peer refuses requests until it knows the new leader epoch.
+    let elections = [change_of(1, OTHER), change_of(2, ME)];
+    leader.apply(&elections);
+    let repair = &leader.manager.maintenance.repair;
+    let mut waiting = Waiting::default();
+    repair.mend(&mut waiting).await;
+    leader.clock.advance(Duration::from_secs(601));
+
+    follower.apply(&elections);
+    repair.mend(&mut waiting).await;
+    assert_eq!((leader.partition().given_up(), log.damaged().len()), (None, 1));
+    follower.clean().await;
+    repair.mend(&mut waiting).await;
+    leader.store.commit();
+    assert_eq!(leader.offsets(), [1, 2]);
+}
