@@ -54,6 +54,11 @@ impl Unpackers {
         }
     }
 
+    /// How many pieces of ordinary work can run at once.
+    pub(super) fn seats(&self) -> usize {
+        self.seats as usize
+    }
+
     /// Runs `work` that decompresses into memory, passing it the most bytes it may decompress. If
     /// its error `needs_more`, runs it again with all seats. `None` means that the process is
     /// ending.

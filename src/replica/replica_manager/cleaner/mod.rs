@@ -12,7 +12,8 @@
 //! - Nothing is cleaned before `metadata.version` 3 is finalized.
 //! - A log has at most one pass. A pass stops at its next step if the topic is no longer compacted.
 //! - The key maps and buffers of all passes fit the cleaner's part of `memory.budget`.
-//!   Decompression uses the node's [`Unpackers`](crate::replica::Unpackers).
+//!   Decompression uses the node's [`Unpackers`](crate::replica::Unpackers). A step holds its seat
+//!   during disk I/O, so ordinary steps leave half of the seats to producers.
 //! - Surveys and steps run on blocking threads.
 
 mod settings;
@@ -41,6 +42,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use survey::TrackedLog;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -69,6 +71,8 @@ pub(super) struct Cleaner {
     /// 0 until the cleaner is enabled.
     memory_bytes: AtomicUsize,
     throttle: Throttle,
+    /// Limits the steps that run at once.
+    steps: Semaphore,
     /// The compacted logs as of the last survey. Never held across I/O.
     tracked: Mutex<BTreeMap<TopicIdPartition, TrackedLog>>,
 }
@@ -82,6 +86,7 @@ impl Cleaner {
         configs: CleanerConfigs,
     ) -> Self {
         Self {
+            steps: Semaphore::new(context.config.unpackers.seats() / 2),
             context,
             table,
             fetch_tasks,
@@ -173,10 +178,12 @@ impl Cleaner {
             }
             // If the write fails, so does the next step.
             let _written = partition.log().when_written().await;
+            let permit = self.steps.acquire().await.ok();
             let now_ms = self.context.clock.wall_ms();
             let pass = pass.clone();
             let step = move |limits| pass.lock().step(settings.step_bytes, limits, now_ms);
-            match self.context.config.unpackers.stream(None, step, CleanerError::is_beyond_limit).await {
+            let result = self.context.config.unpackers.stream(permit, step, CleanerError::is_beyond_limit).await;
+            match result {
                 None | Some(Err(CleanerError::Superseded)) => break,
                 Some(Err(CleanerError::Storage(StorageError::QueueFull { .. }))) => sleep(QUEUE_FULL_PAUSE).await,
                 Some(Err(error)) => return Err(error.into()),

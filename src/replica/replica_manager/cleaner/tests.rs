@@ -374,3 +374,16 @@ async fn a_peer_that_was_unavailable_gets_time_to_clean_before_the_log_is_marked
     leader.store.commit();
     assert_eq!(leader.offsets(), [1, 2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_step_waits_while_other_steps_hold_half_of_the_decompression_seats() {
+    let broker = Broker::new(&alone("t", TOPIC));
+    broker.produce(P, "aa");
+    let half = broker.cleaner.context.config.unpackers.seats() / 2;
+    let others = broker.cleaner.steps.try_acquire_many(half as u32).unwrap();
+    let mut clean = std::pin::pin!(broker.clean());
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut clean).await.is_err());
+    drop(others);
+    clean.await;
+    assert_eq!(broker.offsets(), [1]);
+}
