@@ -70,7 +70,7 @@ impl CleanerPass {
         let log = &self.log;
         let span = log.read_span(from.offset..self.filter.end, max_bytes)?;
         let mut cursor = from.clone();
-        let changes = self.filter_span(&span, &mut cursor, limits, now_ms)?;
+        let changes = self.filter_span(&span, &mut cursor, max_bytes, limits, now_ms)?;
         let shift = log.position_of(cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
         let (mut ops, extended) = self.batch_ops(&changes)?;
         let last_offsets = from.chunk_start..cursor.offset;
@@ -93,7 +93,7 @@ impl CleanerPass {
         let previous_clean_offset = meta.cleaner.state.clean_offset;
         meta.cleaner.set_shift(cursor.offset, shift);
         raise_basis(&state, &mut meta.cleaner);
-        let is_last = span.end().is_none_or(|end| end == self.filter.end);
+        let is_last = span.batches.is_empty() || cursor.offset == self.filter.end;
         if is_last || planted!(AdvanceCleanOffsetEarly) {
             // The basis is lower only if retention has deleted everything that was mapped.
             let clean_offset = self.filter.mapped_end.min(meta.cleaner.state.basis_offset);
@@ -119,10 +119,13 @@ impl CleanerPass {
         Ok(changes.step)
     }
 
+    /// Stops early once the survivors take `max_bytes`: a batch can grow many times over when it is
+    /// compressed again.
     fn filter_span(
         &self,
         span: &Span,
         cursor: &mut Cursor,
+        max_bytes: usize,
         limits: DecompressionLimits,
         now_ms: i64,
     ) -> Result<Changes, CleanerError> {
@@ -154,6 +157,9 @@ impl CleanerPass {
             }
             changes.step.garbage_bytes += batch.size() as u64;
             changes.step.removed_records += u64::from(batch.header().records_count.abs_diff(kept_records));
+            if changes.step.written_bytes >= max_bytes as u64 {
+                break;
+            }
         }
         if cursor.chunk_start < cursor.offset {
             changes.entries.push(cursor.chunk.entry_at(cursor.offset - 1));
