@@ -19,6 +19,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 pub(in crate::coordinator::group) struct Acknowledgement {
     /// On the monotonic clock; in the past if nothing is expected.
     deadline: Duration,
+    /// Whether a report has restarted the current wait.
+    is_restarted: bool,
 }
 
 impl Acknowledgement {
@@ -27,18 +29,30 @@ impl Acknowledgement {
     pub fn expect<U>(&mut self, now: Duration, current: &CurrentAssignment<U>) {
         let waits = current.revoking.is_empty() && !current.assigned.is_empty();
         self.deadline = if waits { now + WAIT_MAX } else { Duration::ZERO };
+        self.is_restarted = false;
     }
 
     /// Takes note of a heartbeat. Returns whether the member's assignment may change.
+    ///
+    /// An incomplete report may follow a lost response, so that the member gets its assignment only
+    /// now. The wait then starts again, but a running one only once, so that it always ends.
     pub fn observe<U: Ord>(
         &mut self,
         now: Duration,
         current: &CurrentAssignment<U>,
         owned: Option<&BTreeSet<U>>,
     ) -> bool {
-        if now < self.deadline && owned.is_some_and(|owned| current.assigned.keys().all(|unit| owned.contains(unit))) {
-            self.deadline = Duration::ZERO;
+        let is_over = now >= self.deadline;
+        if let Some(owned) = owned {
+            if current.assigned.keys().all(|unit| owned.contains(unit)) {
+                self.deadline = Duration::ZERO;
+                return true;
+            }
+            if is_over || !self.is_restarted {
+                self.expect(now, current);
+                self.is_restarted = true;
+            }
         }
-        now >= self.deadline || planted!(RevokeBeforeAcknowledgement)
+        is_over || planted!(RevokeBeforeAcknowledgement)
     }
 }

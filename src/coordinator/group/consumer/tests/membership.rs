@@ -41,6 +41,27 @@ fn a_member_keeps_partitions_that_it_has_not_reported_yet_for_five_seconds() {
 }
 
 #[test]
+fn the_wait_for_a_report_starts_again_when_a_lost_assignment_is_resent() {
+    for timeout in [4 * SECOND, 30 * SECOND] {
+        let f = &mut Fixture::new(&[]);
+        let mut x = Consumer::join(f, &join("x", &["b"]));
+        f.grow("b", 4);
+        let nothing_yet = |x: &Consumer| heartbeat("x", x.epoch, Some(&Partitions::new()));
+        let lost = f.send(&nothing_yet(&x)).unwrap();
+        assert!(lost.assignment.is_some());
+        f.bench.pass(timeout);
+        assert_eq!(x.beat(f), 4);
+
+        let mut y = Consumer::join(f, &join("y", &["b"]));
+        for expected in [0, 0, 2] {
+            f.bench.pass(2 * SECOND);
+            x.send(f, &nothing_yet(&x));
+            assert_eq!(y.beat(f), expected);
+        }
+    }
+}
+
+#[test]
 fn lost_responses_do_not_fence_but_a_wrong_epoch_does() {
     let f = &mut Fixture::new(&[]);
     let (x, y) = f.pair();

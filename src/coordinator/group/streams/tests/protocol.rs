@@ -72,6 +72,26 @@ fn a_task_that_its_member_is_still_starting_does_not_move() {
 }
 
 #[test]
+fn a_task_that_is_resent_after_a_lost_response_does_not_move_while_it_starts() {
+    let mut f = Fixture::new(&[]);
+    let mut first = Client::new(0, 0);
+    f.heartbeat(&mut first);
+    let lost = f.send(first.request());
+    assert!(lost.active_tasks.is_some() && first.owned.is_empty());
+    f.bench.pass(30 * SECOND);
+    first.last_reported = None;
+    f.heartbeat(&mut first);
+
+    first.starting = first.owned.clone();
+    first.last_reported = None;
+    let mut second = Client::new(1, 1);
+    f.heartbeat(&mut second);
+    f.heartbeat(&mut first);
+    f.heartbeat(&mut second);
+    assert_eq!((first.assigned.len(), second.assigned.len()), (6, 0));
+}
+
+#[test]
 fn streams_timeouts_follow_the_broker_and_the_bounded_group_configs() {
     for (group_value, interval, heartbeat, session) in [(None, 2, 3, 30), (Some(1), 1, 2, 25), (Some(99_000), 3, 4, 35)]
     {
