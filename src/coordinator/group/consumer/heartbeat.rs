@@ -15,12 +15,8 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::consumer_group_heartbeat::{self as wire, TopicPartitions};
 use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use std::sync::Arc;
-use std::time::Duration;
 
 pub(super) type HeartbeatResult = Result<ConsumerGroupHeartbeatResponse, GroupError>;
-
-/// Lengthens the short heartbeat interval, so that a group sends at most 1,000 per second.
-const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
 
 /// Even a heartbeat that writes nothing may repeat an assignment that is not committed yet.
 pub(super) fn access() -> Access {
@@ -170,9 +166,8 @@ impl ConsumerGroup {
     }
 
     fn heartbeat_interval(&self, cx: &GroupContext<'_>) -> i32 {
-        let backoff = HEARTBEAT_BACKOFF_PER_MEMBER * self.roster.members().len() as u32;
-        let quiet = self.progress.changed_at.map_or(Duration::MAX, |at| cx.now.monotonic.saturating_sub(at) + backoff);
-        cx.heartbeat_interval(cx.group_millis("consumer.heartbeat.interval.ms"), quiet)
+        let configured = cx.group_millis("consumer.heartbeat.interval.ms");
+        cx.heartbeat_interval(configured, self.progress.changed_at, self.roster.members().len())
     }
 
     fn leave_by_heartbeat(&mut self, cx: &mut GroupContext<'_>, heartbeat: &Heartbeat) -> HeartbeatResult {

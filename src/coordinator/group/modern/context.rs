@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// The heartbeat interval right after a group changed.
 const SHORTEST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+/// Lengthens the short heartbeat interval, so that a group sends at most 1,000 per second.
+const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
 
 pub(in crate::coordinator::group) struct GroupContext<'a> {
     pub now: Now,
@@ -111,8 +113,10 @@ impl<'a> GroupContext<'a> {
     /// Members learn of changes only by heartbeat, and changes come in bursts. So the interval is a
     /// quarter of the time since the group last changed, up to `configured`. At the default 5 s,
     /// a change costs each member about 20 extra heartbeats, even if the group never settles.
-    pub fn heartbeat_interval(&self, configured: Duration, since_last_change: Duration) -> i32 {
-        let interval = (since_last_change / 4).max(SHORTEST_HEARTBEAT_INTERVAL).min(configured);
+    pub fn heartbeat_interval(&self, configured: Duration, changed_at: Option<Duration>, members: usize) -> i32 {
+        let backoff = HEARTBEAT_BACKOFF_PER_MEMBER * members as u32;
+        let quiet = changed_at.map_or(Duration::MAX, |at| self.now.monotonic.saturating_sub(at) + backoff);
+        let interval = (quiet / 4).max(SHORTEST_HEARTBEAT_INTERVAL).min(configured);
         i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
     }
 }

@@ -142,15 +142,12 @@ impl StreamsGroup {
         let configured = cx.group_millis("streams.heartbeat.interval.ms");
         // Kafka Streams fails if a source topic stays missing for two heartbeat intervals.
         if self.layout.has_problem(StatusCode::MissingSourceTopics) {
-            return cx.heartbeat_interval(configured, Duration::MAX);
+            return cx.heartbeat_interval(configured, None, self.members.len());
         }
         if let Some(Delay::Initial { remaining }) = delay {
-            return cx.heartbeat_interval(configured.min(remaining), Duration::MAX).max(1);
+            return cx.heartbeat_interval(configured.min(remaining), None, self.members.len()).max(1);
         }
-        cx.heartbeat_interval(
-            configured,
-            self.changed_at.map_or(Duration::MAX, |at| cx.now.monotonic.saturating_sub(at)),
-        )
+        cx.heartbeat_interval(configured, self.changed_at, self.members.len())
     }
 
     fn statuses(&self, cx: &GroupContext<'_>, member: &Member, delay: Option<Delay>, version: i16) -> Vec<Status> {

@@ -92,6 +92,15 @@ fn a_task_that_is_resent_after_a_lost_response_does_not_move_while_it_starts() {
 }
 
 #[test]
+fn the_short_heartbeat_interval_grows_with_the_group() {
+    let mut f = Fixture::new(&[]);
+    for members in 1..=110 {
+        let response = f.heartbeat(&mut Client::new(members, 0));
+        assert_eq!(response.heartbeat_interval_ms as usize, members.max(100));
+    }
+}
+
+#[test]
 fn streams_timeouts_follow_the_broker_and_the_bounded_group_configs() {
     for (group_value, interval, heartbeat, session) in [(None, 2, 3, 30), (Some(1), 1, 2, 25), (Some(99_000), 3, 4, 35)]
     {
