@@ -237,7 +237,7 @@ impl ModernGroup for ConsumerGroup {
     }
 
     fn uses_topic(&self, topic: &str) -> bool {
-        self.roster.has_topic(topic)
+        self.roster.has_topic(topic) || self.roster.has_unresolved_pattern()
     }
 
     fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {

@@ -107,6 +107,11 @@ impl Roster {
         self.index.patterns.0.contains_key(pattern)
     }
 
+    /// Valid between events, when the matches of unused patterns have been dropped.
+    pub fn has_unresolved_pattern(&self) -> bool {
+        self.matches.len() < self.index.patterns.0.len()
+    }
+
     pub fn matches(&self) -> &BTreeMap<Arc<str>, Arc<TopicNames>> {
         &self.matches
     }

@@ -115,6 +115,20 @@ fn offsets_of_subscribed_topics_neither_expire_nor_can_be_deleted() {
 }
 
 #[test]
+fn no_offset_expires_while_a_pattern_is_unresolved() {
+    let f = &mut Fixture::new(&[]);
+    f.bench.config.offsets_retention = 10 * SECOND;
+    f.bench.config.offsets_retention_check_interval = 10 * SECOND;
+    f.bench.fail_over(true);
+    commit(f, "a");
+    let mut x = Consumer::join(f, &join("x", &["a"]));
+    f.bench.effects_held = true;
+    x.send(f, &Request { member_epoch: x.epoch, ..join_by_pattern("x", "a|b") });
+    f.bench.pass(20 * SECOND);
+    assert_eq!(f.bench.fetch(GROUP, "a", 0), 7);
+}
+
+#[test]
 fn a_group_and_its_offsets_load_in_reversed_key_order() {
     let f = &mut Fixture::new(&[]);
     commit(f, "a");
