@@ -23,6 +23,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewPartitions, NewTopic, OffsetSpec
 
 from checks import BOOTSTRAP, CODECS, LARGEST_VALUE, check, check_others, command, compare, expect, kill_leader, records, wait_for
+from consumer_groups import check_consumer_groups
 
 BASE = {"bootstrap.servers": BOOTSTRAP, "log_level": 0}
 admin = AdminClient(BASE)
@@ -546,6 +547,7 @@ def main():
     check("group-feed", check_groups)
     check("group-admin", check_group_admin)
     check("static-member", check_static)
+    check_consumer_groups()
     check("commit-resume", check_resume)
     check_errors()
     check("delete", check_delete)

@@ -291,9 +291,9 @@ func (franzAdmin) join(g *group, topic, name, _ string) (leave func()) {
 }
 
 // join starts a member; it notes what it owns and commits what it has handled before it gives a partition up. The result makes it leave.
-func (g *group) join(topic, name string, balancer kgo.GroupBalancer) (leave func()) {
+func (g *group) join(topic, name string, balancer kgo.GroupBalancer, extra ...kgo.Opt) (leave func()) {
 	stopped, done := make(chan struct{}), make(chan struct{})
-	cl := client(
+	options := []kgo.Opt{
 		kgo.ConsumerGroup(g.id), kgo.ConsumeTopics(topic), kgo.Balancers(balancer), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond), kgo.SessionTimeout(20*time.Second), kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, given map[string][]int32) {
@@ -322,7 +322,8 @@ func (g *group) join(topic, name string, balancer kgo.GroupBalancer) (leave func
 			defer g.Unlock()
 			g.fault("%s lost %v", name, lost)
 		}),
-	)
+	}
+	cl := client(append(options, extra...)...)
 	go func() {
 		defer close(done)
 		for {
@@ -585,6 +586,7 @@ func checkFranz() {
 	report("group-feed", checkGroups())
 	report("group-admin", libraryGroupAdmin(franzAdmin{}, "franz-admin", "franz-times"))
 	report("static-member", checkStatic())
+	checkConsumerGroups()
 	report("commit-resume", checkResume())
 	report("old-versions", func() (err error) {
 		for _, release := range []string{"2.1", "2.4", "2.8", "3.3", "3.9"} {

@@ -47,6 +47,7 @@ final class Release {
 
     static void checkMore(AdminClient admin, String client) {
         Checks.check("static-member", () -> checkStaticMember(client));
+        ConsumerGroups.checkAll();
         Changes.check(admin);
         Quorum.check(admin);
     }
