@@ -61,6 +61,12 @@ impl Client {
         self.plan[0]
     }
 
+    /// Whether the next request commits, if it is an EndTxn.
+    pub fn ending(&self) -> Option<bool> {
+        let Action::End { commit } = *self.plan.front()? else { return None };
+        Some(commit)
+    }
+
     pub fn succeeded(&mut self, producer: Producer, histories: &mut [History]) {
         self.producer = Some(producer);
         if self.plan.pop_front() == Some(Action::End { commit: true }) {

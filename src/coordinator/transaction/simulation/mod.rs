@@ -87,18 +87,19 @@ impl Network {
             1..10 => 5 * RETRY_MS,
             // A new coordinator has no connections yet.
             _ if self.now < self.elected_at + 3 && matches!(message, Message::Marker { .. }) => 20 * RETRY_MS,
-            10..40 if matches!(message, Message::Produce { .. }) => RETRY_MS / 2,
+            10..25 if matches!(message, Message::Produce { .. }) => 2 * RETRY_MS,
             _ => 1,
         };
         let key = (self.now + self.rng.random_range(0..=longest), self.unique_id());
         self.in_flight.insert(key, message);
     }
 
-    /// Makes a producer's delayed markers arrive at the worst time: just after its next write.
-    fn release_markers(&mut self, write: &Write) {
-        let follows = |_: &(u64, u64), message: &mut Message| {
-            matches!(message, Message::Marker { partition, marker, .. }
-                if *partition == write.partition && marker.producer == write.producer)
+    /// Delivers a producer's delayed writes and markers at the worst time: just after an append.
+    fn release(&mut self, producer: Producer, target: i32) {
+        let follows = |_: &(u64, u64), message: &mut Message| match message {
+            Message::Marker { partition, marker, .. } => *partition == target && marker.producer == producer,
+            Message::Produce { write, .. } => write.partition == target && write.producer == producer,
+            _ => false,
         };
         for ((_, id), message) in self.in_flight.extract_if(.., follows).collect::<Vec<_>>() {
             self.in_flight.insert((self.now, id), message);
@@ -213,6 +214,17 @@ impl World {
         self.nodes[if is_stale { self.nodes.len() - 1 } else { 0 }].epoch
     }
 
+    /// Sometimes, a deposed coordinator to which the client's EndTxn looks like a retry.
+    fn misled_coordinator(&mut self, index: usize) -> Option<i32> {
+        let client = &self.clients[index];
+        let commit = client.ending()?;
+        let misled = self.nodes.iter().skip(1).find(|node| {
+            let stale = node.shard.events.shard().get(client.id);
+            stale.is_some_and(|stale| Some(stale.producer) == client.producer && stale.state.commits() == Some(commit))
+        })?;
+        self.net.rng.random_bool(0.5).then_some(misled.epoch)
+    }
+
     fn request(&mut self, token: u64, epoch: i32, id: &str, operation: Operation) {
         let request = TransactionRequest { id: id.into(), operation, spare_producer_id: Some(token as i64) };
         self.net.send(Message::Request { token, epoch, request });
@@ -222,7 +234,7 @@ impl World {
         if self.clients[index].wake_at > self.net.now {
             return;
         }
-        let coordinator_epoch = self.find_coordinator();
+        let coordinator_epoch = self.misled_coordinator(index).unwrap_or_else(|| self.find_coordinator());
         let token = self.net.unique_id();
         let client = &mut self.clients[index];
         let timed_out = client.awaited.replace(token).is_some();
@@ -286,6 +298,7 @@ impl World {
                 self.request(token, coordinator_epoch, id, operation);
             }
             Message::Marker { job, partition, generation, marker } => {
+                self.net.release(marker.producer, partition);
                 let (log, fence) = &mut self.partitions[partition as usize];
                 let write =
                     fence.run(NodeId(marker.coordinator_epoch), generation, async { log.append_marker(marker) });
@@ -310,7 +323,7 @@ impl World {
                 if !self.partitions[write.partition as usize].0.append(&write, guard, accepted.coordinator_epoch) {
                     result = Err(ErrorCode::InvalidTxnState);
                 }
-                self.net.release_markers(&write);
+                self.net.release(write.producer, write.partition);
             }
         }
         let Some(client) = self.clients.iter_mut().find(|client| client.awaited == Some(token)) else { return Ok(()) };
