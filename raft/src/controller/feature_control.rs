@@ -243,14 +243,10 @@ mod tests {
         };
         use FeatureDirection::*;
         assert_eq!(update(METADATA_VERSION_FEATURE, 1, Upgrade), Ok(ControllerResponse::Done), "as it is");
-        refused(METADATA_VERSION_FEATURE, 99, Upgrade, "Local controller 1 only supports versions 1-2");
-        refused(METADATA_VERSION_FEATURE, 0, UnsafeDowngrade, "only supports versions 1-2");
+        refused(METADATA_VERSION_FEATURE, 99, Upgrade, "Local controller 1 only supports versions 1-3");
+        refused(METADATA_VERSION_FEATURE, 0, UnsafeDowngrade, "only supports versions 1-3");
         refused(METADATA_VERSION_FEATURE, -1, SafeDowngrade, "cannot be less than 0");
-        refused("transaction.version", 2, Upgrade, "Local controller 1 does not support this feature");
-        assert_eq!(
-            update("transaction.version", 0, SafeDowngrade),
-            Ok(ControllerResponse::Done),
-            "not in force anyway"
-        );
+        refused("unknown.version", 2, Upgrade, "Local controller 1 does not support this feature");
+        assert_eq!(update("unknown.version", 0, SafeDowngrade), Ok(ControllerResponse::Done), "not in force anyway");
     }
 }
