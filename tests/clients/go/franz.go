@@ -295,7 +295,7 @@ func (g *group) join(topic, name string, balancer kgo.GroupBalancer, extra ...kg
 	stopped, done := make(chan struct{}), make(chan struct{})
 	options := []kgo.Opt{
 		kgo.ConsumerGroup(g.id), kgo.ConsumeTopics(topic), kgo.Balancers(balancer), kgo.DisableAutoCommit(),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500*time.Millisecond), kgo.SessionTimeout(20*time.Second), kgo.BlockRebalanceOnPoll(),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.HeartbeatInterval(500 * time.Millisecond), kgo.SessionTimeout(20 * time.Second), kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, given map[string][]int32) {
 			g.Lock()
 			defer g.Unlock()

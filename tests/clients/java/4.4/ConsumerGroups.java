@@ -55,7 +55,7 @@ final class ConsumerGroups {
             try {
                 group.addTopic();
                 scenario.run(group);
-                // Before the members close: a classic one that closes in a rebalance reports a loss.
+                // Before closing: a classic member that closes in a rebalance reports a loss.
                 group.expectNoFaults();
             } finally {
                 for (Member member : group.members) member.leave();
