@@ -3,12 +3,12 @@
 import os
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
-from checks import BOOTSTRAP, command, expect, wait_for
+from checks import BOOTSTRAP, Failure, command, expect, wait_for
 from confluent import BASE, admin
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
-from confluent_kafka.admin import NewTopic
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic, TopicMetadata
 from effects import Cluster
 from kafka.protocol.metadata import FindCoordinatorRequest
 
@@ -17,9 +17,17 @@ from .program import PATIENCE, Row
 Records = list[tuple[str, str | None]]
 
 
+def list_topics() -> dict[str, TopicMetadata]:
+    """Retries, because librdkafka does not move a request away from a broker that was killed."""
+    for _ in range(PATIENCE // 2):
+        with suppress(KafkaException):
+            return admin.list_topics(timeout=2).topics
+    raise Failure(f"no metadata within {PATIENCE} s")
+
+
 def create(topic: str, partitions: int, **more: object) -> None:
     admin.create_topics([NewTopic(topic, partitions, **more)])[topic].result(PATIENCE)
-    wait_for(PATIENCE, f"{topic} exists", lambda: topic in admin.list_topics(timeout=PATIENCE).topics)
+    wait_for(PATIENCE, f"{topic} exists", lambda: topic in list_topics())
 
 
 def transactional_producer(transactional_id: str, config: dict[str, object] | None = None) -> Producer:
@@ -29,12 +37,12 @@ def transactional_producer(transactional_id: str, config: dict[str, object] | No
     return producer
 
 
-def write(producer: Producer, topic: str, records: Records) -> list[Row]:
+def write(producer: Producer, topic: str, records: Records, **more: object) -> list[Row]:
     """Writes keys and values to partition 0, and returns them with their offsets."""
     reports = []
     producer.list_topics(topic, PATIENCE)  # Otherwise librdkafka may take a second to look it up.
     for key, value in records:
-        producer.produce(topic, value, key, partition=0, on_delivery=lambda *report: reports.append(report))
+        producer.produce(topic, value, key, partition=0, on_delivery=lambda *report: reports.append(report), **more)
     expect(producer.flush(PATIENCE) == 0, f"writing to {topic}: no acknowledgement")
     for error, _ in reports:
         expect(error is None, f"writing to {topic}: {error}")
@@ -84,7 +92,7 @@ def await_recovery() -> None:
     """Waits until the internal topics are fully replicated, so that a broker may be killed."""
 
     def is_recovered() -> bool:
-        topics = admin.list_topics(timeout=PATIENCE).topics
+        topics = list_topics()
         partitions = [p for name in topics if name.startswith("__") for p in topics[name].partitions.values()]
         return all(len(p.isrs) == len(p.replicas) for p in partitions)
 
@@ -100,5 +108,5 @@ def start_node(node: int) -> None:
 
 
 def leads_any(node: int) -> bool:
-    topics = admin.list_topics(timeout=PATIENCE).topics.values()
+    topics = list_topics().values()
     return any(p.leader == node for topic in topics for p in topic.partitions.values())

@@ -7,6 +7,7 @@ from checks import check, expect, wait_for
 from confluent import error_of
 from confluent_kafka import Producer
 from effects import HOUR, Own
+from kafka import KafkaAdminClient
 from kafka.errors import KafkaError
 from kafka.protocol.admin import DescribeConfigsRequest, DescribeTransactionsRequest
 from kafka.protocol.metadata import FindCoordinatorRequest
@@ -96,6 +97,7 @@ class Node(Own):
         error = error_of(lambda: self.transactional_producer(TIMEOUT_MAX_MS + 1))
         expect(error == "INVALID_TRANSACTION_TIMEOUT", error)
         self.create("open")
+        self.admin = KafkaAdminClient(**self.base)  # The old one does not know the second broker.
         producer = self.transactional_producer(TIMEOUT_MAX_MS)
         producer.begin_transaction()
         producer.produce("open", "value")
