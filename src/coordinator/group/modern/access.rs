@@ -74,6 +74,7 @@ impl GroupShard {
         let alive = Arc::new(());
         let (groups, mut cx) = self.context(now, id.clone(), Arc::downgrade(&alive), out);
         cx.new_group_bytes = (!groups.contains(&id)).then(|| GroupTable::empty_group_bytes(&id) + group.memory_bytes());
+        cx.group_bytes = group.memory_bytes();
         let result = event(&mut group, &mut cx)?;
         self.remove_group(now, &id, out);
         self.groups.insert_modern(Box::new(group), alive);
@@ -90,7 +91,10 @@ impl GroupShard {
     ) -> Option<R> {
         let (group_id, alive) = self.groups.modern_handle(id)?;
         let (groups, mut cx) = self.context(now, group_id, alive, out);
-        groups.update_modern(id, |group| event(group, &mut cx))
+        groups.update_modern(id, |group| {
+            cx.group_bytes = group.memory_bytes();
+            event(group, &mut cx)
+        })
     }
 
     fn context<'a>(
@@ -109,6 +113,7 @@ impl GroupShard {
             group_id,
             alive,
             new_group_bytes: None,
+            group_bytes: 0,
             configs: &self.protocol_configs,
             budget: self.account.budget(),
             timers: &mut self.timers,

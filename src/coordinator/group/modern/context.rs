@@ -18,6 +18,9 @@ use std::time::Duration;
 const SHORTEST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// Lengthens the short heartbeat interval, so that a group sends at most 1,000 per second.
 const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
+/// The memory of one group, which includes its record keys. One event may write all of a group's
+/// records, and must fit in a batch of 100 MiB.
+const GROUP_BYTES_MAX: usize = 80 << 20;
 
 pub(in crate::coordinator::group) struct GroupContext<'a> {
     pub now: Now,
@@ -31,6 +34,8 @@ pub(in crate::coordinator::group) struct GroupContext<'a> {
     pub(super) alive: Weak<()>,
     /// The memory of the group itself, if this event creates it.
     pub(super) new_group_bytes: Option<usize>,
+    /// The memory of the group before this event.
+    pub(super) group_bytes: usize,
     pub(super) configs: &'a ProtocolConfigs,
     pub(super) budget: &'a StateBudget,
     pub(super) timers: &'a mut Timers<TimerKey>,
@@ -58,6 +63,10 @@ impl<'a> GroupContext<'a> {
 
     /// Checks that a request may add `bytes` of state, before it changes anything.
     pub fn admit(&self, bytes: usize) -> Result<(), GroupError> {
+        if bytes > GROUP_BYTES_MAX.saturating_sub(self.group_bytes) {
+            let message = format!("The group's members and assignments would exceed {} MiB.", GROUP_BYTES_MAX >> 20);
+            return Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message));
+        }
         let growth = if self.new_group_bytes.is_some() { Growth::New } else { Growth::Member };
         if self.budget.admit(growth, bytes + self.new_group_bytes.unwrap_or(0), &self.group_id) {
             return Ok(());

@@ -88,6 +88,19 @@ fn the_memory_limit_refuses_growth_but_not_existing_members() {
 }
 
 #[test]
+fn a_group_cannot_outgrow_one_batch() {
+    let f = &mut Fixture::new(&[]);
+    f.pair();
+    let admitted = f.bench.call(|shard, now, out| {
+        shard.with_any_modern(now, GROUP, out, |group, cx| {
+            let free = (80 << 20) - group.memory_bytes();
+            [free, free + 1].map(|bytes| cx.admit(bytes).map_err(|error| error.code))
+        })
+    });
+    assert_eq!(admitted, Some([Ok(()), Err(ErrorCode::GroupMaxSizeReached)]));
+}
+
+#[test]
 fn group_configs_must_be_within_the_brokers_bounds() {
     for group_type in ["consumer", "streams"] {
         for (name, min, max) in
