@@ -220,7 +220,7 @@ fn the_clean_offset_is_reported_only_after_an_fsync_even_under_durability_os() {
 fn a_step_ends_early_if_its_batches_grow_when_they_are_compressed_again() {
     let f = Fixture::new(EAGER);
     let value: Vec<u8> = (0..4000_u64).map(|n| (n.pow(5) % 65_537 % 2) as u8).collect();
-    for key in 0..20 {
+    for key in 0..60 {
         let mut builder = RecordBatchBuilder::new();
         builder.push(1, None, None, &[]).push(1, Some(&[key]), Some(&value), &[]);
         let batch = builder.build().unwrap().repack(Compression::Zstd, Some(19), 1 << 20).unwrap();
@@ -230,7 +230,7 @@ fn a_step_ends_early_if_its_batches_grow_when_they_are_compressed_again() {
     let whole_log = f.log.size_bytes() as usize;
     let mut pass = f.begin();
     let [_mapped, rewritten] = [(); 2].map(|()| pass.step(whole_log, LIMITS, f.now_ms).unwrap());
-    assert!((1..20).contains(&rewritten.removed_records), "{rewritten:?}");
+    assert!((1..60).contains(&rewritten.removed_records), "{rewritten:?}");
     f.finish(&mut pass).unwrap();
-    assert_eq!(f.clean(), Vec::from_iter((1..40).step_by(2)));
+    assert_eq!(f.clean(), Vec::from_iter((1..120).step_by(2)));
 }
