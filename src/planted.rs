@@ -79,6 +79,8 @@ mod switch {
         TruncateCleanedLog,
         /// A member receives a partition that another member holds.
         AssignHeldPartition,
+        /// An assignment is not repeated after its response was lost.
+        SendPartitionsOnlyOnce,
         /// A member loses a partition that it is about to take.
         RevokeBeforeAcknowledgement,
         /// A partition is released before its member confirms the revocation.

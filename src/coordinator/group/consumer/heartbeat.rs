@@ -2,7 +2,7 @@
 
 use super::assignor::Assignor;
 use super::group::ConsumerGroup;
-use super::member::{Assignment, LEAVE_EPOCH, MemberMetadata, STATIC_LEAVE_EPOCH, by_topic};
+use super::member::{Assignment, LEAVE_EPOCH, MemberMetadata, Partitions, STATIC_LEAVE_EPOCH, by_topic};
 use super::request::Heartbeat;
 use crate::coordinator::group::modern::{GroupContext, GroupError, GroupType};
 use crate::coordinator::group::types::MemberId;
@@ -17,6 +17,10 @@ use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHea
 use std::sync::Arc;
 
 pub(super) type HeartbeatResult = Result<ConsumerGroupHeartbeatResponse, GroupError>;
+
+/// The shortest interval after a change. librdkafka uses the interval as its request timeout, and
+/// reconnects with a growing backoff when a response is slower.
+const SHORTEST_INTERVAL_MS: u128 = 500;
 
 /// Even a heartbeat that writes nothing may repeat an assignment that is not committed yet.
 pub(super) fn access() -> Access {
@@ -109,7 +113,9 @@ impl ConsumerGroup {
             if member.metadata.classic.is_some() {
                 return Err(GroupError::new(ErrorCode::UnknownMemberId, "The member uses the classic protocol."));
             }
-            member.current.check_epoch(heartbeat.epoch, heartbeat.owned.as_ref())?;
+            // A repeated heartbeat without partitions claims none that the member does not hold.
+            let claimed = (!member.delivery.knows_epoch).then(Partitions::new);
+            member.current.check_epoch(heartbeat.epoch, heartbeat.owned.as_ref().or(claimed.as_ref()))?;
             (Some(id.clone()), heartbeat.applied_to(&member.metadata))
         };
         self.admit(cx, id, old.as_ref(), &metadata)?;
@@ -141,17 +147,21 @@ impl ConsumerGroup {
         let id = &heartbeat.member_id;
         self.update_member(cx, id, accepted.old.as_ref(), accepted.metadata);
         self.advance(cx);
-        let is_retry = heartbeat.epoch != self.member(id).current.epoch;
+        let delivery = self.member(id).delivery;
         let is_join = heartbeat.epoch == 0;
         let owned = heartbeat.owned.as_ref();
-        let may_change = is_join || self.roster.observe_acknowledgement(id, cx.now.monotonic, owned);
+        let may_change = is_join
+            || (self.roster.observe_acknowledgement(id, cx.now.monotonic, owned)
+                && (owned.is_some() || delivery.has_assignment()));
         let is_changed = may_change && self.reconcile(cx, id, heartbeat.epoch, owned);
         if is_join || is_changed {
             self.roster.expect_acknowledgement(id, cx.now.monotonic);
         }
         self.restart_session(cx, id);
+        let delivery = delivery.after(heartbeat.epoch, owned, &self.member(id).current, is_join || is_changed);
+        self.roster.set_delivery(id, delivery);
         let current = &self.member(id).current;
-        let assignment = (is_changed || is_retry || heartbeat.is_full()).then(|| {
+        let assignment = (is_changed || delivery.must_repeat_assignment() || heartbeat.is_full()).then(|| {
             let topics = by_topic(current.assigned.keys());
             let topics = topics.map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
             wire::Assignment { topic_partitions: topics.collect() }
@@ -167,7 +177,8 @@ impl ConsumerGroup {
 
     fn heartbeat_interval(&self, cx: &GroupContext<'_>) -> i32 {
         let configured = cx.group_millis("consumer.heartbeat.interval.ms");
-        cx.heartbeat_interval(configured, self.progress.changed_at, self.roster.members().len())
+        let shortest = SHORTEST_INTERVAL_MS.min(configured.as_millis()) as i32;
+        cx.heartbeat_interval(configured, self.progress.changed_at, self.roster.members().len()).max(shortest)
     }
 
     fn leave_by_heartbeat(&mut self, cx: &mut GroupContext<'_>, heartbeat: &Heartbeat) -> HeartbeatResult {

@@ -1,5 +1,6 @@
 //! One member of a consumer group, and the memory that it uses.
 
+use super::delivery::Delivery;
 use crate::coordinator::group::modern::{Acknowledgement, CurrentAssignment};
 use crate::coordinator::group::types::JoinProtocol;
 use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
@@ -29,6 +30,7 @@ pub(super) struct Member {
     pub target: Arc<Partitions>,
     /// Unused for classic members, which apply an assignment before their next request.
     pub acknowledgement: Acknowledgement,
+    pub delivery: Delivery,
     /// Not stored.
     pub classic_phase: ClassicPhase,
 }

@@ -7,6 +7,7 @@
 //! | file | job |
 //! |---|---|
 //! | `heartbeat`, `request` | ConsumerGroupHeartbeat, and its validation |
+//! | `delivery` | recovers from lost responses |
 //! | `describe` | ConsumerGroupDescribe |
 //! | `group` | adds, reconciles and removes members; timers; commit validation |
 //! | `member`, `roster` | the members, with indexes and memory counts |
@@ -38,6 +39,7 @@
 //! # Deliberate differences from Kafka
 //!
 //! - Heartbeats are more frequent after a change, and small groups are assigned at once.
+//! - The heartbeat after a lost response need not have all fields.
 //! - A member gets up to 5 s to report a new partition before it can lose it again.
 //! - A static member may repeat its join, leave without its instance id, and return to a full
 //!   group.
@@ -47,6 +49,7 @@
 
 mod assignor;
 mod classic_members;
+mod delivery;
 mod describe;
 mod group;
 mod heartbeat;

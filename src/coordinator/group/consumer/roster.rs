@@ -2,6 +2,7 @@
 //!
 //! Every index and count is a function of `members` and `matches`; `check_counts` recomputes them.
 
+use super::delivery::Delivery;
 use super::member::{
     Assignment, ClassicPhase, HELD_BYTES, Member, MemberMetadata, Partitions, TARGET_BYTES, TopicNames,
     topic_names_bytes,
@@ -186,6 +187,12 @@ impl Roster {
     /// Returns whether the member's assignment may change.
     pub fn observe_acknowledgement(&mut self, id: &str, now: Duration, owned: Option<&Partitions>) -> bool {
         self.members.get_mut(id).is_some_and(|member| member.acknowledgement.observe(now, &member.current, owned))
+    }
+
+    pub fn set_delivery(&mut self, id: &str, delivery: Delivery) {
+        if let Some(member) = self.members.get_mut(id) {
+            member.delivery = delivery;
+        }
     }
 
     pub fn set_classic_phase(&mut self, id: &str, phase: ClassicPhase) {

@@ -35,7 +35,7 @@ pub(super) enum Protocol {
 
 #[derive(Debug)]
 enum InFlight {
-    Consumer(oneshot::Receiver<Result<HeartbeatResult, CoordinatorError>>),
+    Consumer { reply: oneshot::Receiver<Result<HeartbeatResult, CoordinatorError>>, is_full: bool, reports: bool },
     Classic(RequestId),
 }
 
@@ -123,12 +123,15 @@ impl Client {
         }
         let has_surplus = self.owned.keys().any(|partition| !self.assigned.contains(partition));
         match self.in_flight.take() {
-            Some(_) if random.random_bool(loss) => {
-                self.must_resend |= self.protocol == Protocol::Consumer || self.must_acknowledge;
+            Some(InFlight::Consumer { is_full, reports, .. }) if random.random_bool(loss) => {
+                // The Java client sends all fields next; librdkafka repeats the request.
+                self.must_resend |= is_full || random.random_bool(0.3);
+                self.must_acknowledge |= reports;
             }
-            Some(InFlight::Consumer(mut reply)) => match reply.try_recv() {
+            Some(InFlight::Classic(_)) if random.random_bool(loss) => self.must_resend |= self.must_acknowledge,
+            Some(InFlight::Consumer { mut reply, is_full, reports }) => match reply.try_recv() {
                 Ok(result) => self.heartbeat_done(result.unwrap_or_else(|error| Err(error.into())))?,
-                Err(_) => self.in_flight = Some(InFlight::Consumer(reply)),
+                Err(_) => self.in_flight = Some(InFlight::Consumer { reply, is_full, reports }),
             },
             Some(InFlight::Classic(request)) => match fixture.bench.take(request) {
                 Some(result) => self.classic_done(fixture, result),
@@ -175,7 +178,7 @@ impl Client {
         request.instance_id = self.instance_id.as_deref().map(Into::into);
         let heartbeat = Heartbeat::new(&request, 1, "client".into(), "/host".into()).unwrap();
         let reply = fixture.bench.start_call(access(), |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out));
-        self.in_flight = Some(InFlight::Consumer(reply));
+        self.in_flight = Some(InFlight::Consumer { reply, is_full, reports: owned.is_some() });
     }
 
     fn heartbeat_done(&mut self, result: HeartbeatResult) -> Result<(), Violation> {

@@ -62,6 +62,25 @@ fn the_wait_for_a_report_starts_again_when_a_lost_assignment_is_resent() {
 }
 
 #[test]
+fn a_member_that_repeats_a_partial_heartbeat_gets_its_assignment_until_it_reports_it() {
+    let f = &mut Fixture::new(&[]);
+    let (mut x, _) = f.pair();
+    f.send(&heartbeat("y", -1, None)).unwrap();
+    let repeated = heartbeat("x", x.epoch, None);
+    f.send(&repeated).unwrap();
+    // The target changes back while the member reconnects.
+    Consumer::join(f, &join("y", &["a"]));
+    f.bench.pass(9 * SECOND);
+    x.send(f, &repeated);
+    assert_eq!(x.owned.len(), 4);
+
+    f.send(&heartbeat("x", x.epoch, Some(&x.owned))).unwrap();
+    assert_eq!(x.beat(f), 2, "the revocation is repeated too");
+    x.beat(f);
+    assert_eq!(f.send(&heartbeat("x", x.epoch, None)).unwrap().assignment, None);
+}
+
+#[test]
 fn lost_responses_do_not_fence_but_a_wrong_epoch_does() {
     let f = &mut Fixture::new(&[]);
     let (x, y) = f.pair();
@@ -69,6 +88,7 @@ fn lost_responses_do_not_fence_but_a_wrong_epoch_does() {
         Consumer::join(f, &join(newcomer, &[]));
         assert_eq!(f.send(&heartbeat("x", 3, Some(&x.owned))).unwrap().member_epoch, epoch);
     }
+    f.send(&heartbeat("x", 6, None)).unwrap();
     for (epoch, owned) in [(7, Some(&x.owned)), (2, Some(&x.owned)), (3, Some(&y.owned)), (3, None)] {
         assert_eq!(f.refusal(&heartbeat("x", epoch, owned)), ErrorCode::FencedMemberEpoch);
     }
@@ -114,7 +134,7 @@ fn the_session_timeout_follows_the_broker_then_the_group_within_bounds() {
 fn heartbeats_are_frequent_after_a_change_and_slow_down_to_the_configured_interval() {
     let f = &mut Fixture::new(&[("group.consumer.heartbeat.interval.ms", "3000")]);
     let mut x = Consumer::join(f, &join("x", &["a"]));
-    assert_eq!(x.interval_ms, 100);
+    assert_eq!(x.interval_ms, 500);
     for _ in 0..20 {
         f.bench.pass(Duration::from_millis(x.interval_ms as u64));
         x.beat(f);
@@ -131,9 +151,9 @@ fn fifty_members_share_a_thousand_partitions_within_three_short_heartbeats() {
     f.grow("a", 1000);
     let mut members: Vec<_> = (0..50).map(|n| Consumer::join(f, &join(&n.to_string(), &["a"]))).collect();
     for _ in 0..3 {
-        f.bench.pass(SECOND / 10);
+        f.bench.pass(SECOND / 2);
         for member in &mut members {
-            assert_eq!(member.interval_ms, 100);
+            assert_eq!(member.interval_ms, 500);
             member.beat(f);
         }
     }
