@@ -18,6 +18,7 @@ use rookery_protocol::messages::offset_fetch::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use rookery_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +94,8 @@ async fn fetch(
     let request = FetchOffsets { group_id: shared(&group.group_id), topics: asked, require_stable };
     let mut response = OffsetFetchResponseGroup { group_id: group.group_id.clone(), ..Default::default() };
     let member = FetchingMember { id: shared_option(group.member_id.as_ref()), epoch: group.member_epoch };
-    match handlers.groups.offset_fetch(request, member).await {
+    let uses_transactions = image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some();
+    match handlers.groups.offset_fetch(request, member, uses_transactions).await {
         Ok(offsets) => response.topics = found(image, version, offsets),
         Err(error) => {
             response.error_code = error.code();

@@ -1,6 +1,7 @@
 //! OffsetCommit and OffsetFetch as the handlers call them, with the errors of every group type.
 
 use super::offsets::{FetchedOffsets, FetchingMember};
+use super::records::{self, GroupChange, OFFSET_BYTES};
 use super::{GroupCoordinator, OffsetCommitRequest, OffsetFetchRequest, PartitionErrors};
 use crate::coordinator::{Access, CoordinatorError, CoordinatorLog};
 use rookery_protocol::error::ErrorCode;
@@ -18,17 +19,31 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     }
 
     /// OffsetFetch for one group.
+    ///
+    /// A deposed coordinator serves reads until its lease ends. A transactional application that
+    /// rewound to such a stale offset would duplicate its output. So with `uses_transactions`, a
+    /// stable fetch also commits a record, which the followers refuse to a deposed leader.
     pub(crate) async fn offset_fetch(
         &self,
         fetch: OffsetFetchRequest,
         member: FetchingMember,
+        uses_transactions: bool,
     ) -> Result<FetchedOffsets, ErrorCode> {
         let group_id = fetch.group_id.clone();
-        let access = if fetch.require_stable { Access::StableRead } else { Access::Read };
+        let access = match (fetch.require_stable, uses_transactions) {
+            (true, true) => Access::Write { bytes: OFFSET_BYTES },
+            (true, false) => Access::StableRead,
+            (false, _) => Access::Read,
+        };
         let fetched = self.call(&group_id, access, move |shard, _, out| {
-            shard
-                .validate_fetch(&fetch.group_id, member.id.as_deref(), member.epoch)
-                .map(|()| shard.read_offsets(fetch, out))
+            shard.validate_fetch(&fetch.group_id, member.id.as_deref(), member.epoch)?;
+            let offsets = shard.read_offsets(fetch, out);
+            if matches!(access, Access::Write { .. }) {
+                // The tombstone of an offset that cannot exist.
+                let nothing = GroupChange::Offset { group_id: "".into(), topic: "".into(), partition: -1, value: None };
+                out.write_record(records::encode(&nothing));
+            }
+            Ok(offsets)
         });
         match fetched.await {
             // Consumers before 3.9 treat COORDINATOR_NOT_AVAILABLE as fatal here.

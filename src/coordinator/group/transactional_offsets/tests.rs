@@ -16,6 +16,7 @@ struct Fixture {
     log: Arc<MemoryLog>,
     groups: GroupCoordinator<MemoryLog>,
     budget: StateBudget,
+    uses_transactions: bool,
 }
 
 fn offset(offset: i64) -> OffsetCommitRequest {
@@ -32,7 +33,7 @@ impl Fixture {
         let budget = StateBudget::new(StateKind::Groups, 64 << 10);
         let groups = GroupCoordinator::with_budget(GroupConfig::default(), || 0, budget.clone());
         groups.set_partitions(Some(1));
-        let fixture = Self { log: Arc::default(), groups, budget };
+        let fixture = Self { log: Arc::default(), groups, budget, uses_transactions: false };
         fixture.elect(1).await;
         fixture
     }
@@ -71,7 +72,8 @@ impl Fixture {
     async fn fetch(&self, require_stable: bool) -> Result<i64, ErrorCode> {
         let topics = Some(vec![FetchTopic { name: "t".into(), topic_id: TopicId::NONE, partitions: vec![0] }]);
         let request = OffsetFetchRequest { group_id: "g".into(), topics, require_stable };
-        let found = self.groups.offset_fetch(request, FetchingMember { id: None, epoch: -1 }).await?;
+        let found =
+            self.groups.offset_fetch(request, FetchingMember { id: None, epoch: -1 }, self.uses_transactions).await?;
         if found.unstable.is_empty() { Ok(found.topics[0].partitions[0].offset) } else { UNSTABLE }
     }
 }
@@ -208,4 +210,18 @@ async fn at_the_memory_limit_only_existing_offsets_can_be_committed() {
     let before = f.budget.usage().bytes;
     f.end(8, true).await;
     assert!(f.budget.usage().bytes < before, "a marker cannot be refused, so it must not add memory");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_followers_serves_no_stable_offset_despite_its_lease() {
+    let mut f = Fixture::new().await;
+    f.groups.offset_commit(offset(1), 9).await.unwrap();
+    let usage = f.budget.usage();
+    f.log.hold_high_watermark(0, true);
+    assert_eq!(f.fetch(true).await, Ok(1), "the lease is enough in a cluster without transactions");
+    f.uses_transactions = true;
+    assert_eq!((f.fetch(false).await, f.fetch(true).await), (Ok(1), Err(ErrorCode::NotCoordinator)));
+    f.log.hold_high_watermark(0, false);
+    f.elect(2).await;
+    assert_eq!((f.fetch(true).await, f.budget.usage()), (Ok(1), usage));
 }
