@@ -94,14 +94,9 @@ impl Network {
         self.in_flight.insert(key, message);
     }
 
-    /// Delivers a producer's delayed writes and markers at the worst time: just after an append.
-    fn release(&mut self, producer: Producer, target: i32) {
-        let follows = |_: &(u64, u64), message: &mut Message| match message {
-            Message::Marker { partition, marker, .. } => *partition == target && marker.producer == producer,
-            Message::Produce { write, .. } => write.partition == target && write.producer == producer,
-            _ => false,
-        };
-        for ((_, id), message) in self.in_flight.extract_if(.., follows).collect::<Vec<_>>() {
+    /// Delivers delayed messages now: markers just after a write, and writes just after a marker.
+    fn release(&mut self, follows: impl Fn(&Message) -> bool) {
+        for ((_, id), message) in self.in_flight.extract_if(.., |_, message| follows(message)).collect::<Vec<_>>() {
             self.in_flight.insert((self.now, id), message);
         }
     }
@@ -298,7 +293,10 @@ impl World {
                 self.request(token, coordinator_epoch, id, operation);
             }
             Message::Marker { job, partition, generation, marker } => {
-                self.net.release(marker.producer, partition);
+                self.net.release(|late| {
+                    matches!(late, Message::Produce { write, .. }
+                        if write.partition == partition && write.producer == marker.producer)
+                });
                 let (log, fence) = &mut self.partitions[partition as usize];
                 let write =
                     fence.run(NodeId(marker.coordinator_epoch), generation, async { log.append_marker(marker) });
@@ -323,7 +321,10 @@ impl World {
                 if !self.partitions[write.partition as usize].0.append(&write, guard, accepted.coordinator_epoch) {
                     result = Err(ErrorCode::InvalidTxnState);
                 }
-                self.net.release(write.producer, write.partition);
+                self.net.release(|late| {
+                    matches!(late, Message::Marker { partition, marker, .. }
+                        if *partition == write.partition && marker.producer == write.producer)
+                });
             }
         }
         let Some(client) = self.clients.iter_mut().find(|client| client.awaited == Some(token)) else { return Ok(()) };
