@@ -73,6 +73,11 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | Only the built-in assignors are available. | There is no JVM to load others. |
 | [Regular expressions](groups.md#regular-expressions) have size limits and no Unicode classes. \
 | Matching must be cheap, and topic names are ASCII. |
+| A new partition is not revoked until the member reports it, for up to 5 s. \
+| An earlier report could be mistaken for the revocation. |
+| The assignment data of librdkafka's `cooperative-sticky` does not block a migration. \
+| Such groups can migrate online. |
+| A static member may leave without its instance id. | franz-go omits it. |
 | A static member may repeat its join. | The first response may have been lost. |
 | A downgrade to classic waits until the remaining members are reconciled, and then rebalances once. \
 | No partition has two owners during the conversion. |
