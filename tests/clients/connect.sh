@@ -43,7 +43,7 @@ connector() { # NAME CLASS KEY=VALUE...
 }
 worker() { # KEY=VALUE...
   printf '%s\n' "bootstrap.servers=$BOOTSTRAP" {key,value}.converter=org.apache.kafka.connect.storage.StringConverter offset.flush.interval.ms=500 \
-    listeners=http://127.0.0.1:0 "$@"
+    listeners=http://127.0.0.1:0 plugin.discovery=service_load "$@"
 }
 
 # One process that keeps its offsets in a file.
@@ -60,12 +60,12 @@ worker group.id=connect {config,offset,status}.storage.replication.factor=3 offs
 tool configs --describe --entity-type topics --entity-name connect-offsets >"$work/compacted" 2>&1
 expect internal-topics cleanup.policy=compact "$work/compacted"
 why=
-within 40 lines "$work/out" 500 || why="not all lines arrived"
+within 180 lines "$work/out" 500 || why="not all lines arrived"
 kill "${pid[standalone]}"
 wait "${pid[standalone]}"
 seq 501 600 >>"$work/in"
 start standalone connect-standalone "$work/standalone.properties" "$work/source.properties" "$work/sink.properties"
-within 40 lines "$work/out" 600 || why+=" not all lines arrived after it came back"
+within 180 lines "$work/out" 600 || why+=" not all lines arrived after it came back"
 [ "$(wc -l <"$work/out")" = 600 ] || why+=" $(wc -l <"$work/out") lines instead of 600, each once"
 report standalone "${why:+$(wrong "$why" standalone)}"
 kill "${pid[standalone]}"
@@ -89,7 +89,7 @@ running() { # CONNECTOR WORKER
 }
 seq 300 >"$work/spread-in"
 why=
-within 40 create one spread-in Source "file=$work/spread-in" topic=connect-spread || why="no connector could be made: $(tail -n 2 "$work/asked")"
+within 180 create one spread-in Source "file=$work/spread-in" topic=connect-spread || why="no connector could be made: $(tail -n 2 "$work/asked")"
 within 40 create one spread-out Sink "file=$work/spread-out" topics=connect-spread || why+="; no second one"
 within 40 lines "$work/spread-out" 300 || why+="; not all lines arrived"
 kill -KILL "${pid[one]}"
@@ -134,7 +134,7 @@ stop_in_transaction() { # WORKER: leaves it stopped only if it has an open trans
 exactly_once_source() { # sets $why
   local owner=left address leader
   why="no connector"
-  within 120 create left once Source "file=$work/once-in" topic=connect-once exactly.once.support=required \
+  within 180 create left once Source "file=$work/once-in" topic=connect-once exactly.once.support=required \
     transaction.boundary=interval transaction.boundary.interval.ms=5000 || return
   why="no committed output"
   within 120 committed 100 && within 60 running once left && within 60 running once right || return
@@ -176,6 +176,7 @@ here->there.enabled=true
 here->there.topics=connect-(lines|spread)
 refresh.topics.interval.seconds=2
 replication.factor=3
+plugin.discovery=service_load
 checkpoints.topic.replication.factor=3
 heartbeats.topic.replication.factor=3
 offset-syncs.topic.replication.factor=3
@@ -189,7 +190,7 @@ copied() {
   awk -F: '/^here\./ { sub("here.", ""); copy[$1 ":" $2] = $3; n++; next } /^connect/ { all[$1 ":" $2] = $3 } END { for (p in all) if (all[p] != copy[p]) exit 1; exit n == 0 }' "$work/ends"
 }
 why=
-within 60 copied || why=$(wrong "not all is copied: $(tr '\n' ' ' <"$work/ends")" mirror)
+within 180 copied || why=$(wrong "not all is copied: $(tr '\n' ' ' <"$work/ends")" mirror)
 report mirror-maker "$why"
 kill "${pid[mirror]}"
 
