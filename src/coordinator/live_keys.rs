@@ -168,7 +168,8 @@ impl LiveKeys {
             .records
             .iter()
             .any(|(offset, record)| self.pending.contains(&record.key) && self.is_live(&record.key, *offset));
-        (!is_open || planted!(RewriteOpenTransaction)) && (!overrides_pending || planted!(CopyOverridesPendingOffset))
+        let is_decided = !is_open || planted!(RewriteOpenTransaction);
+        is_decided && (!overrides_pending || planted!(CopyOverridesPendingOffset))
     }
 
     /// Stops counting the log's first batch, which is being rewritten.

@@ -160,7 +160,8 @@ impl Members {
         !others.any(|(role, holder)| {
             let both_active = *role == Role::Active && task.role == Role::Active;
             let same_process = self.get(holder).is_some_and(|other| other.metadata.process_id == process_id);
-            (both_active && !planted!(AssignHeldTask)) || (same_process && !planted!(ShareTaskInProcess))
+            let has_active_owner = both_active && !planted!(AssignHeldTask);
+            has_active_owner || (same_process && !planted!(ShareTaskInProcess))
         })
     }
 

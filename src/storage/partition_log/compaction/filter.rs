@@ -66,8 +66,8 @@ impl Filter {
     fn is_needed_by_copies(&self, header: &RecordBatchHeader, seen: &mut Seen) -> bool {
         let epoch = header.partition_leader_epoch;
         let begins_epoch = seen.leader_epoch.replace(epoch) != Some(epoch);
-        (begins_epoch && !planted!(DropFirstBatchOfEpoch))
-            || (header.next_offset() == self.end && !planted!(DropLastCleanedBatch))
-            || (self.producers.retains(header) && !planted!(DropRememberedBatch))
+        let marks_epoch = begins_epoch && !planted!(DropFirstBatchOfEpoch);
+        let marks_end = header.next_offset() == self.end && !planted!(DropLastCleanedBatch);
+        marks_epoch || marks_end || (self.producers.retains(header) && !planted!(DropRememberedBatch))
     }
 }
