@@ -60,6 +60,7 @@ pub use cluster::{
     QuorumSummary, TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove,
 };
 pub use guard::HostNames;
+#[cfg(feature = "rocksdb")]
 pub(crate) use health::compaction::warnings as compaction_warnings;
 #[cfg(feature = "rocksdb")]
 pub(crate) use health::{ClusterHealth, HealthCheck, HealthStatus};

@@ -165,6 +165,7 @@ impl Handlers {
     }
 
     /// Without a coordinator, the handlers refuse transactions.
+    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn with_transactions(self, coordinator: Arc<TransactionCoordinator>) -> Self {
         Self { transactions: Some(coordinator), ..self }
     }

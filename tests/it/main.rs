@@ -56,6 +56,7 @@ mod cluster;
 mod command_line;
 #[cfg(feature = "rocksdb")]
 mod compaction;
+#[cfg(feature = "rocksdb")]
 mod confirmations;
 #[cfg(feature = "rocksdb")]
 mod conflicts;

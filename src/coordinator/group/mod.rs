@@ -97,7 +97,9 @@ pub use config::GroupConfig;
 #[cfg(test)]
 pub(crate) use consumer::simulation::simulate_consumers;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
-pub(crate) use modern::{GroupError, GroupType, ProtocolConfigs};
+#[cfg(any(feature = "rocksdb", test))]
+pub(crate) use modern::ProtocolConfigs;
+pub(crate) use modern::{GroupError, GroupType};
 pub(crate) use offsets::{FetchedOffsets, FetchingMember};
 pub use records::{GroupChange, GroupMetadata, OffsetAndMetadata, StoredMember};
 pub use shard::GroupShard;
