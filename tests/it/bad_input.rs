@@ -139,7 +139,7 @@ impl Operation<'_> {
                 "partition" | "partition_id" => "0",
                 "broker" | "broker_id" => "1",
                 "group" | "consumer_group_id" => "g",
-                "consumer_id" => "nobody",
+                "consumer_id" | "transactional_id" => "nobody",
                 "name" => "retention.ms",
                 other => panic!("{}: what is there for {other}?", self.path),
             };
