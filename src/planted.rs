@@ -258,18 +258,18 @@ mod switch {
     }
 
     thread_local! {
-        static PLANTED: Cell<u128> = const { Cell::new(0) };
+        static PLANTED: [Cell<bool>; Mistake::ALL.len()] = const { [const { Cell::new(false) }; Mistake::ALL.len()] };
     }
 
     /// Whether this mistake is planted on this thread.
     pub(crate) fn is(mistake: Mistake) -> bool {
-        PLANTED.get() & (1 << mistake as u64) != 0
+        PLANTED.with(|planted| planted[mistake as usize].get())
     }
 
     /// Plants a mistake on this thread, beside others, until the guard is dropped.
     #[must_use]
     pub(crate) fn plant(mistake: Mistake) -> Planted {
-        PLANTED.set(PLANTED.get() | (1 << mistake as u64));
+        PLANTED.with(|planted| planted[mistake as usize].set(true));
         Planted(mistake)
     }
 
@@ -278,7 +278,7 @@ mod switch {
 
     impl Drop for Planted {
         fn drop(&mut self) {
-            PLANTED.set(PLANTED.get() & !(1 << self.0 as u64));
+            PLANTED.with(|planted| planted[self.0 as usize].set(false));
         }
     }
 }

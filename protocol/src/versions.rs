@@ -7,8 +7,6 @@
 //!
 //! - **Produce** is offered from 0 and accepted from 3: librdkafka does not compress unless version 0 is in the range
 //!   (KAFKA-18659).
-//! - **FindCoordinator** stops at 5: 6 only adds share groups, which there are not. A client that needs them learns it
-//!   from the range.
 //! - **InitProducerId** stops at 5: 6 (two-phase commit, KIP-939) is unstable in Kafka itself.
 //!
 //! And these go all the way although they name features that are missing, because each answer is well defined without
@@ -46,7 +44,7 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::Metadata, 0, 13),
     row(ApiKey::OffsetCommit, 2, 10),
     row(ApiKey::OffsetFetch, 1, 10),
-    row(ApiKey::FindCoordinator, 0, 5),
+    row(ApiKey::FindCoordinator, 0, 6),
     // From 0, as Kafka again does: librdkafka before 2.11 with Kerberos needs it, kafka-go asks for 1 (KAFKA-19444).
     row(ApiKey::JoinGroup, 0, 9),
     row(ApiKey::Heartbeat, 0, 4),
@@ -87,10 +85,17 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::ConsumerGroupDescribe, 0, 1),
     row(ApiKey::ListConfigResources, 0, 1),
     row(ApiKey::DescribeTopicPartitions, 0, 0),
+    row(ApiKey::ShareGroupHeartbeat, 1, 1),
+    row(ApiKey::ShareGroupDescribe, 1, 1),
+    row(ApiKey::ShareFetch, 1, 2),
+    row(ApiKey::ShareAcknowledge, 1, 2),
     row(ApiKey::AddRaftVoter, 0, 1),
     row(ApiKey::RemoveRaftVoter, 0, 0),
     row(ApiKey::StreamsGroupHeartbeat, 0, 1),
     row(ApiKey::StreamsGroupDescribe, 0, 1),
+    row(ApiKey::DescribeShareGroupOffsets, 0, 1),
+    row(ApiKey::AlterShareGroupOffsets, 0, 0),
+    row(ApiKey::DeleteShareGroupOffsets, 0, 0),
 ];
 
 /// The row of `key`, None if the broker does not offer it.

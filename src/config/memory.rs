@@ -88,6 +88,12 @@ impl MemoryShares {
         self.coordinators - 2 * self.transaction_coordinator()
     }
 
+    /// Bytes for share sessions, their long polls and other brokers' share requests. Like the
+    /// cleaner's, they overlap the shares.
+    pub(crate) fn share_groups(&self) -> usize {
+        usize::try_from(self.budget.saturating_sub(OWN) / 32).unwrap_or(usize::MAX)
+    }
+
     /// Bytes for the log cleaner's key maps and buffers. They come from the part of the budget that
     /// the default state limits leave.
     #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]

@@ -132,6 +132,11 @@ fn write_samples() {
         ConsumerGroupRegularExpressionKey ConsumerGroupRegularExpressionValue
         ConsumerGroupTargetAssignmentMemberKey ConsumerGroupTargetAssignmentMemberValue
         ConsumerGroupTargetAssignmentMetadataKey ConsumerGroupTargetAssignmentMetadataValue
+        ShareGroupCurrentMemberAssignmentKey ShareGroupCurrentMemberAssignmentValue
+        ShareGroupMemberMetadataKey ShareGroupMemberMetadataValue
+        ShareGroupMetadataKey ShareGroupMetadataValue
+        ShareGroupTargetAssignmentMemberKey ShareGroupTargetAssignmentMemberValue
+        ShareGroupTargetAssignmentMetadataKey ShareGroupTargetAssignmentMetadataValue
         StreamsGroupCurrentMemberAssignmentKey StreamsGroupCurrentMemberAssignmentValue
         StreamsGroupMemberMetadataKey StreamsGroupMemberMetadataValue
         StreamsGroupMetadataKey StreamsGroupMetadataValue

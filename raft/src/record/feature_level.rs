@@ -50,6 +50,12 @@ impl FeatureLevel {
     pub const GROUP_1: Self = Self { name: "group.version", level: 1, requires: &[Self::METADATA_3] };
     /// Streams groups (KIP-1071).
     pub const STREAMS_1: Self = Self { name: "streams.version", level: 1, requires: &[Self::METADATA_3] };
+    /// The formats for share groups: their records, configs and requests between nodes.
+    pub const METADATA_4: Self = Self { name: METADATA_VERSION_FEATURE, level: 4, requires: &[] };
+    /// Share groups (KIP-932).
+    pub const SHARE_1: Self = Self { name: "share.version", level: 1, requires: &[Self::METADATA_4] };
+    /// Dead-letter topics for share groups (KIP-1191).
+    pub const SHARE_2: Self = Self { level: 2, ..Self::SHARE_1 };
 
     /// Every level that this build supports, each after its lower levels and those it requires.
     pub const ALL: &[Self] = &[
@@ -60,6 +66,9 @@ impl FeatureLevel {
         Self::TRANSACTION_2,
         Self::GROUP_1,
         Self::STREAMS_1,
+        Self::METADATA_4,
+        Self::SHARE_1,
+        Self::SHARE_2,
     ];
 
     /// The highest supported level of each feature.

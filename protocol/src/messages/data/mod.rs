@@ -22,6 +22,16 @@ mod group_metadata_key;
 mod group_metadata_value;
 mod offset_commit_key;
 mod offset_commit_value;
+mod share_group_current_member_assignment_key;
+pub mod share_group_current_member_assignment_value;
+mod share_group_member_metadata_key;
+pub mod share_group_member_metadata_value;
+mod share_group_metadata_key;
+pub mod share_group_metadata_value;
+mod share_group_target_assignment_member_key;
+pub mod share_group_target_assignment_member_value;
+mod share_group_target_assignment_metadata_key;
+pub mod share_group_target_assignment_metadata_value;
 mod streams_group_current_member_assignment_key;
 pub mod streams_group_current_member_assignment_value;
 mod streams_group_member_metadata_key;
@@ -65,6 +75,16 @@ pub use group_metadata_key::GroupMetadataKey;
 pub use group_metadata_value::{GroupMetadataValue, MemberMetadata};
 pub use offset_commit_key::OffsetCommitKey;
 pub use offset_commit_value::OffsetCommitValue;
+pub use share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey;
+pub use share_group_current_member_assignment_value::ShareGroupCurrentMemberAssignmentValue;
+pub use share_group_member_metadata_key::ShareGroupMemberMetadataKey;
+pub use share_group_member_metadata_value::ShareGroupMemberMetadataValue;
+pub use share_group_metadata_key::ShareGroupMetadataKey;
+pub use share_group_metadata_value::ShareGroupMetadataValue;
+pub use share_group_target_assignment_member_key::ShareGroupTargetAssignmentMemberKey;
+pub use share_group_target_assignment_member_value::ShareGroupTargetAssignmentMemberValue;
+pub use share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey;
+pub use share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue;
 pub use streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey;
 pub use streams_group_current_member_assignment_value::StreamsGroupCurrentMemberAssignmentValue;
 pub use streams_group_member_metadata_key::StreamsGroupMemberMetadataKey;
@@ -109,6 +129,11 @@ impl Versioned for ConsumerGroupMetadataValue {}
 impl Versioned for ConsumerGroupRegularExpressionValue {}
 impl Versioned for ConsumerGroupTargetAssignmentMemberValue {}
 impl Versioned for ConsumerGroupTargetAssignmentMetadataValue {}
+impl Versioned for ShareGroupCurrentMemberAssignmentValue {}
+impl Versioned for ShareGroupMemberMetadataValue {}
+impl Versioned for ShareGroupMetadataValue {}
+impl Versioned for ShareGroupTargetAssignmentMemberValue {}
+impl Versioned for ShareGroupTargetAssignmentMetadataValue {}
 impl Versioned for StreamsGroupCurrentMemberAssignmentValue {}
 impl Versioned for StreamsGroupMemberMetadataValue {}
 impl Versioned for StreamsGroupMetadataValue {}

@@ -1,0 +1,12 @@
+//! `ShareGroupTargetAssignmentMemberKey`.
+
+use smol_str::SmolStr;
+
+data! {
+    versions 0..=0, flexible never;
+
+    value ShareGroupTargetAssignmentMemberKey {
+        group_id: SmolStr,
+        member_id: SmolStr,
+    }
+}
