@@ -53,6 +53,7 @@ pub(crate) const EAGER_POLICY: CleanerPolicy = CleanerPolicy {
     segment_bytes: 0,
     segment_ms: 0,
     load_factor: 0.9,
+    batch_bytes_max: usize::MAX,
 };
 
 /// The first partition of a topic, as a consumer names it.

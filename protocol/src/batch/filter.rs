@@ -109,7 +109,7 @@ impl RecordBatch {
     /// [`scan_keys`](Self::scan_keys) for `hasher` and the errors.
     ///
     /// The new batch may take `limits.memory_bytes` or twice the size of this one, whichever is
-    /// more, in addition to the memory for decompression.
+    /// more, in addition to the memory for decompression and as much again for compression.
     pub fn retain_records<H: Hasher + Clone>(
         &self,
         limits: DecompressionLimits,
@@ -134,7 +134,11 @@ impl RecordBatch {
         let how =
             Rewrite { codec, level: None, renumber: false, plain_bytes: None, batch_bytes_max: usize::MAX, limits };
         let bytes_max = limits.memory_bytes.max(self.size() * 2);
-        how.encode(header, selection.plain_bytes, bytes_max, |out| self.copy_selected(&selection, &how, out))
+        // With a smaller window than its producer used, a batch can grow a thousandfold.
+        let window_bytes = codec.window_bytes(&self.bytes()[HEADER_BYTES..]);
+        how.encode(header, window_bytes, selection.plain_bytes, bytes_max, |out| {
+            self.copy_selected(&selection, &how, out)
+        })
     }
 
     /// The header alone, as Kafka writes an empty batch: uncompressed, without a base timestamp,

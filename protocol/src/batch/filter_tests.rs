@@ -1,6 +1,6 @@
 //! Filtering keeps a batch's identity and its remaining records, in every codec.
 
-use std::hash::Hasher;
+use std::hash::{DefaultHasher, Hasher};
 use std::ops::ControlFlow;
 
 use super::{BatchError, HEADER_BYTES, Record, RecordBatch, RecordBatchBuilder, RecordBatchHeader};
@@ -102,5 +102,37 @@ fn records_that_contradict_the_header_are_refused() {
         RecordBatchHeader { records_count, last_offset_delta, ..*batch.header() }.seal(&mut bytes).unwrap();
         let filtered = RecordBatch::parse(bytes.into()).unwrap().retain_records(LIMITS, &Key::default(), |_| true);
         assert!(matches!(filtered, Err(BatchError::MalformedRecord { .. })));
+    }
+}
+
+#[test]
+fn a_batch_that_relies_on_a_large_window_does_not_grow() {
+    for (codec, value_bytes, copies) in [(Compression::Lz4, 8000, 100), (Compression::Zstd, 2_200_000, 2)] {
+        let mut noise = DefaultHasher::new();
+        let mut value = Vec::new();
+        while value.len() < value_bytes {
+            noise.write_u8(0);
+            value.extend_from_slice(&noise.finish().to_le_bytes());
+        }
+        let mut builder = RecordBatchBuilder::new();
+        builder.push(1, None, None, &[]);
+        for _ in 0..copies {
+            builder.push(1, Some(b"key"), Some(&value), &[]);
+        }
+        let plain = builder.build().unwrap();
+        let body = &plain.bytes()[HEADER_BYTES..];
+        let mut bytes = vec![0; HEADER_BYTES];
+        codec.compress_into(&mut bytes, None, 8 << 20, body.len(), |out| out.write_all(body)).unwrap();
+        let mut header = *plain.header();
+        header.set_compression(codec);
+        header.seal(&mut bytes).unwrap();
+        let batch = RecordBatch::parse(bytes.into()).unwrap();
+        let allowed = batch.size() * 3 / 2;
+        assert!(codec.compress(body).unwrap().len() > allowed, "{codec}: the default window is enough");
+
+        let filtered = batch.retain_records(LIMITS, &Key::default(), |record| record.key.is_some()).unwrap();
+        assert!(filtered.size() <= allowed, "{codec}: {} bytes", filtered.size());
+        codec.check_framing(&filtered.bytes()[HEADER_BYTES..]).unwrap();
+        assert!(records(&filtered)[..] == records(&batch)[1..]);
     }
 }

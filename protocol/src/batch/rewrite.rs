@@ -24,17 +24,18 @@ pub(super) struct Rewrite {
 
 impl Rewrite {
     /// A batch of at most `bytes_max` with the records that `write` produces, which must be exactly
-    /// `plain_bytes`.
+    /// `plain_bytes`. See [`Compression::compress_into`] for `window_bytes`.
     pub fn encode(
         &self,
         mut header: RecordBatchHeader,
+        window_bytes: usize,
         plain_bytes: usize,
         bytes_max: usize,
         write: impl FnOnce(&mut dyn Write) -> Result<(), BatchError>,
     ) -> Result<RecordBatch, BatchError> {
         let mut out = BoundedVec { bytes: vec![0; HEADER_BYTES], bytes_max, refused_size: None };
         let mut copied = Ok(());
-        let compressed = self.codec.compress_into(&mut out, self.level, plain_bytes, |encoder| {
+        let compressed = self.codec.compress_into(&mut out, self.level, window_bytes, plain_bytes, |encoder| {
             copied = write(encoder);
             if copied.is_ok() { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
         });
@@ -66,7 +67,7 @@ impl RecordBatch {
             None => self.copy_records(how, &mut io::sink())?,
         };
         let bytes_max = how.batch_bytes_max.min(how.limits.memory_bytes / 2);
-        how.encode(*self.header(), plain_bytes, bytes_max, |out| self.copy_records(how, out).map(drop))
+        how.encode(*self.header(), 0, plain_bytes, bytes_max, |out| self.copy_records(how, out).map(drop))
     }
 
     /// Writes the decompressed records to `out` and returns how many bytes that is.

@@ -96,16 +96,27 @@ impl Compression {
     /// Pack at a level, which only gzip (0 to 9) and zstd have; beyond their ranges the nearest counts.
     pub fn compress_at(self, plain: &[u8], level: Option<i32>) -> Result<Vec<u8>, CompressionError> {
         let mut compressed = Vec::new();
-        self.compress_into(&mut compressed, level, plain.len(), |encoder| encoder.write_all(plain))
+        self.compress_into(&mut compressed, level, 0, plain.len(), |encoder| encoder.write_all(plain))
             .map_err(|source| CompressionError::Codec { compression: self, source })?;
         Ok(compressed)
     }
 
+    /// The zstd window or the LZ4 block size that `compressed` declares, and otherwise 0.
+    pub(crate) fn window_bytes(self, compressed: &[u8]) -> usize {
+        match self {
+            Self::None | Self::Gzip | Self::Snappy => 0,
+            Self::Lz4 => lz4::Frame::parse(compressed).map_or(0, |frame| frame.block_bytes_max),
+            Self::Zstd => zstd_frames::window_bytes(compressed).unwrap_or(0),
+        }
+    }
+
     /// Compresses into `out` what `write` writes, which must be exactly `plain_bytes`.
+    /// `window_bytes` raises the zstd window or the LZ4 block size above its default.
     pub(crate) fn compress_into(
         self,
         mut out: impl Write,
         level: Option<i32>,
+        window_bytes: usize,
         plain_bytes: usize,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -123,8 +134,14 @@ impl Compression {
                 encoder.flush()
             }
             Self::Lz4 => {
+                let block_size = match window_bytes.min(plain_bytes).div_ceil(1024) {
+                    0..=64 => BlockSize::Max64KB,
+                    65..=256 => BlockSize::Max256KB,
+                    257..=1024 => BlockSize::Max1MB,
+                    _ => BlockSize::Max4MB,
+                };
                 // Kafka's own reader takes independent blocks only.
-                let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
+                let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(block_size);
                 let mut encoder = FrameEncoder::with_frame_info(frame, out);
                 write(&mut encoder)?;
                 Ok(encoder.try_finish()?)
@@ -133,7 +150,12 @@ impl Compression {
                 let mut encoder = zstd::Encoder::new(out, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL))?;
                 // The encoder sizes its tables for the smaller of the input and the window.
                 encoder.set_pledged_src_size(Some(plain_bytes as u64))?;
-                encoder.window_log(ZSTD_WINDOW_LOG)?;
+                let window = if plain_bytes <= window_bytes { plain_bytes.next_power_of_two() } else { window_bytes };
+                let window_log = window.max(1 << ZSTD_WINDOW_LOG).ilog2();
+                encoder.window_log(window_log)?;
+                if window_log > ZSTD_WINDOW_LOG {
+                    encoder.long_distance_matching(true)?;
+                }
                 write(&mut encoder)?;
                 encoder.finish().map(drop)
             }

@@ -37,6 +37,7 @@ pub(super) const EAGER: CleanerPolicy = CleanerPolicy {
     segment_bytes: 0,
     segment_ms: 0,
     load_factor: 0.9,
+    batch_bytes_max: usize::MAX,
 };
 pub(super) const PARTITION: TopicIdPartition =
     TopicIdPartition { topic_id: TopicId(uuid::Uuid::from_u128(7)), partition: 0 };

@@ -6,6 +6,7 @@ use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
+use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::record::FeatureLevel;
 use std::sync::Arc;
@@ -71,6 +72,7 @@ impl CleanerConfigs {
             segment_bytes: number("segment.bytes").unsigned_abs(),
             segment_ms: number("segment.ms"),
             load_factor: double(self.broker.text(image, "log.cleaner.io.buffer.load.factor")).clamp(0.1, 0.95),
+            batch_bytes_max: MESSAGE_BYTES_MAX as usize,
         })
     }
 }

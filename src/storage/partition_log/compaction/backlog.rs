@@ -27,6 +27,8 @@ pub(crate) struct CleanerPolicy {
     pub segment_ms: i64,
     /// `log.cleaner.io.buffer.load.factor`: how full the offset map may get.
     pub load_factor: f64,
+    /// No batch may grow beyond this size: the largest that can be replicated.
+    pub batch_bytes_max: usize,
 }
 
 /// What this replica knows to be decided.

@@ -29,7 +29,8 @@
 //! 1. **A pass relies only on decided records**: below the last stable offset, the high watermark
 //!    and the synced end. A truncation below that high watermark empties the log.
 //! 2. **Aborted records supersede nothing**: they never enter the map.
-//! 3. **Batches are never merged or split**, and keep their offsets, epochs and sequences.
+//! 3. **Batches are never merged or split**, and keep their offsets, epochs and sequences. None
+//!    grows too large to replicate: the pass fails instead.
 //! 4. **A copy of a cleaned log has the same end, leader epochs and producers.** So these batches
 //!    stay, empty if need be: the last of a pass, the first of each leader epoch, and those that
 //!    the producer state remembers. Markers stay whole.

@@ -21,6 +21,9 @@ pub(crate) enum CleanerError {
     /// Skipping the batch is not safe: it may hold an old value of a deleted key.
     #[error("cannot read the records of the batch at offset {offset}: {source}")]
     Records { offset: i64, source: BatchError },
+    /// For the same reason, the batch cannot stay as it is.
+    #[error("the batch at offset {offset} would grow to {bytes} bytes, which is too large to replicate")]
+    Grown { offset: i64, bytes: usize },
     #[error("the log was truncated or repaired during the pass, or another pass began")]
     Superseded,
 }
@@ -55,7 +58,7 @@ pub(crate) struct CleanerPass {
     pub(super) log: Arc<PartitionLog>,
     pub(super) filter: Filter,
     pub(super) phase: Phase,
-    pub(super) delete_retention_ms: i64,
+    pub(super) policy: CleanerPolicy,
     /// The log's counters when the pass began.
     pub(super) truncations: u64,
     number: u64,
@@ -112,7 +115,7 @@ impl PartitionLog {
             log: self.clone(),
             filter: Filter { map, mapped_end: start, end: start, expiry_end, producers },
             phase: Phase::Mapping { cleanable_end },
-            delete_retention_ms: policy.delete_retention_ms,
+            policy: *policy,
             truncations,
             number,
         }))

@@ -97,7 +97,7 @@ impl CleanerPass {
         if is_last || planted!(AdvanceCleanOffsetEarly) {
             // The basis is lower only if retention has deleted everything that was mapped.
             let clean_offset = self.filter.mapped_end.min(meta.cleaner.state.basis_offset);
-            meta.cleaner.advance_clean_offset(clean_offset, self.delete_retention_ms, now_ms);
+            meta.cleaner.advance_clean_offset(clean_offset, self.policy.delete_retention_ms, now_ms);
             meta.cleaner.first_expirable = cursor.seen.first_expirable;
         }
         let ticket = state.next_ticket;
@@ -119,8 +119,8 @@ impl CleanerPass {
         Ok(changes.step)
     }
 
-    /// Stops early once the survivors take `max_bytes`: a batch can grow many times over when it is
-    /// compressed again.
+    /// Stops early once the survivors take `max_bytes`: a batch can grow when it is compressed
+    /// again.
     fn filter_span(
         &self,
         span: &Span,
@@ -142,6 +142,9 @@ impl CleanerPass {
             let kept_records = kept.as_ref().map_or(0, |kept| kept.header().records_count);
             match kept {
                 Some(kept) if kept.header() == batch.header() => continue,
+                Some(kept) if kept.size() > batch.size().max(self.policy.batch_bytes_max) => {
+                    return Err(CleanerError::Grown { offset: batch.base_offset(), bytes: kept.size() });
+                }
                 Some(kept) => {
                     changes.step.written_bytes += kept.size() as u64;
                     changes.replaced.push(batch.last_offset());

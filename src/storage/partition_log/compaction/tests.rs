@@ -44,6 +44,16 @@ impl Fixture {
         self.put_at(keys, self.now_ms);
     }
 
+    /// A record without a key and one with `key`, compressed better than the cleaner does it.
+    fn put_growing(&self, key: u8) {
+        let value: Vec<u8> = (0..4000_u64).map(|n| (n.pow(5) % 65_537 % 2) as u8).collect();
+        let mut builder = RecordBatchBuilder::new();
+        builder.push(1, None, None, &[]).push(1, Some(&[key]), Some(&value), &[]);
+        let batch = builder.build().unwrap().repack(Compression::Zstd, Some(19), 1 << 20).unwrap();
+        self.log.append_as_leader(batch.into_bytes(), as_leader(0, self.now_ms)).unwrap();
+        self.store.commit();
+    }
+
     fn bounds(&self) -> CleanerBounds {
         let end = self.log.offsets().log_end;
         CleanerBounds { high_watermark: end, last_stable_offset: end }
@@ -219,18 +229,23 @@ fn the_clean_offset_is_reported_only_after_an_fsync_even_under_durability_os() {
 #[test]
 fn a_step_ends_early_if_its_batches_grow_when_they_are_compressed_again() {
     let f = Fixture::new(EAGER);
-    let value: Vec<u8> = (0..4000_u64).map(|n| (n.pow(5) % 65_537 % 2) as u8).collect();
-    for key in 0..60 {
-        let mut builder = RecordBatchBuilder::new();
-        builder.push(1, None, None, &[]).push(1, Some(&[key]), Some(&value), &[]);
-        let batch = builder.build().unwrap().repack(Compression::Zstd, Some(19), 1 << 20).unwrap();
-        f.log.append_as_leader(batch.into_bytes(), as_leader(0, f.now_ms)).unwrap();
-    }
-    f.store.commit();
+    (0..60).for_each(|key| f.put_growing(key));
     let whole_log = f.log.size_bytes() as usize;
     let mut pass = f.begin();
     let [_mapped, rewritten] = [(); 2].map(|()| pass.step(whole_log, LIMITS, f.now_ms).unwrap());
     assert!((1..60).contains(&rewritten.removed_records), "{rewritten:?}");
     f.finish(&mut pass).unwrap();
     assert_eq!(f.clean(), Vec::from_iter((1..120).step_by(2)));
+}
+
+#[test]
+fn a_batch_never_grows_too_large_to_replicate() {
+    let f = Fixture::new(CleanerPolicy { batch_bytes_max: 100, ..EAGER });
+    f.put("aa");
+    assert_eq!(f.clean(), [1], "a batch above the limit may shrink");
+    f.put_growing(b'b');
+    let before = read_all(&f.log);
+    assert!(matches!(f.finish(&mut f.begin()), Err(CleanerError::Grown { offset: 2, .. })));
+    f.store.commit();
+    assert_eq!((read_all(&f.log), f.log.compaction_state().clean_offset), (before, 2));
 }
