@@ -11,6 +11,7 @@
 //! | [`pool`](PeerPool) | one connection per (node, lane), made when first needed; backoff |
 //! | [`probe`](ProbeOutcome) | "is that process there?", on a fresh connection |
 //! | [`server`](PeerServer) | the accepting end: handshake, services, bounds, graceful end |
+//! | `message`, `retry` | for services: MessagePack bodies, and retries that follow a leader |
 //! | `budget` | the bytes that the accepting end holds for its peers: their part of `memory.budget` |
 //! | [`events`](PeerEvent) | connections that opened and closed: the failure watcher's fastest evidence |
 //!
@@ -50,9 +51,11 @@ mod frame;
 mod hello;
 mod identity;
 mod lane;
+pub(crate) mod message;
 mod metrics;
 mod pool;
 mod probe;
+mod retry;
 mod server;
 mod service;
 mod session;
@@ -72,5 +75,6 @@ pub use lane::Lane;
 pub(crate) use pool::Carrier;
 pub use pool::{Jitter, PeerPool};
 pub use probe::ProbeOutcome;
+pub(crate) use retry::Retry;
 pub use server::PeerServer;
 pub use service::{KIND_PING, KIND_RESERVED_MIN, PeerService, PeerServices, ServiceFuture};

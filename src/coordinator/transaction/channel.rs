@@ -9,17 +9,16 @@ use super::marker_fence::{Generation, MarkerFence};
 use super::transaction_coordinator::TransactionCoordinator;
 use super::types::Marker;
 use crate::memory::Pool;
+use crate::peer::message::{decode, encode, invalid};
 use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
-use rookery_raft::image::MetadataImage;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// `Verification` in, `Result<Verified, i16>` out.
 pub(crate) const KIND_VERIFY: u16 = 0x100;
@@ -32,8 +31,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// The memory of a request that is being served, per byte of its body.
 const MEMORY_PER_BYTE: usize = 8;
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct MarkerRequest {
@@ -117,61 +114,4 @@ pub(super) async fn call<R: DeserializeOwned>(
     request: &impl Serialize,
 ) -> Result<R, PeerError> {
     decode(&pool.call(node, Lane::Replication, kind, encode(request), CALL_TIMEOUT).await?)
-}
-
-pub(super) fn error_code(code: i16) -> ErrorCode {
-    ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
-}
-
-fn encode(message: &impl Serialize) -> Vec<Bytes> {
-    vec![rmp_serde::to_vec_named(message).expect("a message is plain data").into()]
-}
-
-fn decode<M: DeserializeOwned>(body: &[u8]) -> Result<M, PeerError> {
-    rmp_serde::from_slice(body).map_err(|_| invalid("malformed transaction message"))
-}
-
-fn invalid(message: &str) -> PeerError {
-    PeerError::Service { code: ErrorCode::InvalidRequest.code().unsigned_abs(), message: message.into() }
-}
-
-/// Paces attempts to reach a leader. New metadata ends a pause at once.
-pub(super) struct Retry {
-    images: watch::Receiver<Arc<MetadataImage>>,
-    pause: Duration,
-}
-
-impl Retry {
-    pub fn new(images: watch::Receiver<Arc<MetadataImage>>) -> Self {
-        Self { images, pause: PAUSE_MIN }
-    }
-
-    /// The image for the next attempt.
-    pub fn image(&mut self) -> Arc<MetadataImage> {
-        self.images.borrow_and_update().clone()
-    }
-
-    /// Runs `attempt`, but drops it if the metadata shows that its target `has_moved`.
-    pub async fn unless<T>(
-        &self,
-        has_moved: impl Fn(&MetadataImage) -> bool,
-        attempt: impl Future<Output = T>,
-    ) -> Option<T> {
-        let mut images = self.images.clone();
-        let moved = async move { images.wait_for(|image| has_moved(image)).await.is_ok() };
-        tokio::select! {
-            biased;
-            result = attempt => Some(result),
-            true = moved => None,
-        }
-    }
-
-    pub async fn pause(&mut self) {
-        self.pause = tokio::select! {
-            biased;
-            // A new leader may apply this image a moment later, so the backoff restarts.
-            Ok(()) = self.images.changed() => PAUSE_MIN,
-            () = tokio::time::sleep(self.pause) => (self.pause * 2).min(PAUSE_MAX),
-        };
-    }
 }

@@ -1,11 +1,12 @@
 //! Sends a transaction's markers to the partition leaders, and retries until all are replicated.
 
-use super::channel::{self, KIND_MARKER, MarkerRequest, Retry};
+use super::channel::{self, KIND_MARKER, MarkerRequest};
 use super::marker_fence::Generations;
 use super::marker_writer::MarkerWriter;
 use super::types::{Marker, Partitions};
 use crate::broker::Broker;
-use crate::peer::{PeerError, PeerPool};
+use crate::peer::message::error_code;
+use crate::peer::{PeerError, PeerPool, Retry};
 use crate::planted::planted;
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
@@ -120,7 +121,7 @@ impl MarkerSender {
             call.finish();
         }
         let codes = response.inspect_err(|error| tracing::debug!(%error, "marker request failed")).ok()?;
-        (codes.len() == targets.len()).then(|| codes.into_iter().map(channel::error_code).collect())
+        (codes.len() == targets.len()).then(|| codes.into_iter().map(error_code).collect())
     }
 }
 

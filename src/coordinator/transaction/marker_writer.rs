@@ -1,10 +1,10 @@
 //! Writes a marker to a partition that this broker leads.
 
-use super::channel::error_code;
 use super::types::{Marker, TransactionVersion};
 use crate::broker::Broker;
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
+use crate::peer::message::error_code;
 use crate::replica::{ReplicaError, ReplicaManager};
 use crate::storage::MarkerRules;
 use rookery_protocol::batch::TransactionMarker;

@@ -3,9 +3,11 @@
 //! Partitions are named by topic id. A coordinator whose metadata lacks the id refuses for now,
 //! because it would send the marker to an older topic of that name, or to none.
 
-use super::channel::{self, KIND_VERIFY, Retry};
+use super::channel::{self, KIND_VERIFY};
 use super::transaction_coordinator::{TransactionCoordinator, check_id, coordinator_of};
 use super::types::{PARTITIONS_MAX, Producer, TransactionVersion};
+use crate::peer::Retry;
+use crate::peer::message::error_code;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -75,7 +77,7 @@ impl TransactionCoordinator {
             return self.verify_here(verification).await;
         }
         let response = channel::call::<Result<Verified, i16>>(&self.pool, node, KIND_VERIFY, verification).await;
-        response.map_err(|_| ErrorCode::CoordinatorNotAvailable)?.map_err(channel::error_code)
+        response.map_err(|_| ErrorCode::CoordinatorNotAvailable)?.map_err(error_code)
     }
 
     /// The coordinator's side.
