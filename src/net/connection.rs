@@ -51,6 +51,18 @@ struct Client<'a> {
     session: Arc<Session>,
 }
 
+/// Notifies the handler however the connection ends, also by a panic or an aborted task.
+struct CloseGuard<'a> {
+    handler: &'a dyn RequestHandler,
+    info: &'a ConnectionInfo,
+}
+
+impl Drop for CloseGuard<'_> {
+    fn drop(&mut self) {
+        self.handler.connection_closed(self.info);
+    }
+}
+
 /// Why a connection ended, where that is worth a line.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
@@ -83,6 +95,7 @@ pub async fn run(
     limits: &ConnectionLimits,
     stop: CancellationToken,
 ) {
+    let close_guard = CloseGuard { handler, info };
     let mut client = Client { info, session: Arc::default() };
     let activity = Activity::new();
     let (queue, mut responses) = mpsc::channel::<Answered>(IN_FLIGHT_MAX);
@@ -93,6 +106,7 @@ pub async fn run(
             result = read_requests(&mut input, &mut client, handler, budget, limits, &activity, &queue) => result,
             () = stop.cancelled() => Ok(()),
         };
+        client.session.closing.cancel();
         drop(queue); // the writer ends once all that is due is written
         result
     };
@@ -117,6 +131,7 @@ pub async fn run(
     // A buffering stream writes during shutdown, so a client that does not read can block it.
     // Release the memory of the queued requests first.
     drop(responses);
+    drop(close_guard);
     let _ = timeout(DRAIN_MAX, output.shutdown()).await;
     match result {
         Ok(()) => tracing::debug!(peer = %info.peer, "connection closed"),

@@ -118,4 +118,8 @@ pub trait RequestHandler: Send + Sync + 'static {
     ) -> BoxFuture<'a, Handled> {
         self.handle(connection, frame, held)
     }
+
+    /// Called once when a connection has ended, after its last request has completed or been
+    /// dropped. Must not block. The default does nothing.
+    fn connection_closed(&self, _connection: &ConnectionInfo) {}
 }

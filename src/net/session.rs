@@ -6,6 +6,7 @@
 
 use crate::principal::Principal;
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// What the broker has learned about the client of a connection. It starts anonymous.
 #[derive(Clone, Debug)]
@@ -14,10 +15,13 @@ pub struct Session {
     pub(crate) principal: Principal,
     /// `NAME/VERSION` of the client library, from its last valid ApiVersions request (KIP-511).
     pub(crate) client_software: Option<Arc<str>>,
+    /// Cancelled when the connection reads no more requests: the client has left, or the listener
+    /// stops. Requests that were already read still run for a moment.
+    pub(crate) closing: CancellationToken,
 }
 
 impl Default for Session {
     fn default() -> Self {
-        Self { principal: Principal::anonymous(), client_software: None }
+        Self { principal: Principal::anonymous(), client_software: None, closing: CancellationToken::new() }
     }
 }

@@ -20,6 +20,7 @@ struct Echo {
     held: Arc<()>,
     parked: Mutex<Vec<oneshot::Sender<()>>>,
     order: Mutex<Vec<Bytes>>,
+    closed: Mutex<usize>,
 }
 
 const HUGE: usize = 64 << 20;
@@ -67,6 +68,10 @@ impl RequestHandler for Echo {
             }
         }
         .boxed()
+    }
+
+    fn connection_closed(&self, _: &ConnectionInfo) {
+        *self.closed.lock() += 1;
     }
 }
 
@@ -123,6 +128,21 @@ async fn answers_come_in_order_and_a_parked_one_does_not_stop_the_work_behind_it
     assert_eq!(receive(&mut client).await, b"p1");
     assert_eq!(receive(&mut client).await, b"a2");
     assert_eq!(receive(&mut client).await, b"a4");
+}
+
+#[tokio::test]
+async fn the_handler_is_notified_once_however_a_connection_ends() {
+    let f = start().await;
+    for body in [b"a", b"x", b"!"] {
+        let mut client = TcpStream::connect(f.address).await.unwrap();
+        send(&mut client, body).await;
+        client.shutdown().await.unwrap();
+        let _ = client.read_to_end(&mut Vec::new()).await;
+    }
+    f.stop.cancel();
+    f.tracker.close();
+    f.tracker.wait().await;
+    assert_eq!(*f.echo.closed.lock(), 3);
 }
 
 #[tokio::test]
