@@ -78,14 +78,9 @@ impl MemoryShares {
     }
 
     /// For the transaction coordinator's records, and as much again for other brokers' requests.
+    /// They overlap the shares: groups keep all of `coordinators`, which limits an OffsetCommit.
     pub(crate) fn transaction_coordinator(&self) -> usize {
         self.coordinators / 8
-    }
-
-    /// The rest of the coordinators' share.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
-    pub(crate) fn group_coordinator(&self) -> usize {
-        self.coordinators - 2 * self.transaction_coordinator()
     }
 
     /// Bytes for share sessions, their long polls and other brokers' share requests. Like the

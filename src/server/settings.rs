@@ -108,7 +108,7 @@ pub fn groups(config: &ServerConfig) -> GroupConfig {
         offsets_retention: groups.offsets_retention,
         offsets_retention_check_interval: groups.offsets_retention_check,
         offset_commit_timeout: groups.commit_timeout,
-        memory_bytes: config.limits.memory.group_coordinator(),
+        memory_bytes: config.limits.memory.coordinators,
         ..GroupConfig::default()
     }
 }
@@ -154,5 +154,20 @@ pub fn warn_of_overridden(config: &ServerConfig, image: &MetadataImage) {
                 config.node_id
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Settings, Source};
+    use crate::coordinator::RuntimeConfig;
+
+    #[test]
+    fn the_largest_offset_commit_is_that_of_the_first_release() {
+        let mut settings = Settings::default();
+        settings.set("memory.budget", "1280MiB", Source::Flag("--set".into())).unwrap();
+        let groups = groups(&ServerConfig::new(settings).unwrap());
+        assert_eq!(RuntimeConfig::new("offsets", groups.memory_bytes).limits.memory.total(), 16 << 20);
     }
 }
