@@ -78,7 +78,7 @@ pub enum Growth {
     New,
     /// A new or larger offset of an existing group; an active producer on another partition.
     Existing,
-    /// A member of an existing group, or more metadata or assignment for one.
+    /// A member of an existing group, or more metadata or assignment for one; a transaction marker.
     Member,
 }
 

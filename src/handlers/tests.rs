@@ -189,6 +189,8 @@ struct Fixture {
     metadata: Arc<Standing>,
     departures: Arc<Departures>,
     budget: RequestBudget,
+    /// Limits the producers that markers add.
+    producer_budget: StateBudget,
     answered: Mutex<BTreeSet<(i16, i16)>>,
     _stop: DropGuard,
 }
@@ -236,9 +238,11 @@ impl Fixture {
         let config = Arc::new(ServerConfig::new(Settings::default()).expect("the defaults are sound"));
         let departures = Departures::new();
         let broker = Broker::new(config, quorum, metadata.clone(), channel, producer_ids, departures.clone());
+        let producer_budget = StateBudget::new(StateKind::Producers, 1 << 20);
+        let producers = Arc::new(crate::replica::ProducerAdmission::new(&producer_budget, &replicas.directory()));
         let transactions = Arc::new(TransactionCoordinator::new(
             TransactionConfig::new(&broker.config).unwrap(),
-            MarkerWriter { broker: broker.clone(), replicas: replicas.clone(), groups: groups.clone() },
+            MarkerWriter { broker: broker.clone(), replicas: replicas.clone(), groups: groups.clone(), producers },
             &pool,
             StateBudget::unlimited(StateKind::Transactions),
         ));
@@ -252,6 +256,7 @@ impl Fixture {
             metadata,
             departures,
             budget: RequestBudget::new(8 << 20),
+            producer_budget,
             answered: Mutex::default(),
             _stop: stop.drop_guard(),
         }

@@ -272,3 +272,24 @@ async fn a_broker_at_its_producer_limit_refuses_only_new_transactional_ids() {
     assert_eq!(f.ask(5, &new).await.unwrap().error_code, ErrorCode::PolicyViolation.code());
     until(async || f.ask(5, &init_request()).await.unwrap().error_code == OK).await;
 }
+
+#[tokio::test]
+async fn at_the_producer_limit_a_marker_waits_only_where_its_producer_is_unknown() {
+    let f = Fixture::with_transactions().await;
+    let producer = init(&f, 5).await;
+    assert_eq!(produce(&f, 12, producer).await, OK);
+    assert_eq!(add(&f, 4, producer, &["__consumer_offsets"]).await, [OK]);
+    let mut others = f.producer_budget.account();
+    others.set(crate::state_budget::StateUsage { bytes: 2 << 20, ..Default::default() });
+
+    assert_eq!(f.ask(5, &end(producer, true)).await.unwrap().error_code, OK);
+    until(async || stable(&f).await.0 == 2).await;
+    let stranger = Producer { id: producer.id + 1, epoch: 0 };
+    assert_eq!(write_marker(&f, 1, stranger, "t", false).await, ErrorCode::PolicyViolation.code());
+    assert_eq!(describe(&f).await.transaction_state, "PrepareCommit");
+    assert_eq!(f.producer_budget.usage().entries, 0);
+
+    drop(others);
+    until(async || describe(&f).await.transaction_state == "CompleteCommit").await;
+    assert_eq!(f.producer_budget.usage().entries, 1);
+}

@@ -4,8 +4,10 @@
 //! recovery take whatever the log holds. An idempotent producer always gets an id: it uses no
 //! memory until it writes, and then on other brokers than the one that issued it.
 //!
-//! A marker cannot be refused, and it creates state even for a producer whose records were. So a
-//! broker at its limit also refuses to coordinate new transactional ids.
+//! A marker creates state even for a producer whose records were refused, and it cannot be skipped.
+//! It may use the largest reserve, and beyond that its coordinator retries until there is space.
+//! Consumers do not wait for it, because an unknown producer has no open transaction in that log.
+//! A broker at its limit also refuses to coordinate new transactional ids.
 //!
 //! Usage is measured over all logs every second, so replication, truncation, expiry and deletion
 //! need no bookkeeping. Between two measurements each admitted producer is added as an estimate.
@@ -61,17 +63,31 @@ impl ProducerAdmission {
             if !partition.stands_in(LeaderEpoch::NONE) {
                 return true;
             }
-            let mut account = self.account.lock();
-            let growth = if is_recent { Growth::Existing } else { Growth::New };
-            if !account.budget().admit(growth, NEW_PRODUCER_BYTES, &producer_id) {
+            if !self.reserve(if is_recent { Growth::Existing } else { Growth::New }, producer_id) {
                 return false;
             }
-            let usage = account.usage();
-            account.set(StateUsage { bytes: usage.bytes + NEW_PRODUCER_BYTES, entries: usage.entries + 1, ..usage });
         }
         if !is_recent {
             recent.store(producer_id, Ordering::Relaxed);
         }
+        true
+    }
+
+    /// Like [`admit`](Self::admit), for a marker from a transaction coordinator.
+    pub(crate) fn admit_marker(&self, partition: &Partition, producer_id: i64) -> bool {
+        partition.log().knows_producer(producer_id)
+            || !partition.stands_in(LeaderEpoch::NONE)
+            || self.reserve(Growth::Member, producer_id)
+    }
+
+    /// Counts one more producer, if the budget admits it.
+    fn reserve(&self, growth: Growth, producer_id: i64) -> bool {
+        let mut account = self.account.lock();
+        if !account.budget().admit(growth, NEW_PRODUCER_BYTES, &producer_id) {
+            return false;
+        }
+        let usage = account.usage();
+        account.set(StateUsage { bytes: usage.bytes + NEW_PRODUCER_BYTES, entries: usage.entries + 1, ..usage });
         true
     }
 

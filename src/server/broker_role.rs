@@ -96,7 +96,12 @@ impl BrokerRole {
         tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::group_metadata(&config.groups)));
 
         tasks.spawn(broker.clone().grow_internal_topic(transaction_config.topic.clone()));
-        let markers = MarkerWriter { broker: broker.clone(), replicas: replicas.clone(), groups: groups.clone() };
+        let markers = MarkerWriter {
+            broker: broker.clone(),
+            replicas: replicas.clone(),
+            groups: groups.clone(),
+            producers: producers.clone(),
+        };
         let transactions =
             Arc::new(TransactionCoordinator::new(transaction_config, markers, &node.pool, transaction_budget.clone()));
         let transaction_elections =

@@ -20,6 +20,8 @@ use tokio::time::Instant;
 
 /// A transaction whose markers take this long is logged, and again each time the delay doubles.
 const WARN_AFTER: Duration = Duration::from_secs(30);
+/// The longest pause while leaders are at `producer.state.max.bytes`, which can last for hours.
+const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct MarkerSender {
     broker: Arc<Broker>,
@@ -61,6 +63,9 @@ impl MarkerSender {
                 tracing::warn!(producer_id, %partition, error = error.name(), "cannot write a transaction marker; retrying");
             }
             metrics::counter!("rookery_coordinator_transaction_marker_retries_total").increment(failed.len() as u64);
+            if failed.iter().all(|(_, error)| *error == ErrorCode::PolicyViolation) {
+                tokio::time::sleep(started.elapsed().min(REFUSED_PAUSE_MAX)).await;
+            }
             pending = failed.into_iter().map(|(partition, _)| partition).collect();
             retry.pause().await;
         }

@@ -5,7 +5,7 @@ use crate::broker::Broker;
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::peer::message::error_code;
-use crate::replica::{ReplicaError, ReplicaManager};
+use crate::replica::{ProducerAdmission, ReplicaError, ReplicaManager};
 use crate::storage::MarkerRules;
 use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::error::ErrorCode;
@@ -20,6 +20,7 @@ pub(crate) struct MarkerWriter {
     pub broker: Arc<Broker>,
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,
+    pub producers: Arc<ProducerAdmission>,
 }
 
 impl MarkerWriter {
@@ -42,6 +43,10 @@ impl MarkerWriter {
         let rules = MarkerRules { bumps_epoch: version == TransactionVersion::V2 };
         let topic =
             self.broker.image().topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?.name.clone();
+        let partition = self.replicas.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if !self.producers.admit_marker(&partition, producer.id) {
+            return Err(ErrorCode::PolicyViolation);
+        }
         if &*topic == GROUP_METADATA_TOPIC {
             return self.groups.write_marker(id.partition, marker, rules, leader_epoch).await;
         }
@@ -49,7 +54,6 @@ impl MarkerWriter {
             return Err(ErrorCode::InvalidTopicException);
         }
         let code = |error: ReplicaError| error_code(error.kafka_code());
-        let partition = self.replicas.partition(id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         partition.append_marker(marker, rules, leader_epoch).map_err(code)?.acknowledged().await.map_err(code)?;
         Ok(())
     }
