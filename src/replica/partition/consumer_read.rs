@@ -19,6 +19,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::message::DivergingEpoch;
 use crate::storage::{AbortedTransaction, LogRead, PartitionLog, ReadLimit};
 use bytes::Bytes;
+use rookery_protocol::batch::HEADER_BYTES;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
@@ -109,11 +110,32 @@ impl DiskRead<'_> {
         loop {
             let version = self.index_version();
             let records = read_ahead.read_blocking(self.place, &self.log, self.result.upper_bound(), self.limit)?;
+            let records = self.skip_empty_batches(records);
             self.note_from_disk(&records);
             if self.take_records(records, version, true)? {
                 return self.partition.confirm_read(self.place.leader_epoch, self.result);
             }
         }
+    }
+
+    /// Whether batches that compaction has emptied took the place of the one batch that may exceed
+    /// the limit. kafka-go never advances past such a response.
+    fn has_only_empty_batches(&self, records: &LogRead) -> bool {
+        self.limit.at_least_one
+            && !records.batches.is_empty()
+            && records.size == records.batches.len() * HEADER_BYTES
+            && records.next_offset < self.result.upper_bound()
+    }
+
+    /// **Blocks.** After an error, the consumer gets the empty batches and its next fetch fails.
+    fn skip_empty_batches(&self, mut records: LogRead) -> LogRead {
+        while self.has_only_empty_batches(&records) {
+            match self.log.read(records.next_offset, self.result.upper_bound(), self.limit) {
+                Ok(next) if !next.batches.is_empty() => records = next,
+                _ => break,
+            }
+        }
+        records
     }
 
     /// Reads from the tail cache or a completed read-ahead, and returns whether that sufficed.
@@ -149,6 +171,9 @@ impl DiskRead<'_> {
         index_version: Option<u64>,
         may_block: bool,
     ) -> Result<bool, ReplicaError> {
+        if !may_block && self.has_only_empty_batches(&records) {
+            return Ok(false);
+        }
         if let Some(version) = index_version {
             let Some(aborted) = self.log.aborted_in(self.place.offset, &records, version, may_block)? else {
                 return Ok(false);

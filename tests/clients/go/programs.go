@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -167,10 +168,9 @@ func saramaCopy(name string) error {
 	})
 }
 
-// kafkaGoRead reads only partition 0, which is all that the compacted topic has. It fetches
-// 10 MiB at a time, because kafka-go stalls on a response with only an empty batch.
+// kafkaGoRead reads only partition 0, which is all that the compacted topic has.
 func kafkaGoRead(topic string) error {
-	reader := kafkaGoReader(topic, 0)
+	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: brokers, Topic: topic, MaxWait: time.Second})
 	for {
 		m, err := reader.ReadMessage(ctx)
 		if err != nil {

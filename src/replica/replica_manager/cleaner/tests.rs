@@ -162,6 +162,26 @@ async fn nothing_is_cleaned_or_sent_in_a_new_format_before_finalization() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_consumer_gets_the_batch_after_an_empty_one_even_above_its_limit() {
+    let broker = Broker::new(&alone("t", TOPIC));
+    broker.produce(P, "aab");
+    broker.clean().await;
+    broker.manager.heartbeat_answered(broker.cleaner.context.clock.now());
+    let limit = ReadLimit { max_bytes: 100, at_least_one: true };
+    let counts = |batches: Vec<Bytes>| -> Vec<_> {
+        batches.iter().map(|batch| RecordBatchHeader::parse(batch).unwrap().records_count).collect()
+    };
+    assert_eq!(counts(broker.partition().log().read(0, 3, limit).unwrap().batches), [0]);
+    let fetch = crate::replica::consumer::fetch_session::ConsumerFetch {
+        offset: 0,
+        current_leader_epoch: -1,
+        last_fetched_epoch: -1,
+        max_bytes: 100,
+    };
+    assert_eq!(counts(broker.partition().consumer_read(&fetch, limit, true).unwrap().unwrap().batches), [1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn internal_and_uncompacted_topics_are_not_cleaned() {
     let mut broker = Broker::new(&[alone("t", TOPIC), alone("__consumer_offsets", OTHER_TOPIC)].concat());
     broker.produce(P, "aa");
