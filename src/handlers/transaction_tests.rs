@@ -252,7 +252,8 @@ async fn list_transactions_applies_each_filter() {
 
 #[tokio::test]
 async fn internal_topics_are_fsynced_once_transactions_are_enabled() {
-    for (f, expected) in [(Fixture::start(), "os"), (Fixture::with_transactions().await, "fsync")] {
+    let share = Fixture::start_with(vec![MetadataRecord::FeatureLevel { name: "share.version".into(), level: 1 }]);
+    for (f, expected) in [(Fixture::start(), "os"), (share, "fsync"), (Fixture::with_transactions().await, "fsync")] {
         f.set_config(ConfigResource::topic("__consumer_offsets"), "durability", Some("os"));
         assert_eq!(f.metadata.image().durability("__consumer_offsets"), expected);
     }

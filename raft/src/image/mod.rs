@@ -100,10 +100,12 @@ impl MetadataImage {
             .or(Some(definition.default))
     }
 
-    /// The topic's [`DURABILITY`](config_def::DURABILITY). Once transactions are enabled, internal
-    /// topics are always fsynced, or a power loss could drop a committed transaction's offsets.
+    /// The topic's [`DURABILITY`](config_def::DURABILITY). Once transactions or share groups are
+    /// enabled, internal topics are always fsynced, or a power loss could drop a committed
+    /// transaction's offsets or a confirmed acknowledgement.
     pub fn durability(&self, topic: &str) -> &'static str {
-        if COORDINATOR_TOPICS.contains(&topic) && self.features.is_finalized(FeatureLevel::TRANSACTION_1) {
+        let needs_fsync = [FeatureLevel::TRANSACTION_1, FeatureLevel::SHARE_1];
+        if COORDINATOR_TOPICS.contains(&topic) && needs_fsync.iter().any(|level| self.features.is_finalized(*level)) {
             return config_def::DURABILITY_FSYNC;
         }
         match self.topic_config(topic, config_def::DURABILITY) {
