@@ -1,4 +1,4 @@
-//! Makes the settings of consumer and streams groups usable.
+//! Makes the settings of consumer, share and streams groups usable.
 //!
 //! An unusable value is replaced, with a warning. Earlier releases ignored these settings, and a
 //! node that started with them must still start.
@@ -17,7 +17,7 @@ pub(super) fn adjust(s: &mut Settings) -> Result<(), ConfigError> {
         s.warn(format!("{name} has an invalid value; this node uses {}", s.text(name)));
     }
     adjust_assignors(s);
-    for group_type in ["consumer", "streams"] {
+    for group_type in ["consumer", "share", "streams"] {
         let heartbeat = format!("group.{group_type}.heartbeat.interval.ms");
         let session: i64 = s.number(&format!("group.{group_type}.session.timeout.ms"))?;
         if s.number::<i64>(&heartbeat)? >= session {
@@ -35,7 +35,8 @@ fn is_invalid(name: &str, value: &str) -> bool {
     if name == POLICY {
         return !["bidirectional", "upgrade", "downgrade", "disabled"].contains(&value.as_str());
     }
-    (name == PROTOCOLS || name.starts_with("group.consumer.") || name.starts_with("group.streams."))
+    let prefixes = ["group.consumer.", "group.share.", "group.streams.", "errors.deadletterqueue."];
+    (name == PROTOCOLS || prefixes.iter().any(|prefix| name.starts_with(prefix)))
         && definitions::find(name)
             .is_some_and(|def| matches!(def.effect, Effect::Does(_)) && def.kind.check(&value).is_err())
 }
@@ -66,6 +67,8 @@ mod tests {
             (POLICY, "UPGRADE", "UPGRADE", 0),
             (POLICY, "sideways", "bidirectional", 1),
             ("group.consumer.max.size", "0", "2147483647", 1),
+            ("group.share.delivery.count.limit", "1", "5", 1),
+            ("errors.deadletterqueue.auto.create.topics.enable", "yes", "false", 1),
             ("group.streams.heartbeat.interval.ms", "45000", "15000", 1),
         ] {
             let mut settings = Settings::default();

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::ids::NodeId;
 use crate::image::{MetadataImage, config_def};
-use crate::record::{Cause, ConfigResource, ConfigResourceType, MetadataRecord};
+use crate::record::{Cause, ConfigResource, ConfigResourceType, FeatureLevel, MetadataRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 256;
@@ -75,6 +75,11 @@ impl ConfigControl<'_> {
                 return Err(ControllerError::InvalidConfig("a config name or value is too long".into()));
             }
             config_def::validate(resource, name, value)?;
+            if name.starts_with("rookery.share.") && !batch.image().features.is_finalized(FeatureLevel::METADATA_4) {
+                return Err(ControllerError::InvalidConfig(format!(
+                    "{name} is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`"
+                )));
+            }
             set(name, Some(value));
         }
         for name in present.keys().filter(|name| !wanted.contains_key(*name) && *name != SUSPENDED) {

@@ -1,8 +1,9 @@
-//! Configs of groups (KIP-848, KIP-932, KIP-1071) and of subscriptions to clients' metrics (KIP-714), as Kafka 4.4 has them.
+//! Configs of groups (KIP-848, KIP-932, KIP-1071) and of subscriptions to clients' metrics
+//! (KIP-714): those of Kafka 4.4, and the queue features under `rookery.share.`.
 
 use super::ConfigType::{self, *};
 use super::Effect::{Does, Nothing};
-use super::broker::{SHARE_GROUPS, STICKY_ONLY, TELEMETRY};
+use super::broker::{STICKY_ONLY, TELEMETRY};
 use super::{ConfigDef, INT};
 
 const fn def(name: &'static str, kind: ConfigType, default: &'static str, why_not: &'static str) -> ConfigDef {
@@ -20,17 +21,25 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     does("consumer.assignment.interval.ms", Int(0, INT), "1000", "minimum time between two assignments of a large consumer group, in milliseconds"),
     does("consumer.heartbeat.interval.ms", Int(1, INT), "5000", "heartbeat interval of a stable consumer group, in milliseconds"),
     does("consumer.session.timeout.ms", Int(1, INT), "45000", "session timeout of a member of a consumer group, in milliseconds"),
-    def("errors.deadletterqueue.copy.record.enable", Boolean, "false", SHARE_GROUPS),
-    def("errors.deadletterqueue.topic.name", Text, "", SHARE_GROUPS),
-    def("share.assignment.interval.ms", Int(0, 15_000), "1000", SHARE_GROUPS),
-    def("share.auto.offset.reset", Text, "latest", SHARE_GROUPS),
-    def("share.delivery.count.limit", Int(2, 10), "5", SHARE_GROUPS),
-    def("share.heartbeat.interval.ms", Int(5_000, 15_000), "5000", SHARE_GROUPS),
-    def("share.isolation.level", OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted", SHARE_GROUPS),
-    def("share.partition.max.record.locks", Int(100, 4_000), "2000", SHARE_GROUPS),
-    def("share.record.lock.duration.ms", Int(15_000, 60_000), "30000", SHARE_GROUPS),
-    def("share.renew.acknowledge.enable", Boolean, "true", SHARE_GROUPS),
-    def("share.session.timeout.ms", Int(45_000, 60_000), "45000", SHARE_GROUPS),
+    does("errors.deadletterqueue.copy.record.enable", Boolean, "true", "copy the key, value and headers of a record to the dead-letter topic, not only its position"),
+    does("errors.deadletterqueue.topic.name", Text, "", "topic for records that are rejected or reach the delivery limit; empty to discard them"),
+    does("rookery.share.delay.header.enable", Boolean, "false", "deliver a record no earlier than its header `rookery.deliver.at` (Unix milliseconds)"),
+    does("rookery.share.delay.max.ms", Int(0, INT), "86400000", "maximum delay by the header `rookery.deliver.at`, in milliseconds; keep it below `retention.ms`"),
+    does("rookery.share.delivery.delay.ms", Int(0, INT), "0", "minimum time between a record's timestamp and its first delivery, in milliseconds"),
+    does("rookery.share.max.waiting.records", Int(100, 1_000_000), "200000", "number of waiting records at which a share-partition stops reading new ones"),
+    does("rookery.share.ordering", OneOf(&["none", "key"]), "none", "with `key`, a record is delivered only after the earlier records of its key are finished"),
+    does("rookery.share.retry.backoff.max.ms", Int(0, INT), "900000", "maximum wait before a redelivery, in milliseconds"),
+    does("rookery.share.retry.backoff.ms", Int(0, INT), "0", "wait before the first redelivery, in milliseconds; 0 disables backoff"),
+    does("rookery.share.retry.backoff.multiplier", Double(1.0, 100.0), "2", "factor by which the wait grows with each redelivery"),
+    does("share.assignment.interval.ms", Int(0, INT), "1000", "minimum time between two assignments of a large share group, in milliseconds"),
+    does("share.auto.offset.reset", Text, "latest", "where a share group starts: `latest`, `earliest` or `by_duration:PnDTnHnMnS`; any other value acts as `earliest`"),
+    does("share.delivery.count.limit", Int(2, 25), "5", "number of deliveries after which a record is archived or dead-lettered"),
+    does("share.heartbeat.interval.ms", Int(1, INT), "5000", "heartbeat interval of a share group, in milliseconds"),
+    does("share.isolation.level", OneOf(&["read_committed", "read_uncommitted"]), "read_uncommitted", "whether a share group receives the records of open and aborted transactions"),
+    does("share.partition.max.record.locks", Int(100, 10_000), "2000", "maximum number of acquired records per share-partition; waiting records do not count"),
+    does("share.record.lock.duration.ms", Int(1_000, 3_600_000), "30000", "how long a consumer holds an acquired record, in milliseconds"),
+    does("share.renew.acknowledge.enable", Boolean, "true", "allow consumers to renew their locks"),
+    does("share.session.timeout.ms", Int(1, INT), "45000", "session timeout of a member of a share group, in milliseconds"),
     does("streams.assignment.interval.ms", Int(0, INT), "1000", "minimum time between two assignments of a large streams group, in milliseconds"),
     def("streams.assignor.name", Text, "", STICKY_ONLY),
     does("streams.heartbeat.interval.ms", Int(1, INT), "5000", "heartbeat interval of a stable streams group, in milliseconds"),

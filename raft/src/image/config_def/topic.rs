@@ -2,7 +2,7 @@
 
 use super::ConfigType::{self, *};
 use super::Effect::{self, *};
-use super::broker::{SEGMENTS, SHARE_GROUPS, SYNCED, THROTTLE, TIERED};
+use super::broker::{SEGMENTS, SYNCED, THROTTLE, TIERED};
 use super::{
     ConfigDef, DURABILITY, DURABILITY_FSYNC, DURABILITY_OS, FOLLOWER_THROTTLED_REPLICAS, INT, LOG_CLEANUP_POLICY, LONG,
     MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
@@ -31,7 +31,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     def("compression.zstd.level", "compression.zstd.level", Int(-131_072, 22), "3", Does("compression level if `compression.type` is zstd")),
     def("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, LONG), "86400000", Does("minimum time that tombstones and transaction markers are kept after they are first compacted, in milliseconds")),
     def(DURABILITY, "", OneOf(&[DURABILITY_FSYNC, DURABILITY_OS]), DURABILITY_FSYNC, Does("Rookery extension: when a replica acknowledges a record. `fsync`: after syncing it to disk. `os`: after writing it to the page cache, which lowers latency if fsync is slow, but may lower throughput and may lose acknowledged records if several machines lose power at once")),
-    def("errors.deadletterqueue.group.enable", "", Boolean, "false", Nothing(SHARE_GROUPS)),
+    def("errors.deadletterqueue.group.enable", "", Boolean, "false", Does("allow share groups to use this topic as their dead-letter topic")),
     def("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0, LONG), "60000", Nothing(SEGMENTS)),
     def("flush.messages", "log.flush.interval.messages", Long(1, LONG), NEVER, Nothing(SYNCED)),
     def("flush.ms", "log.flush.interval.ms", Long(0, LONG), NEVER, Nothing(SYNCED)),
