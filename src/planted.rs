@@ -205,6 +205,26 @@ mod switch {
         StoreOutdatedTasks,
         /// A streams group ignores topic changes made during a failover.
         TrustLoadedTasks,
+        /// A share-partition accepts a write with an old fencing token.
+        SkipShareFencingToken,
+        /// A delayed copy of a share-partition write is applied again.
+        ReplayOldShareWrite,
+        /// Fencing tokens count from 1 again after a reset or a deletion.
+        ReuseShareToken,
+        /// An offset reset does not fence the share-partition's leader.
+        ResetKeepsShareToken,
+        /// A new coordinator forgets which share-partition writes were applied.
+        ForgetShareSequence,
+        /// The pages and the head of one write may commit separately.
+        SplitShareWrite,
+        /// A reset or a deletion writes no tombstones for pages.
+        KeepDeletedSharePages,
+        /// A leader with an old leader epoch may load a share-partition.
+        DeposedLeaderLoadsShareState,
+        /// A share group's assignment is not repeated after a lost response.
+        SendSharedPartitionsOnlyOnce,
+        /// A loaded share group has no session deadlines.
+        LoadShareGroupWithoutTimers,
         /// The coordinator aborts a transaction without fencing its producer.
         AbortWithoutEpochBump,
         /// A write is verified although its transaction is ending.

@@ -16,6 +16,8 @@ use rookery_raft::image::MetadataImage;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+/// Since version 6. Only Kafka's brokers use it; share consumers look up their group.
+const SHARE: i8 = 2;
 const NOT_FINALIZED: &str = "transactions are not enabled: run `rookery cluster finalize-upgrade`";
 
 /// The topic whose leaders coordinate a type of key, or an error with its message.
@@ -63,6 +65,7 @@ fn state_topic(handlers: &Handlers, version: i16, key_type: i8) -> StateTopic {
             }
             Ok(TRANSACTION_STATE_TOPIC)
         }
+        SHARE => Err((ErrorCode::InvalidRequest, "there is no share coordinator: use the group's coordinator")),
         _ => Err((ErrorCode::InvalidRequest, "the key type is neither group nor transaction")),
     }
 }

@@ -31,7 +31,8 @@ impl GroupShard {
             return Err(CoordinatorError::InvalidSessionTimeout);
         }
         let group_id = self.groups.shared_id(&join.group_id);
-        if self.groups.modern(&group_id).is_some_and(|group| !group.is_empty()) {
+        if self.groups.modern(&group_id).is_some_and(|group| !group.is_empty() || !group.group_type().commits_offsets())
+        {
             let response = self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_join(cx, join));
             out.answer_stable(
                 request,

@@ -8,6 +8,7 @@
 //! | `modern` | what groups with broker-side assignment share; how to add a group type |
 //! | `consumer` | consumer groups (KIP-848), with their own states and invariants |
 //! | `streams` | streams groups (KIP-1071), likewise |
+//! | `share` | share groups (KIP-932), and the durable state of their partitions |
 //! | `administration` | lists, describes and deletes groups |
 //! | `offsets`, `offset_*` | offset commits, fetches and expiry |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
@@ -78,6 +79,7 @@ mod offsets;
 mod record_limit;
 mod records;
 mod shard;
+pub(crate) mod share;
 mod streams;
 mod timer_key;
 mod transactional_offsets;

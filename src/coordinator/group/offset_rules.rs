@@ -57,6 +57,9 @@ impl GroupShard {
     /// For each topic of an OffsetDelete, whether a member reads it.
     pub(super) fn topics_in_use(&self, delete: &OffsetDeleteRequest) -> Result<Vec<bool>, CoordinatorError> {
         if let Some(group) = self.groups.modern(&delete.group_id) {
+            if !group.group_type().commits_offsets() {
+                return Err(CoordinatorError::GroupIdNotFound);
+            }
             return Ok(delete.topics.iter().map(|(topic, _)| group.uses_topic(topic)).collect());
         }
         let group = self.groups.get(&delete.group_id).ok_or(CoordinatorError::GroupIdNotFound)?;
@@ -152,7 +155,7 @@ impl AnyGroup<'_> {
     fn is_unused(&self) -> bool {
         match self {
             Self::Classic(group) => group.state == GroupState::Empty && group.pending_join().is_empty(),
-            Self::Modern(group) => group.is_empty(),
+            Self::Modern(group) => group.is_empty() && group.group_type().commits_offsets(),
         }
     }
 }

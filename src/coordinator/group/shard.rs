@@ -231,6 +231,7 @@ impl CoordinatorShard for GroupShard {
         if !std::mem::replace(&mut self.has_image, true) {
             self.restart_modern_timers(now, out);
         }
+        self.drop_share_state_of_deleted_topics(now, out);
     }
 
     fn effects(&mut self) -> Option<&mut Effects<Self>> {

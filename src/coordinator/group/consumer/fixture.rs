@@ -1,13 +1,11 @@
-//! A shard with cluster metadata, and requests for the consumer group [`GROUP`].
+//! Requests for the consumer group [`GROUP`].
 
 use super::heartbeat::HeartbeatResult;
 use super::member::{Partitions, by_topic, of_topic};
 use super::request::Heartbeat;
-use crate::coordinator::LoopLimits;
-use crate::coordinator::group::bench::{self, Bench};
+use crate::coordinator::group::bench;
 use crate::coordinator::group::offset_rules::Committer;
-use crate::coordinator::group::{GroupConfig, JoinGroupRequest, JoinProtocol, ProtocolConfigs};
-use crate::scenario::Scenario;
+use crate::coordinator::group::{JoinGroupRequest, JoinProtocol};
 use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -16,79 +14,15 @@ use rookery_protocol::messages::consumer_group_heartbeat::{Assignment, TopicPart
 use rookery_protocol::messages::data::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, assignment, subscription,
 };
-use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
-use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel, MetadataRecord};
-use std::sync::Arc;
+use rookery_raft::ids::{TopicId, TopicIdPartition};
 use std::time::Duration;
 
+pub(super) use crate::coordinator::group::modern::fixture::{Fixture, GROUP};
 pub use rookery_protocol::messages::ConsumerGroupHeartbeatRequest as Request;
 
-pub const GROUP: &str = "g";
 pub const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Fixture {
-    pub bench: Bench,
-    cluster: Scenario,
-}
-
 impl Fixture {
-    /// With these broker settings, and the topic `a` of 4 partitions.
-    pub fn new(settings: &[(&str, &str)]) -> Self {
-        let config = GroupConfig { initial_rebalance_delay: Duration::from_millis(300), ..GroupConfig::default() };
-        let mut fixture =
-            Self { bench: Bench::with(config, LoopLimits::default(), 1), cluster: Scenario::with_brokers(1) };
-        fixture.restart_with(settings);
-        fixture.set_group_version(FeatureLevel::GROUP_1.level);
-        fixture.grow("a", 4);
-        fixture
-    }
-
-    pub fn restart_with(&mut self, settings: &[(&str, &str)]) {
-        self.bench.protocol_configs = Arc::new(ProtocolConfigs::new(NodeId(1), settings.iter().copied()));
-        self.bench.fail_over(false);
-    }
-
-    fn publish(&mut self, records: &[MetadataRecord]) {
-        self.cluster.replay(records);
-        self.bench.set_image(&self.cluster.image);
-    }
-
-    pub fn set_group_version(&mut self, level: i16) {
-        self.publish(&[MetadataRecord::FeatureLevel { name: FeatureLevel::GROUP_1.name.into(), level }]);
-    }
-
-    pub fn configure(&mut self, name: &str, value: &str) {
-        let resource = ConfigResource { kind: ConfigResourceType::Group, name: GROUP.into() };
-        self.publish(&[MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }]);
-    }
-
-    /// Creates or grows a topic.
-    pub fn grow(&mut self, name: &str, partitions: usize) {
-        if self.cluster.image.topics.by_name(name).is_none() {
-            self.cluster.create(name, &[1]);
-        }
-        let topic = self.cluster.image.topics.by_name(name).unwrap().clone();
-        let added = (topic.partitions.len()..partitions).map(|partition| MetadataRecord::Partition {
-            topic_id: topic.id,
-            partition: partition as i32,
-            registration: (**topic.partition(0).unwrap()).clone(),
-        });
-        self.publish(&added.collect::<Vec<_>>());
-    }
-
-    pub fn delete_topic(&mut self, name: &str) {
-        let topic_id = self.cluster.image.topics.id_of(name).unwrap();
-        self.publish(&[MetadataRecord::RemoveTopic { topic_id }]);
-    }
-
-    /// All partitions of those `topics` that exist.
-    pub fn partitions(&self, topics: &[&str]) -> Partitions {
-        let topics = topics.iter().filter_map(|name| self.cluster.image.topics.by_name(name));
-        topics
-            .flat_map(|topic| topic.iter().map(|(partition, _)| TopicIdPartition { topic_id: topic.id, partition }))
-            .collect()
-    }
-
     pub fn send(&mut self, request: &Request) -> HeartbeatResult {
         let heartbeat = Heartbeat::new(request, 1, "client".into(), "/host".into())?;
         let result = self.bench.call(move |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out));

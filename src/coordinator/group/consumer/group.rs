@@ -6,10 +6,11 @@ use super::member::{
 use super::pattern::PatternChecks;
 use super::records::metadata_record_bytes;
 use super::roster::Roster;
-use super::target::{Progress, partition_count};
 use crate::coordinator::CoordinatorError;
 use crate::coordinator::group::classic::millis;
-use crate::coordinator::group::modern::{GroupContext, GroupError, GroupTimer, GroupType, ModernGroup, record_bytes};
+use crate::coordinator::group::modern::{
+    FIRST_EPOCH, GroupContext, GroupError, GroupTimer, GroupType, ModernGroup, Progress, partition_count, record_bytes,
+};
 use crate::coordinator::group::offset_rules::Committer;
 use crate::coordinator::group::records::group_key_bytes;
 use crate::coordinator::group::types::{GroupId, LeftMember, MemberId, MemberIdentity};
@@ -18,8 +19,6 @@ use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use std::time::Duration;
 
-/// The epoch of a new group. Members have it until the first assignment, so it cannot be 0.
-pub(super) const FIRST_EPOCH: i32 = 1;
 /// The first version of OffsetCommit that carries a member epoch.
 const MEMBER_EPOCH_COMMIT_VERSION: i16 = 9;
 

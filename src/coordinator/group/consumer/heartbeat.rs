@@ -4,11 +4,10 @@ use super::assignor::Assignor;
 use super::group::ConsumerGroup;
 use super::member::{Assignment, LEAVE_EPOCH, MemberMetadata, Partitions, STATIC_LEAVE_EPOCH, by_topic};
 use super::request::Heartbeat;
-use crate::coordinator::group::modern::{GroupContext, GroupError, GroupType};
+use crate::coordinator::group::modern::{GroupContext, GroupError, GroupType, heartbeat_access};
 use crate::coordinator::group::types::MemberId;
 use crate::coordinator::group::{GroupCoordinator, GroupShard, GroupState};
-use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
-use crate::planted::planted;
+use crate::coordinator::{CoordinatorLog, Now, ShardOutput};
 use rand::RngExt;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -17,15 +16,6 @@ use rookery_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHea
 use std::sync::Arc;
 
 pub(super) type HeartbeatResult = Result<ConsumerGroupHeartbeatResponse, GroupError>;
-
-/// The shortest interval after a change. librdkafka uses the interval as its request timeout, and
-/// reconnects with a growing backoff when a response is slower.
-const SHORTEST_INTERVAL_MS: u128 = 500;
-
-/// Even a heartbeat that writes nothing may repeat an assignment that is not committed yet.
-pub(super) fn access() -> Access {
-    if planted!(AssignBeforeCommit) { Access::Read } else { Access::Write { bytes: 0 } }
-}
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// ConsumerGroupHeartbeat. Returns once the state that it reports is committed.
@@ -37,8 +27,10 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         client_host: Arc<str>,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
         let heartbeat = Heartbeat::new(request, version, client_id, client_host)?;
-        self.call(&request.group_id, access(), move |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out))
-            .await?
+        self.call(&request.group_id, heartbeat_access(), move |shard, now, out| {
+            shard.consumer_heartbeat(now, heartbeat, out)
+        })
+        .await?
     }
 }
 
@@ -177,8 +169,7 @@ impl ConsumerGroup {
 
     fn heartbeat_interval(&self, cx: &GroupContext<'_>) -> i32 {
         let configured = cx.group_millis("consumer.heartbeat.interval.ms");
-        let shortest = SHORTEST_INTERVAL_MS.min(configured.as_millis()) as i32;
-        cx.heartbeat_interval(configured, self.progress.changed_at, self.roster.members().len()).max(shortest)
+        self.progress.heartbeat_interval(cx, configured, self.roster.members().len())
     }
 
     fn leave_by_heartbeat(&mut self, cx: &mut GroupContext<'_>, heartbeat: &Heartbeat) -> HeartbeatResult {

@@ -4,17 +4,15 @@ use super::delivery::Delivery;
 use crate::coordinator::group::modern::{Acknowledgement, CurrentAssignment};
 use crate::coordinator::group::types::JoinProtocol;
 use crate::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
-use rookery_raft::ids::{TopicId, TopicIdPartition, TopicName};
-use std::collections::BTreeSet;
+use rookery_raft::ids::TopicIdPartition;
 use std::sync::Arc;
-use uuid::Uuid;
 
-pub(super) type Partitions = BTreeSet<TopicIdPartition>;
-pub(super) type TopicNames = BTreeSet<TopicName>;
+pub(super) use crate::coordinator::group::modern::{
+    LEAVE_EPOCH, Partitions, TopicNames, by_topic, of_topic, topic_names_bytes,
+};
+
 pub(super) type Assignment = CurrentAssignment<TopicIdPartition>;
 
-/// The epoch with which a member leaves.
-pub(super) const LEAVE_EPOCH: i32 = -1;
 /// The epoch of a static member that left and keeps its partitions until its session expires.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
@@ -88,27 +86,4 @@ impl MemberMetadata {
     pub fn protocol(&self, name: &str) -> Option<&JoinProtocol> {
         self.protocols().iter().find(|protocol| *protocol.name == *name)
     }
-}
-
-pub(super) fn topic_names_bytes(topics: &TopicNames) -> usize {
-    topics.iter().map(|name| map_entry_bytes::<TopicName, ()>() + shared_text_bytes(name)).sum()
-}
-
-/// Groups sorted partitions by topic, as messages and records list them.
-pub(super) fn by_topic<'a>(
-    partitions: impl IntoIterator<Item = &'a TopicIdPartition>,
-) -> std::vec::IntoIter<(Uuid, Vec<i32>)> {
-    let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
-    for partition in partitions {
-        match topics.last_mut() {
-            Some((id, numbers)) if *id == partition.topic_id.0 => numbers.push(partition.partition),
-            _ => topics.push((partition.topic_id.0, vec![partition.partition])),
-        }
-    }
-    topics.into_iter()
-}
-
-/// The inverse of [`by_topic`], for one topic.
-pub(super) fn of_topic(topic_id: Uuid, numbers: &[i32]) -> impl Iterator<Item = TopicIdPartition> {
-    numbers.iter().map(move |&partition| TopicIdPartition { topic_id: TopicId(topic_id), partition })
 }

@@ -10,13 +10,13 @@
 //! watch the topics.
 
 use super::classic_members::{Subscription, encode_assignment, with_topic_ids};
-use super::group::{ConsumerGroup, FIRST_EPOCH};
+use super::group::ConsumerGroup;
 use super::heartbeat::HeartbeatResult;
 use super::member::{Assignment, ClassicMetadata, ClassicPhase, Member, MemberMetadata, Partitions};
 use super::request::Heartbeat;
 use crate::coordinator::group::GroupShard;
 use crate::coordinator::group::classic::{CONSUMER, ClassicGroup};
-use crate::coordinator::group::modern::{GroupContext, GroupError, ModernGroup};
+use crate::coordinator::group::modern::{FIRST_EPOCH, GroupContext, GroupError, ModernGroup};
 use crate::coordinator::group::records::{GroupChange, GroupMetadata, StoredMember, encoded_group_bytes};
 use crate::coordinator::group::types::{HeartbeatRequest, MemberId};
 use crate::coordinator::{CoordinatorError, Now, ShardOutput};

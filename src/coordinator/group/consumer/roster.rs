@@ -7,11 +7,11 @@ use super::member::{
     Assignment, ClassicPhase, HELD_BYTES, Member, MemberMetadata, Partitions, TARGET_BYTES, TopicNames,
     topic_names_bytes,
 };
-use crate::coordinator::group::modern::record_bytes;
+use crate::coordinator::group::modern::{Counts, record_bytes};
 use crate::coordinator::group::types::MemberId;
 use crate::state_budget::{map_entry_bytes, shared_text_bytes};
 use rookery_raft::ids::{TopicIdPartition, TopicName};
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,32 +25,6 @@ const PATTERN_BYTES: usize = 512;
 const RECORDS_PER_MEMBER: usize = 3;
 /// The record type and two string lengths.
 const KEY_OVERHEAD_BYTES: usize = 6;
-
-/// A multiset.
-#[derive(Debug, PartialEq)]
-struct Counts<K>(BTreeMap<K, u32>);
-
-impl<K> Default for Counts<K> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<K: Ord> Counts<K> {
-    fn replace(&mut self, old: impl IntoIterator<Item = K>, new: impl IntoIterator<Item = K>) {
-        for key in new {
-            *self.0.entry(key).or_default() += 1;
-        }
-        for key in old {
-            if let btree_map::Entry::Occupied(mut count) = self.0.entry(key) {
-                *count.get_mut() -= 1;
-                if *count.get() == 0 {
-                    count.remove();
-                }
-            }
-        }
-    }
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {

@@ -1,39 +1,12 @@
 //! Raises the group epoch, and keeps the target assignment up to date with it.
-//!
-//! A small group is assigned within the event that changed it. A large one is assigned off the
-//! event loop, at most once per `consumer.assignment.interval.ms`. A result is stored under the
-//! epoch that it was computed for, even if that is outdated: otherwise a group that keeps changing
-//! would never get an assignment.
 
 use super::assignor::{Assignor, Subscriber};
 use super::group::ConsumerGroup;
 use super::member::Partitions;
 use super::roster::Roster;
-use crate::coordinator::group::modern::{GroupContext, GroupTimer, ModernGroup, metadata_hash};
-use crate::planted::planted;
-use rookery_raft::ids::{MetadataOffset, TopicName};
-use rookery_raft::image::MetadataImage;
+use crate::coordinator::group::modern::{Computation, GroupContext, ModernGroup, metadata_hash};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// A group is small if its partitions plus its members times its topics do not exceed this.
-const SMALL_GROUP_SIZE: usize = 4096;
-/// A small group skips an assignment interval up to this length, which is the default.
-const SKIPPED_INTERVAL_MAX: Duration = Duration::from_secs(1);
-
-/// State that is not stored. Times are on the monotonic clock.
-#[derive(Debug, Default)]
-pub(super) struct Progress {
-    /// The current event changed members or subscriptions.
-    pub needs_new_epoch: bool,
-    /// When the group epoch or a member's assignment last changed.
-    pub changed_at: Option<Duration>,
-    /// The image with which the metadata hash was last compared.
-    hashed_image: Option<MetadataOffset>,
-    assigned_at: Option<Duration>,
-    is_assigning: bool,
-}
 
 struct Target {
     epoch: i32,
@@ -45,20 +18,18 @@ impl ConsumerGroup {
     pub(super) fn advance(&mut self, cx: &mut GroupContext<'_>) {
         self.update_epoch(cx);
         self.check_next_pattern(cx);
-        if self.assignment_epoch < self.epoch && !self.progress.is_assigning {
+        if self.assignment_epoch < self.epoch {
             self.assign(cx);
         }
     }
 
     fn update_epoch(&mut self, cx: &mut GroupContext<'_>) {
-        let needs_new_epoch = std::mem::take(&mut self.progress.needs_new_epoch);
-        let is_new_image = self.progress.hashed_image.replace(cx.image.offset) != Some(cx.image.offset);
-        if !needs_new_epoch && (!is_new_image || planted!(IgnoreTopicChanges)) {
+        if !self.progress.has_changes(cx) {
             return;
         }
         self.drop_unused_patterns(cx);
         let hash = metadata_hash(cx.image, self.roster.topics());
-        if !needs_new_epoch && hash == self.metadata_hash {
+        if !self.progress.starts_epoch(cx, hash != self.metadata_hash) {
             return;
         }
         if self.is_empty() {
@@ -66,21 +37,17 @@ impl ConsumerGroup {
             self.roster = Roster::new(&self.id);
         }
         self.store_epoch(cx, self.epoch.saturating_add(1), hash);
-        self.progress.changed_at = Some(cx.now.monotonic);
         let members = self.roster.members().len();
         tracing::info!(group = &*self.id, epoch = self.epoch, members, "consumer group is rebalancing");
         metrics::counter!("rookery_coordinator_rebalances_total", "type" => "consumer").increment(1);
     }
 
     fn assign(&mut self, cx: &mut GroupContext<'_>) {
-        let interval = cx.group_millis("consumer.assignment.interval.ms");
-        let subscriptions = self.roster.members().len() * self.roster.topics().len();
-        let is_immediate = interval <= SKIPPED_INTERVAL_MAX
-            && subscriptions <= SMALL_GROUP_SIZE
-            && subscriptions + partition_count(cx.image, self.roster.topics()) <= SMALL_GROUP_SIZE;
-        let due = self.progress.assigned_at.map_or(Duration::ZERO, |at| at + interval);
-        if !is_immediate && due > cx.now.monotonic {
-            return cx.schedule(GroupTimer::Assignment, due - cx.now.monotonic);
+        let members = self.roster.members().len();
+        let computation =
+            self.progress.start_assignment(cx, "consumer.assignment.interval.ms", members, self.roster.topics());
+        if matches!(computation, Computation::Later) {
+            return;
         }
         let assignor = self.assignor(cx.broker_text(Assignor::SETTING));
         let subscribers = self.subscribers();
@@ -90,12 +57,10 @@ impl ConsumerGroup {
             let partitions = assignor.assign(&subscribers, &image.topics);
             Target { epoch, members: subscribers.into_iter().zip(partitions).collect() }
         };
-        if is_immediate {
+        if matches!(computation, Computation::Inline) {
             return self.install(cx, compute());
         }
-        self.progress.is_assigning = true;
         cx.offload(compute, |group: &mut Self, cx, target| {
-            group.progress.is_assigning = false;
             group.install(cx, target);
             group.advance(cx);
         });
@@ -135,10 +100,6 @@ impl ConsumerGroup {
             }
         }
         self.store_assignment_epoch(cx, target.epoch);
-        self.progress.assigned_at = Some(cx.now.monotonic);
+        self.progress.assigned(cx);
     }
-}
-
-pub(super) fn partition_count<'a>(image: &MetadataImage, topics: impl Iterator<Item = &'a TopicName>) -> usize {
-    topics.filter_map(|name| image.topics.by_name(name)).map(|topic| topic.partitions.len()).sum()
 }

@@ -73,7 +73,10 @@ impl ProtocolConfigs {
                 let bounds = self.bounds(image, name);
                 value.max(*bounds.start()).min(*bounds.end())
             }
-            None => self.broker_number(image, &format!("group.{name}")),
+            None => {
+                let default = self.group_default(image, name).parse();
+                default.unwrap_or_else(|_| self.broker_number(image, &format!("group.{name}")))
+            }
         }
     }
 
@@ -83,7 +86,11 @@ impl ProtocolConfigs {
             let def = definition(&format!("group.{group_type}.{which}.{}", rest.trim_start_matches("num.")))?;
             Some(self.broker_number(image, def.name))
         };
-        bound("min").unwrap_or(0)..=bound("max").unwrap_or(i32::MAX.into())
+        match (bound("min"), bound("max")) {
+            // The config's definition has the only range.
+            (None, None) => i64::MIN..=i64::MAX,
+            (min, max) => min.unwrap_or(0)..=max.unwrap_or(i32::MAX.into()),
+        }
     }
 
     /// Checks new values of a group's configs against this broker's bounds. `None` deletes a value.
@@ -108,7 +115,7 @@ impl ProtocolConfigs {
             }
             numbers.insert(name, number);
         }
-        for group_type in [GroupType::Consumer, GroupType::Streams] {
+        for group_type in [GroupType::Consumer, GroupType::Streams, GroupType::Share] {
             let heartbeat = format!("{}.heartbeat.interval.ms", group_type.name());
             let session = format!("{}.session.timeout.ms", group_type.name());
             let value =
@@ -127,10 +134,16 @@ impl ProtocolConfigs {
         let feature = match group_type {
             GroupType::Consumer => FeatureLevel::GROUP_1,
             GroupType::Streams => FeatureLevel::STREAMS_1,
+            GroupType::Share => FeatureLevel::SHARE_1,
+        };
+        // As in Kafka, the setting does not apply to share groups.
+        let is_listed = || {
+            group_type == GroupType::Share
+                || self.broker_text(image, PROTOCOLS).split(',').any(|item| item.trim().eq_ignore_ascii_case(name))
         };
         let remedy = if !image.features.is_finalized(feature) {
             "upgrade all nodes, then run `rookery cluster finalize-upgrade`".to_owned()
-        } else if !self.broker_text(image, PROTOCOLS).split(',').any(|item| item.trim().eq_ignore_ascii_case(name)) {
+        } else if !is_listed() {
             format!("add it to {PROTOCOLS}")
         } else {
             return Ok(());

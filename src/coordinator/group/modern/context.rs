@@ -21,6 +21,9 @@ const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
 /// The memory of one group, which includes its record keys. One event may write all of a group's
 /// records, and must fit in a batch of 100 MiB.
 const GROUP_BYTES_MAX: usize = 80 << 20;
+/// The part of that which delivery state cannot use. It is half, because one event may replace
+/// every page of that state with one under another key.
+const MEMBER_RESERVE_BYTES: usize = GROUP_BYTES_MAX / 2;
 
 pub(in crate::coordinator::group) struct GroupContext<'a> {
     pub now: Now,
@@ -52,6 +55,14 @@ impl<'a> GroupContext<'a> {
         self.out.write_record(CoordinatorRecord { key: encode(record_type, key), value: None });
     }
 
+    /// Writes a record without a Kafka schema, or its tombstone. See `ModernRecord::fields`.
+    pub fn put_fields(&mut self, record_type: i16, key: &[u8], value: Option<&[u8]>) {
+        let id = self.group_id.as_bytes();
+        let key = [&record_type.to_be_bytes(), &(id.len() as u16).to_be_bytes(), id, key].concat();
+        let value = value.map(|value| [&0i16.to_be_bytes(), value].concat().into());
+        self.out.write_record(CoordinatorRecord { key: key.into(), value });
+    }
+
     /// Sets or moves a deadline.
     pub fn schedule(&mut self, timer: GroupTimer, after: Duration) {
         self.timers.schedule(TimerKey::Modern(self.group_id.clone(), timer), self.now.monotonic + after);
@@ -63,11 +74,20 @@ impl<'a> GroupContext<'a> {
 
     /// Checks that a request may add `bytes` of state, before it changes anything.
     pub fn admit(&self, bytes: usize) -> Result<(), GroupError> {
-        if bytes > GROUP_BYTES_MAX.saturating_sub(self.group_bytes) {
-            let message = format!("The group's members and assignments would exceed {} MiB.", GROUP_BYTES_MAX >> 20);
+        self.admit_growth(Growth::Member, bytes, GROUP_BYTES_MAX)
+    }
+
+    /// Like [`admit`](Self::admit), for delivery state. It leaves space for members to join.
+    pub fn admit_delivery_state(&self, bytes: usize) -> Result<(), GroupError> {
+        self.admit_growth(Growth::Existing, bytes, GROUP_BYTES_MAX - MEMBER_RESERVE_BYTES)
+    }
+
+    fn admit_growth(&self, growth: Growth, bytes: usize, group_bytes_max: usize) -> Result<(), GroupError> {
+        if bytes > group_bytes_max.saturating_sub(self.group_bytes) {
+            let message = format!("The group's state would exceed {} MiB.", group_bytes_max >> 20);
             return Err(GroupError::new(ErrorCode::GroupMaxSizeReached, message));
         }
-        let growth = if self.new_group_bytes.is_some() { Growth::New } else { Growth::Member };
+        let growth = if self.new_group_bytes.is_some() { Growth::New } else { growth };
         if self.budget.admit(growth, bytes + self.new_group_bytes.unwrap_or(0), &self.group_id) {
             return Ok(());
         }

@@ -6,6 +6,8 @@
 //! | `context` | what a group uses during one event: records, timers, memory, background work |
 //! | `current_assignment` | moves one member towards its target: revoke first, then receive |
 //! | `acknowledgement` | holds the next step until the member has taken the last one |
+//! | `progress` | decides when to start an epoch and compute its target assignment |
+//! | `partitions`, `counts` | sets of topics and partitions; a multiset |
 //! | `records` | encodes records, and collects them while a shard loads |
 //! | `configs` | group configs, their broker defaults and bounds; the enabled protocols |
 //!
@@ -27,24 +29,41 @@ mod access;
 mod acknowledgement;
 mod configs;
 mod context;
+mod counts;
 mod current_assignment;
+mod partitions;
+mod progress;
 mod records;
+
+#[cfg(test)]
+pub(super) mod fixture;
 
 pub(super) use acknowledgement::Acknowledgement;
 pub(crate) use configs::ProtocolConfigs;
 pub(super) use context::GroupContext;
+pub(super) use counts::Counts;
 pub(super) use current_assignment::CurrentAssignment;
+pub(super) use partitions::{
+    Partitions, TopicNames, by_topic, of_topic, partition_count, topic_names_bytes, whole_topic,
+};
+pub(super) use progress::{Computation, Progress};
 pub(super) use records::{GroupKind, LoadedRecords, ModernRecord, fits_in_key, record_bytes};
 
 use super::offset_rules::Committer;
 use super::types::{GroupId, LeftMember, MemberId, MemberIdentity};
-use crate::coordinator::CoordinatorError;
+use crate::coordinator::{Access, CoordinatorError};
+use crate::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::MetadataImage;
 use siphasher::sip::SipHasher13;
 use std::any::Any;
 use std::fmt::Debug;
 use std::hash::Hasher;
+
+/// The epoch of a new group. Members have it until the first assignment, so it cannot be 0.
+pub(super) const FIRST_EPOCH: i32 = 1;
+/// The epoch with which a member leaves.
+pub(super) const LEAVE_EPOCH: i32 = -1;
 
 /// The type of a modern group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +72,8 @@ pub(crate) enum GroupType {
     Consumer,
     /// KIP-1071.
     Streams,
+    /// KIP-932.
+    Share,
 }
 
 impl GroupType {
@@ -61,7 +82,14 @@ impl GroupType {
         match self {
             Self::Consumer => "consumer",
             Self::Streams => "streams",
+            Self::Share => "share",
         }
+    }
+
+    /// Whether the group's progress is in committed offsets. Otherwise it is part of the group,
+    /// which therefore neither expires nor changes its type.
+    pub(super) fn commits_offsets(self) -> bool {
+        self != Self::Share
     }
 }
 
@@ -146,6 +174,11 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     /// Panics unless the running totals equal a full recount.
     #[cfg(test)]
     fn check_counts(&self);
+}
+
+/// Even a heartbeat that writes nothing may repeat an assignment that is not committed yet.
+pub(super) fn heartbeat_access() -> Access {
+    if planted!(AssignBeforeCommit) { Access::Read } else { Access::Write { bytes: 0 } }
 }
 
 /// A hash of the ids and partition counts of the `topics` that exist, or 0 if none does (KIP-1101).

@@ -6,8 +6,9 @@
 //! once, when the whole log is read.
 
 use super::ModernGroup;
+use crate::coordinator::group::records::group_key_bytes;
 use crate::coordinator::group::types::{GroupId, STRING_BYTES_MAX};
-use crate::coordinator::group::{consumer, streams};
+use crate::coordinator::group::{consumer, share, streams};
 use crate::coordinator::{CoordinatorRecord, DecodeError, LiveKeys};
 use bytes::{Buf, Bytes};
 use rookery_protocol::codec::{DecodeLimits, Decoder, Encoder};
@@ -15,7 +16,7 @@ use rookery_protocol::messages::Message;
 use rookery_protocol::messages::data::GroupMetadataKey;
 use std::collections::BTreeMap;
 
-const KINDS: &[GroupKind] = &[consumer::KIND, streams::KIND];
+const KINDS: &[GroupKind] = &[consumer::KIND, streams::KIND, share::KIND];
 
 type Restored = Result<Box<dyn ModernGroup>, DecodeError>;
 
@@ -51,6 +52,17 @@ impl ModernRecord {
             return Err(DecodeError::UnknownVersion { record_type: self.record_type(), version });
         }
         decode(self.record_type(), version, &self.value)
+    }
+
+    /// For a record without a Kafka schema, in version 0: its key after the group id, and its value
+    /// after the version.
+    pub fn fields(&self) -> Result<(&[u8], &[u8]), DecodeError> {
+        let version = leading_number(&self.value);
+        if version != 0 {
+            return Err(DecodeError::UnknownVersion { record_type: self.record_type(), version });
+        }
+        let prefix: GroupMetadataKey = self.key()?;
+        Ok((self.key.get(group_key_bytes(&prefix.group)..).unwrap_or_default(), &self.value[2..]))
     }
 }
 

@@ -3,10 +3,11 @@
 use super::ensure;
 use crate::coordinator::group::consumer::classic_members::Subscription;
 use crate::coordinator::group::consumer::fixture::{self, Fixture, GROUP, Request, partitions_in};
-use crate::coordinator::group::consumer::heartbeat::{HeartbeatResult, access};
+use crate::coordinator::group::consumer::heartbeat::HeartbeatResult;
 use crate::coordinator::group::consumer::member::{LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH};
 use crate::coordinator::group::consumer::migration::parse_assignment;
 use crate::coordinator::group::consumer::request::Heartbeat;
+use crate::coordinator::group::modern::heartbeat_access;
 use crate::coordinator::group::{
     GroupRequest, GroupResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, MemberId, bench,
 };
@@ -177,7 +178,9 @@ impl Client {
         }
         request.instance_id = self.instance_id.as_deref().map(Into::into);
         let heartbeat = Heartbeat::new(&request, 1, "client".into(), "/host".into()).unwrap();
-        let reply = fixture.bench.start_call(access(), |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out));
+        let reply = fixture
+            .bench
+            .start_call(heartbeat_access(), |shard, now, out| shard.consumer_heartbeat(now, heartbeat, out));
         self.in_flight = Some(InFlight::Consumer { reply, is_full, reports: owned.is_some() });
     }
 

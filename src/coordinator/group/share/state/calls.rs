@@ -1,0 +1,116 @@
+//! The calls of partition leaders. After a coordinator error, repeat the same request.
+
+use super::ranges;
+use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, WriteState};
+use crate::coordinator::group::records::leadership_proof;
+use crate::coordinator::group::share::group::ShareGroup;
+use crate::coordinator::group::{GroupCoordinator, GroupShard};
+use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
+use futures_util::future::join_all;
+use rookery_protocol::error::ErrorCode;
+
+type Out = ShardOutput<GroupShard>;
+
+/// Even a repeated write waits, because the first attempt may not be committed yet. The size of the
+/// records depends on the stored pages, so the event loop counts it afterwards.
+const WRITE: Access = Access::Write { bytes: 0 };
+
+impl<L: CoordinatorLog> GroupCoordinator<L> {
+    /// Commits a new fencing token, and returns it with the state.
+    ///
+    /// | error | cause |
+    /// |---|---|
+    /// | FENCED_LEADER_EPOCH | the partition has a later leader epoch |
+    /// | GROUP_ID_NOT_FOUND | the group is of another type, or missing without `create_group` |
+    /// | GROUP_ID_NOT_FOUND | the partition has no state, and the load no `initial` |
+    /// | UNKNOWN_TOPIC_OR_PARTITION | unknown here, or new to the group without `create_group` |
+    /// | GROUP_MAX_SIZE_REACHED | there is no memory for a new share-partition |
+    pub(crate) async fn load_share_state(&self, load: LoadState) -> Result<LoadedState, ErrorCode> {
+        let id = load.key.group_id.clone();
+        self.call(&id, WRITE, move |shard, now, out| shard.load_share_state(now, &load, out)).await?
+    }
+
+    /// Commits a change. One without ranges commits too, which proves that the token is current.
+    ///
+    /// | error | cause |
+    /// |---|---|
+    /// | FENCED_STATE_EPOCH | a later load, a reset or a deletion |
+    /// | INVALID_REQUEST | malformed ranges, or a gap in the sequence |
+    /// | GROUP_MAX_SIZE_REACHED | there is no memory for more ranges |
+    pub(crate) async fn write_share_state(&self, write: WriteState) -> Result<(), ErrorCode> {
+        let id = write.key.group_id.clone();
+        self.call(&id, WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)).await?
+    }
+
+    /// FENCED_STATE_EPOCH unless the token was current at some time during the call. It commits a
+    /// record, because a deposed coordinator serves reads until its lease ends.
+    pub(crate) async fn check_share_state(&self, key: SharePartitionKey, token: FencingToken) -> Result<(), ErrorCode> {
+        let id = key.group_id.clone();
+        self.call(&id, WRITE, move |shard, _, out| shard.check_share_state(&key, token, out)).await?
+    }
+
+    /// The share-partitions with records that await their dead-letter topic, in all shards of this
+    /// broker. The flag is set if a shard did not respond, for example because it is loading.
+    pub(crate) async fn archiving_share_partitions(&self) -> (Vec<SharePartitionKey>, bool) {
+        let list =
+            |partition| self.runtime.call(partition, Access::Read, |shard, _, _| shard.archiving_share_partitions());
+        let results = join_all(self.runtime.partitions().into_iter().map(list)).await;
+        let is_incomplete = results.iter().any(Result::is_err);
+        (results.into_iter().flatten().flatten().collect(), is_incomplete)
+    }
+}
+
+impl GroupShard {
+    pub(in crate::coordinator::group::share) fn archiving_share_partitions(&self) -> Vec<SharePartitionKey> {
+        let mut keys = Vec::new();
+        for group in self.share_groups() {
+            keys.extend(
+                group.state.archiving().map(|partition| SharePartitionKey { group_id: group.id.clone(), partition }),
+            );
+        }
+        keys
+    }
+
+    pub(in crate::coordinator::group::share) fn load_share_state(
+        &mut self,
+        now: Now,
+        load: &LoadState,
+        out: &mut Out,
+    ) -> Result<LoadedState, ErrorCode> {
+        if load.initial.is_some_and(|initial| initial.offset < 0) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        self.with_share_group(now, &load.key.group_id, load.create_group, out, |group, cx| group.state.load(cx, load))
+            .map_err(|error| error.code)
+    }
+
+    pub(in crate::coordinator::group::share) fn write_share_state(
+        &mut self,
+        now: Now,
+        write: &WriteState,
+        out: &mut Out,
+    ) -> Result<(), ErrorCode> {
+        if write.sequence == 0
+            || write.changes.len() > RANGES_MAX
+            || !ranges::are_valid(&write.changes, write.end.offset)
+        {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        self.with_modern(now, &write.key.group_id, out, |group: &mut ShareGroup, cx| group.state.write(cx, write))
+            .map_err(|error| match error.code {
+                ErrorCode::GroupIdNotFound => ErrorCode::FencedStateEpoch,
+                code => code,
+            })
+    }
+
+    pub(in crate::coordinator::group::share) fn check_share_state(
+        &self,
+        key: &SharePartitionKey,
+        token: FencingToken,
+        out: &mut Out,
+    ) -> Result<(), ErrorCode> {
+        let group = self.modern::<ShareGroup>(&key.group_id);
+        let is_current = group.is_ok_and(|group| group.state.is_current(key.partition, token));
+        is_current.then(|| out.write_record(leadership_proof())).ok_or(ErrorCode::FencedStateEpoch)
+    }
+}

@@ -1,0 +1,282 @@
+//! The share-partitions of one group. Each change is made in memory and written in the same event.
+
+use super::pages::{Page, PageEdits, Pages, TAIL};
+use super::ranges;
+use super::records::{self, Head, KEY_FIELD_BYTES, StateRecord, TrackedTopic};
+use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, StateEnd, StateRange, Unfinished, WriteState};
+use crate::coordinator::DecodeError;
+use crate::coordinator::group::modern::{GroupContext, GroupError, ModernRecord, record_bytes, whole_topic};
+use crate::coordinator::group::records::group_key_bytes;
+use crate::coordinator::group::share::ShareOffset;
+use crate::planted::planted;
+use crate::state_budget::map_entry_bytes;
+use rand::RngExt;
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first nodes of the maps of topics and partitions.
+const MAPS_BYTES: usize = 1536;
+/// A partition's map entry, and the first node of its map of pages.
+const PARTITION_BYTES: usize = map_entry_bytes::<TopicIdPartition, StoredPartition>() + 560;
+
+#[derive(Debug)]
+struct StoredPartition {
+    head: Head,
+    pages: Pages,
+}
+
+/// Invariant: the topic of every partition is tracked.
+#[derive(Debug)]
+pub(in crate::coordinator::group::share) struct DeliveryState {
+    topics: BTreeMap<TopicId, TrackedTopic>,
+    partitions: BTreeMap<TopicIdPartition, StoredPartition>,
+    /// The memory that the runtime uses for one live record.
+    record_bytes: usize,
+    /// The memory of all pages. A tail counts for the record of its head.
+    pages_bytes: usize,
+}
+
+impl DeliveryState {
+    pub fn new(group_id: &str) -> Self {
+        let record_bytes = record_bytes(group_key_bytes(group_id) + KEY_FIELD_BYTES);
+        Self { topics: BTreeMap::new(), partitions: BTreeMap::new(), record_bytes, pages_bytes: 0 }
+    }
+
+    /// Applies a live record. They are sorted by type, so a head precedes its pages.
+    pub fn replay(&mut self, record: &ModernRecord) -> Result<(), DecodeError> {
+        match StateRecord::decode(record)? {
+            StateRecord::Topic(topic_id, topic) => {
+                self.topics.insert(topic_id, topic);
+            }
+            StateRecord::Head(partition, head, tail) => {
+                let sequence = if planted!(ForgetShareSequence) { 0 } else { head.sequence };
+                self.set_head(partition, Head { sequence, ..head });
+                self.set_page(partition, TAIL, Some(tail));
+            }
+            StateRecord::Page(partition, bound, page) => self.set_page(partition, bound, Some(page)),
+        }
+        Ok(())
+    }
+
+    pub fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.topics.keys().copied()
+    }
+
+    pub fn tracks(&self, topic_id: TopicId) -> bool {
+        self.topics.contains_key(&topic_id)
+    }
+
+    pub fn deleted_topics(&self, image: &MetadataImage) -> impl Iterator<Item = TopicId> {
+        let known = self.topics.iter().filter(|(_, topic)| topic.seen_at <= image.offset);
+        known.map(|(topic_id, _)| *topic_id).filter(|topic_id| image.topics.by_id(*topic_id).is_none())
+    }
+
+    /// Stores the size of a topic that is new to the group.
+    pub fn track(&mut self, cx: &mut GroupContext<'_>, topic_id: TopicId) {
+        if let Some(topic) = cx.image.topics.by_id(topic_id).filter(|_| !self.tracks(topic_id)) {
+            let topic = TrackedTopic { partition_count: topic.partitions.len() as i32, seen_at: cx.image.offset };
+            records::put_topic(cx, topic_id, Some(topic));
+            self.topics.insert(topic_id, topic);
+        }
+    }
+
+    /// The stored head, or the implied one of a partition that was added later.
+    fn head(&self, partition: TopicIdPartition) -> Option<Head> {
+        self.partitions.get(&partition).map(|stored| stored.head).or_else(|| {
+            let is_added = partition.partition >= self.topics.get(&partition.topic_id)?.partition_count;
+            is_added.then(|| Head::starting_at(StateEnd { offset: 0, epoch: None }))
+        })
+    }
+
+    pub fn offset(&self, partition: TopicIdPartition) -> Option<ShareOffset> {
+        let head = self.head(partition)?;
+        let pages = self.partitions.get(&partition).map(|stored| &stored.pages);
+        Some(ShareOffset {
+            start_offset: pages.and_then(Pages::first_offset).unwrap_or(head.end.offset),
+            leader_epoch: head.leader_epoch,
+            end_offset: head.end.offset,
+            unfinished: pages.map_or(0, Pages::offset_count),
+        })
+    }
+
+    pub fn archiving(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.partitions.iter().filter(|(_, stored)| stored.pages.has_dead_letters()).map(|(partition, _)| *partition)
+    }
+
+    pub fn is_current(&self, partition: TopicIdPartition, token: FencingToken) -> bool {
+        let stored = self.partitions.get(&partition);
+        stored.is_some_and(|stored| stored.head.token == Some(token) || planted!(SkipShareFencingToken))
+    }
+
+    pub fn load(&mut self, cx: &mut GroupContext<'_>, load: &LoadState) -> Result<LoadedState, GroupError> {
+        let partition = load.key.partition;
+        let old = self.head(partition).or(load.initial.map(Head::starting_at)).ok_or(ErrorCode::GroupIdNotFound)?;
+        let may_consume = load.create_group || self.tracks(partition.topic_id);
+        let registration = cx.image.topics.partition(partition).filter(|_| may_consume);
+        let known_epoch = registration.ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
+        if load.leader_epoch < known_epoch.max(old.leader_epoch) && !planted!(DeposedLeaderLoadsShareState) {
+            return Err(ErrorCode::FencedLeaderEpoch.into());
+        }
+        cx.admit_delivery_state(self.creation_bytes([partition]))?;
+        let token = FencingToken(if planted!(ReuseShareToken) {
+            old.token.map_or(1, |token| token.0 + 1)
+        } else {
+            cx.random.random_range(1..=u64::MAX)
+        });
+        self.track(cx, partition.topic_id);
+        self.store_head(
+            cx,
+            partition,
+            Head { token: Some(token), sequence: 0, leader_epoch: load.leader_epoch, ..old },
+        );
+        Ok(LoadedState { token, end: old.end, unfinished: self.partitions[&partition].pages.ranges() })
+    }
+
+    /// Applies a write whose ranges are valid.
+    pub fn write(&mut self, cx: &mut GroupContext<'_>, write: &WriteState) -> Result<(), GroupError> {
+        let partition = write.key.partition;
+        if !self.is_current(partition, write.token) {
+            return Err(ErrorCode::FencedStateEpoch.into());
+        }
+        let StoredPartition { head, pages } = &self.partitions[&partition];
+        if write.sequence <= head.sequence && !planted!(ReplayOldShareWrite) {
+            return Ok(());
+        }
+        if write.sequence > head.sequence + 1 {
+            return Err(ErrorCode::InvalidRequest.into());
+        }
+        let moved = move_end(head.end.offset, write.end.offset);
+        let edits = pages.plan(ranges::overlay(moved, write.changes.iter().copied()));
+        let range_count = pages.range_count_after(&edits);
+        if range_count > RANGES_MAX {
+            return Err(ErrorCode::GroupMaxSizeReached.into());
+        }
+        // A queue must be able to drain at the memory limit, although a merge can enlarge a page.
+        if range_count > pages.range_count() {
+            cx.admit_delivery_state(self.growth_bytes(pages, &edits))?;
+        }
+
+        let head = Head { sequence: write.sequence, end: write.end, ..*head };
+        for (bound, page) in edits {
+            records::put_page(cx, partition, bound, page.as_ref());
+            self.set_page(partition, bound, page);
+        }
+        if planted!(SplitShareWrite) {
+            cx.out.allow_split();
+        }
+        self.store_head(cx, partition, head);
+        Ok(())
+    }
+
+    /// Sets the start offsets of partitions that exist. `None` deletes a partition's state.
+    pub fn reset(
+        &mut self,
+        cx: &mut GroupContext<'_>,
+        starts: &BTreeMap<TopicIdPartition, Option<i64>>,
+    ) -> Result<(), GroupError> {
+        cx.admit_delivery_state(self.creation_bytes(starts.keys().copied()))?;
+        for (&partition, &start) in starts {
+            self.track(cx, partition.topic_id);
+            let old = self.delete_partition(cx, partition);
+            let Some(offset) = start else { continue };
+            let head = Head {
+                token: old.and_then(|old| old.token).filter(|_| planted!(ResetKeepsShareToken)),
+                leader_epoch: old.map_or(LeaderEpoch(0), |old| old.leader_epoch),
+                ..Head::starting_at(StateEnd { offset, epoch: None })
+            };
+            self.store_head(cx, partition, head);
+        }
+        Ok(())
+    }
+
+    pub fn delete_topic(&mut self, cx: &mut GroupContext<'_>, topic_id: TopicId) {
+        while let Some((&partition, _)) = self.partitions.range(whole_topic(topic_id)).next() {
+            self.delete_partition(cx, partition);
+        }
+        records::put_topic(cx, topic_id, None);
+        self.topics.remove(&topic_id);
+    }
+
+    fn delete_partition(&mut self, cx: &mut GroupContext<'_>, partition: TopicIdPartition) -> Option<Head> {
+        let stored = self.partitions.remove(&partition)?;
+        for (&bound, page) in stored.pages.by_bound() {
+            self.pages_bytes -= self.page_bytes(Some(page));
+            if !planted!(KeepDeletedSharePages) {
+                records::put_page(cx, partition, bound, None);
+            }
+        }
+        records::delete_head(cx, partition);
+        Some(stored.head)
+    }
+
+    fn store_head(&mut self, cx: &mut GroupContext<'_>, partition: TopicIdPartition, head: Head) {
+        self.set_head(partition, head);
+        records::put_head(cx, partition, &head, &self.partitions[&partition].pages.by_bound()[&TAIL]);
+    }
+
+    fn set_head(&mut self, partition: TopicIdPartition, head: Head) {
+        if let Some(stored) = self.partitions.get_mut(&partition) {
+            stored.head = head;
+        } else {
+            self.partitions.insert(partition, StoredPartition { head, pages: Pages::default() });
+            self.pages_bytes += self.page_bytes(Some(&Page::default()));
+        }
+    }
+
+    fn set_page(&mut self, partition: TopicIdPartition, bound: i64, page: Option<Page>) {
+        let added = self.page_bytes(page.as_ref());
+        if let Some(stored) = self.partitions.get_mut(&partition) {
+            let old = stored.pages.set(bound, page);
+            self.pages_bytes = self.pages_bytes + added - self.page_bytes(old.as_ref());
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        MAPS_BYTES + self.topics.len() * self.topic_bytes() + self.partitions.len() * PARTITION_BYTES + self.pages_bytes
+    }
+
+    /// The memory of one tracked topic.
+    pub fn topic_bytes(&self) -> usize {
+        map_entry_bytes::<TopicId, TrackedTopic>() + self.record_bytes
+    }
+
+    fn page_bytes(&self, page: Option<&Page>) -> usize {
+        page.map_or(0, |page| map_entry_bytes::<i64, Page>() + self.record_bytes + page.memory_bytes())
+    }
+
+    /// The memory that creating the missing ones among `partitions` takes.
+    fn creation_bytes(&self, partitions: impl IntoIterator<Item = TopicIdPartition>) -> usize {
+        let new: Vec<_> = partitions.into_iter().filter(|partition| !self.partitions.contains_key(partition)).collect();
+        let topics: BTreeSet<_> =
+            new.iter().map(|partition| partition.topic_id).filter(|id| !self.tracks(*id)).collect();
+        new.len() * (PARTITION_BYTES + self.page_bytes(Some(&Page::default()))) + topics.len() * self.topic_bytes()
+    }
+
+    /// The memory that `edits` add outside the tail. The tail is bounded, and must be free to grow
+    /// at the memory limit: otherwise consumers could not finish records out of order.
+    fn growth_bytes(&self, pages: &Pages, edits: &PageEdits) -> usize {
+        let added: usize = edits.range(..TAIL).map(|(_, page)| self.page_bytes(page.as_ref())).sum();
+        let removed: usize = edits.range(..TAIL).map(|(bound, _)| self.page_bytes(pages.by_bound().get(bound))).sum();
+        added.saturating_sub(removed)
+    }
+
+    #[cfg(test)]
+    pub fn check_counts(&self) {
+        assert!(self.partitions.keys().all(|partition| self.tracks(partition.topic_id)));
+        self.partitions.values().for_each(|stored| stored.pages.check_invariants());
+        let pages = self.partitions.values().flat_map(|stored| stored.pages.by_bound().values());
+        assert_eq!(self.pages_bytes, pages.map(|page| self.page_bytes(Some(page))).sum::<usize>());
+    }
+}
+
+/// The change that moving the end offset implies.
+fn move_end(old: i64, new: i64) -> Vec<StateRange> {
+    match new.cmp(&old) {
+        Ordering::Greater => vec![StateRange { first: old, last: new - 1, state: Some(Unfinished::default()) }],
+        Ordering::Equal => Vec::new(),
+        Ordering::Less => vec![StateRange { first: new, last: old - 1, state: None }],
+    }
+}
