@@ -99,6 +99,30 @@ mod switch {
         IgnoreTopicChanges,
         /// An upgrade frees the partitions that classic members are still revoking.
         UpgradeWithoutRevocations,
+        /// An accepted record is stored as unfinished.
+        AcceptNotStored,
+        /// A rejected record is finished without a dead letter.
+        ArchiveWithoutDeadLetter,
+        /// A record that awaits its dead letter is stored as finished.
+        ArchivingStoredAsFinished,
+        /// A batch that was read ahead moves the end offset over unread records.
+        SkipUnreadRecords,
+        /// The end offset rises again before its truncation is written.
+        TruncationNotStored,
+        /// A released record is available before the release is committed.
+        RedeliverBeforeCommit,
+        /// A delay or backoff is lost in a failover.
+        DueTimeNotStored,
+        /// A share group's delivery delay has no effect.
+        IgnoreGroupDelay,
+        /// A consumer can acknowledge another consumer's record.
+        IgnoreLockOwner,
+        /// Several records of one key are available at once.
+        IgnoreKeyOrder,
+        /// Loaded records are delivered before their keys are read.
+        SkipKeyRebuild,
+        /// A key is unblocked before its acknowledgement is committed.
+        UnblockKeyBeforeCommit,
         /// A diverged follower keeps its tail.
         SkipTruncation,
         /// A fetch that does not match the leader's log counts all the same.

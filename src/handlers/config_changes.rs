@@ -5,6 +5,7 @@
 use super::Handlers;
 use super::errors::{channel_code, controller_code};
 use super::request::bounded_timeout;
+use crate::share::policy::{OFFSET_RESET, OffsetReset};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_legal_topic_name};
@@ -43,6 +44,11 @@ pub fn check_group_bounds(
 ) -> Result<(), Refusal> {
     if u8::try_from(resource_type).ok().and_then(ConfigResourceType::from_id) != Some(ConfigResourceType::Group) {
         return Ok(());
+    }
+    if let Some((_, Some(value))) = changes.iter().find(|(config, _)| *config == OFFSET_RESET)
+        && OffsetReset::parse(value).is_none()
+    {
+        tracing::warn!(group = ?name, "{OFFSET_RESET} has an invalid value, which acts as earliest");
     }
     let checked = handlers.groups.protocol_configs().validate_changes(&handlers.broker.image(), name, changes);
     checked.map_err(|why| (ErrorCode::InvalidConfig, why))

@@ -1,0 +1,212 @@
+//! [`SharePartition`]: the delivery state of one partition for one share group (KIP-932).
+//!
+//! It has no clock and does no I/O. The caller supplies the time and the log's batches, stores the
+//! writes that it emits, and discards it if a write fails or its outcome is unknown.
+//!
+//! Only unfinished records below the *end offset* have an entry. Every other offset below the end
+//! is finished, so a slow record costs one entry and does not hold back the records after it.
+//!
+//! | from | event | to |
+//! |---|---|---|
+//! | the log | a fetch reads it | Delayed, Blocked or Available |
+//! | Delayed, BackingOff | its due time | Blocked or Available |
+//! | Blocked | the previous record of its key finishes | Available |
+//! | Available | a fetch acquires it | Acquired |
+//! | Acquired | accept, gap | finished * |
+//! | Acquired | release, lock expiry, end of session | BackingOff or Available * |
+//! | Acquired | the same at the delivery limit; reject | Archiving, or finished * |
+//! | Archiving | its dead letter is written | finished * |
+//! | Available, Delayed, BackingOff, Blocked | the log no longer has it | finished * |
+//! | finished | redrive | Available * |
+//!
+//! A transition marked * passes through Committing, which only the commit of its write ends.
+//!
+//! # Invariants
+//!
+//! The simulation in `tests` checks them under these names.
+//!
+//! - `single_holder`: a record has at most one lock, and only its holder can acknowledge it.
+//! - `no_return`: after a confirmed accept or reject, only a redrive delivers a record again.
+//! - `no_loss`: a record stays unfinished until it is accepted, dead-lettered or deleted from the
+//!   log. A group without a dead-letter topic discards what would go there.
+//! - `commit_first`: a record is delivered again only after its release is committed.
+//! - `not_early`: no record is delivered before its delay or backoff ends.
+//! - `key_order`: a record is delivered only after the earlier ones of its key are committed as
+//!   finished. Redriven records are outside this order.
+//! - `liveness`: below the limits, a fetch delivers a record if these rules allow any.
+
+mod acknowledge;
+mod acquire;
+mod archive;
+mod inspect;
+mod locks;
+mod observe;
+mod records;
+mod schedule;
+#[cfg(test)]
+pub(crate) mod tests;
+mod types;
+mod writes;
+
+pub(crate) use acquire::Fetch;
+pub(crate) use inspect::*;
+pub(crate) use records::RECORD_BYTES;
+pub(crate) use types::*;
+
+use super::policy::SharePolicy;
+use crate::coordinator::group::share::{StateEnd, StateRange};
+use crate::planted::planted;
+use locks::Locks;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use records::{Outcome, Record, Records, State};
+use std::collections::BTreeMap;
+use std::mem;
+use writes::Writes;
+
+/// An allowance for the root nodes of the trees.
+const ROOT_BYTES: usize = 2_048;
+
+/// The state machine of one share-partition.
+#[derive(Debug)]
+pub(crate) struct SharePartition {
+    policy: SharePolicy,
+    /// The first offset that no fetch has read.
+    end: StateEnd,
+    log_start: i64,
+    records: Records,
+    locks: Locks,
+    writes: Writes,
+    /// Under key ordering, the keys of the records from this offset on must still be read.
+    unkeyed_from: Option<i64>,
+    /// The wall-clock time at which the group's delay ends for the batch at the end offset.
+    end_due_ms: Option<i64>,
+    /// Why consumers rejected records that are not yet dead-lettered. Not stored.
+    reasons: BTreeMap<i64, Box<str>>,
+    memory_limit: usize,
+    last_acquisition: u64,
+    jitter: StdRng,
+    counters: Counters,
+}
+
+impl SharePartition {
+    /// Restores the committed state. No record is locked. `seed` seeds the jitter.
+    pub fn load(policy: SharePolicy, end: StateEnd, unfinished: Vec<StateRange>, seed: u64, now: Now) -> Self {
+        let mut partition = Self {
+            unkeyed_from: (policy.key_ordering && !planted!(SkipKeyRebuild)).then_some(0),
+            policy,
+            end,
+            log_start: 0,
+            records: Records::default(),
+            locks: Locks::default(),
+            writes: Writes::default(),
+            end_due_ms: None,
+            reasons: BTreeMap::new(),
+            memory_limit: usize::MAX,
+            last_acquisition: 0,
+            jitter: StdRng::seed_from_u64(seed),
+            counters: Counters::default(),
+        };
+        for range in unfinished {
+            let Some(stored) = range.state else { continue };
+            let record = Record::restore(stored, partition.policy.backoff.max_ms, now);
+            for offset in range.first..=range.last {
+                match stored.dead_letter {
+                    Some(cause) => partition.start_archiving(offset, record, cause),
+                    None => partition.schedule(offset, record, now),
+                }
+            }
+        }
+        partition
+    }
+
+    /// Drops the state from `end` on, because the log was truncated and reuses those offsets.
+    /// Call it directly after [`load`](Self::load).
+    pub fn truncate(&mut self, end: StateEnd) {
+        if end.offset >= self.end.offset {
+            return;
+        }
+        for (offset, _) in self.records.snapshot(end.offset..self.end.offset) {
+            self.records.remove(offset);
+        }
+        self.end = end;
+        self.writes.truncate();
+    }
+
+    /// Finishes the records below the log start. Holders can still acknowledge theirs.
+    pub fn set_log_start(&mut self, log_start: i64) {
+        if log_start <= self.log_start {
+            return;
+        }
+        let previous = mem::replace(&mut self.log_start, log_start);
+        self.finish_missing(previous..log_start, &[]);
+        self.skip_deleted();
+    }
+
+    /// Raises the end offset to the log start.
+    fn skip_deleted(&mut self) {
+        if self.log_start > self.end.offset && !self.writes.is_truncating() {
+            self.counters.removed += (self.log_start - self.end.offset) as u64;
+            self.skip_to(StateEnd { offset: self.log_start, epoch: None });
+            self.end_due_ms = None;
+        }
+    }
+
+    pub fn policy(&self) -> &SharePolicy {
+        &self.policy
+    }
+
+    /// Applies changed configs. Existing locks stay valid, and new delays apply from the end
+    /// offset on. Disabling both kinds of delay makes the delayed records due.
+    pub fn set_policy(&mut self, policy: SharePolicy, now: Now) {
+        if policy == self.policy {
+            return;
+        }
+        if policy.key_ordering != self.policy.key_ordering {
+            self.records.clear_keys();
+            self.unkeyed_from = policy.key_ordering.then_some(0);
+        }
+        self.policy = policy;
+        self.end_due_ms = None;
+        let latest_retry_ms = now.after(self.policy.backoff.max_ms).monotonic_ms;
+        for (offset, record) in self.records.snapshot(0..self.end.offset) {
+            let record = Record { retry_ms: record.retry_ms.min(latest_retry_ms), ..record };
+            match record.state {
+                State::Archiving(cause) => self.start_archiving(offset, record, cause),
+                State::Acquired | State::Committing(_) => self.records.put(offset, record),
+                _ => self.schedule(offset, record, now),
+            }
+        }
+    }
+
+    /// An upper estimate of the memory in use.
+    pub fn memory_bytes(&self) -> usize {
+        let records = self.records.len() * RECORD_BYTES + self.reasons.len() * archive::REASON_BYTES;
+        size_of::<Self>() + ROOT_BYTES + records + self.locks.memory_bytes() + self.writes.memory_bytes()
+    }
+
+    /// Takes no new record from the log beyond `bytes`. Known records are still delivered.
+    pub fn set_memory_limit(&mut self, bytes: usize) {
+        self.memory_limit = bytes;
+    }
+
+    /// The events since the previous call.
+    pub fn take_counters(&mut self) -> Counters {
+        mem::take(&mut self.counters)
+    }
+
+    /// The limit that forbids a further entry, if any.
+    fn reached_limit(&self) -> Option<Stall> {
+        if self.records.len() - self.locks.len() >= self.policy.max_waiting {
+            Some(Stall::WaitingLimit)
+        } else {
+            (self.memory_bytes() + RECORD_BYTES > self.memory_limit).then_some(Stall::Memory)
+        }
+    }
+
+    /// Starts a transition that takes effect when the next write commits.
+    fn begin_transition(&mut self, offset: i64, record: Record, outcome: Outcome) {
+        self.records.put(offset, Record { state: State::Committing(outcome), ..record });
+        self.writes.add_record(offset);
+    }
+}

@@ -1,0 +1,145 @@
+//! Learns from the log which records exist, and their keys and delays.
+
+use super::records::{Outcome, Record, State};
+use super::{LogBatch, Now, RecordInfo, SharePartition};
+use crate::coordinator::group::share::StateEnd;
+use crate::planted::planted;
+use rookery_raft::ids::LeaderEpoch;
+use std::ops::Range;
+
+impl LogBatch<'_> {
+    /// Whether some offset of the batch has no record to deliver.
+    fn has_gaps(&self) -> bool {
+        i64::from(self.record_count) <= self.last_offset - self.base_offset
+    }
+
+    /// Whether the batch is known to have a record at one of its offsets.
+    pub(super) fn contains(&self, offset: i64) -> bool {
+        !self.has_gaps() || find(self.decoded(), offset).is_some()
+    }
+
+    fn decoded(&self) -> &[RecordInfo] {
+        self.records.filter(|_| self.record_count > 0).unwrap_or_default()
+    }
+
+    fn end_at(&self, offset: i64) -> StateEnd {
+        StateEnd { offset, epoch: (self.leader_epoch >= 0).then_some(LeaderEpoch(self.leader_epoch)) }
+    }
+}
+
+fn find(records: &[RecordInfo], offset: i64) -> Option<&RecordInfo> {
+    records.get(records.binary_search_by_key(&offset, |record| record.offset).ok()?)
+}
+
+impl SharePartition {
+    /// Whether the caller must decode the batch and set [`LogBatch::records`].
+    pub fn needs_records(&self, batch: &LogBatch<'_>) -> bool {
+        let reads_records = self.policy.key_ordering || self.policy.max_header_delay_ms.is_some();
+        let first_unread = self.first_unkeyed().unwrap_or(self.end.offset);
+        batch.record_count > 0 && (batch.has_gaps() || (reads_records && first_unread <= batch.last_offset))
+    }
+
+    /// Takes in the first batch that a read at `from` returns. Repeating a batch is harmless.
+    /// Does nothing if the batch lacks records that it [needs](Self::needs_records).
+    pub fn observe(&mut self, from: i64, batch: &LogBatch<'_>, now: Now) {
+        if batch.records.is_none() && self.needs_records(batch) {
+            return;
+        }
+        let covered = from.min(batch.base_offset)..batch.last_offset + 1;
+        let gaps_end = if batch.has_gaps() { covered.end } else { batch.base_offset };
+        self.finish_missing(covered.start..gaps_end, batch.decoded());
+        if let Some(first) = self.first_unkeyed().filter(|first| covered.contains(first)) {
+            self.restore_keys(first..covered.end, batch.decoded());
+        }
+        let is_next = covered.contains(&self.end.offset) || (planted!(SkipUnreadRecords) && from > self.end.offset);
+        if is_next && self.first_unkeyed().is_none() && self.can_admit() {
+            self.unkeyed_from = None;
+            self.admit_batch(batch, now);
+        }
+    }
+
+    /// The first record whose key must still be read.
+    pub(super) fn first_unkeyed(&self) -> Option<i64> {
+        self.records.starting_at(self.unkeyed_from?.max(self.log_start)).next().map(|(offset, _)| offset)
+    }
+
+    /// Whether the end offset may advance.
+    pub(super) fn can_admit(&self) -> bool {
+        self.end_due_ms.is_none() && self.reached_limit().is_none() && self.writes.can_raise_end()
+    }
+
+    /// Finishes the records in `offsets` that await delivery and are not in `present`.
+    pub(super) fn finish_missing(&mut self, offsets: Range<i64>, present: &[RecordInfo]) {
+        for (offset, record) in self.records.snapshot(offsets) {
+            let waits = matches!(record.state, State::Available | State::Delayed | State::BackingOff | State::Blocked);
+            if waits && find(present, offset).is_none() {
+                self.counters.removed += 1;
+                self.begin_transition(offset, record, Outcome::Finish);
+            }
+        }
+    }
+
+    /// Raises the end over offsets that have no record.
+    pub(super) fn skip_to(&mut self, end: StateEnd) {
+        if end.offset > self.end.offset {
+            self.writes.add_gap(self.end.offset..end.offset);
+            self.end = end;
+        }
+    }
+
+    /// Keys are restored in offset order, so a record can be delivered as soon as its own is known.
+    fn restore_keys(&mut self, offsets: Range<i64>, decoded: &[RecordInfo]) {
+        self.unkeyed_from = Some(offsets.end);
+        for (offset, mut record) in self.records.snapshot(offsets) {
+            record.key = find(decoded, offset).and_then(|info| info.key).filter(|_| !record.redriven);
+            match record.state {
+                State::Blocked => self.enqueue(offset, record),
+                _ => self.records.put(offset, record),
+            }
+        }
+    }
+
+    /// Adds the batch's records from the end offset on, as far as the limits allow.
+    fn admit_batch(&mut self, batch: &LogBatch<'_>, now: Now) {
+        let is_delayed = self.policy.delivery_delay_ms > 0 && batch.record_count > 0 && !planted!(IgnoreGroupDelay);
+        let due_ms = if is_delayed { batch.max_timestamp.saturating_add(self.policy.delivery_delay_ms) } else { 0 };
+        // The batch waits in the log, at no cost. One with a future timestamp would hold back the
+        // later batches for longer than the delay, so its records wait individually.
+        if due_ms > now.wall_ms && batch.max_timestamp <= now.wall_ms {
+            self.end_due_ms = Some(due_ms);
+            return;
+        }
+        let first = self.end.offset.max(batch.base_offset);
+        let admit = |info| self.admit_record(batch, info, due_ms, now);
+        let is_complete = if batch.records.is_none() && batch.record_count > 0 {
+            (first..=batch.last_offset).map(|offset| RecordInfo::new(offset, None, [])).all(admit)
+        } else {
+            batch.decoded().iter().copied().skip_while(|info| info.offset < first).all(admit)
+        };
+        if is_complete {
+            self.skip_to(batch.end_at(batch.last_offset + 1));
+        }
+    }
+
+    /// Returns `false` if a limit is reached.
+    fn admit_record(&mut self, batch: &LogBatch<'_>, info: RecordInfo, mut due_ms: i64, now: Now) -> bool {
+        if !self.can_admit() {
+            return false;
+        }
+        self.skip_to(batch.end_at(info.offset));
+        self.end = batch.end_at(info.offset + 1);
+        match (self.policy.max_header_delay_ms, info.deliver_at_ms) {
+            (Some(max_ms), Some(at_ms)) => due_ms = due_ms.max(at_ms.min(now.wall_ms + max_ms)),
+            (Some(_), None) => self.counters.malformed_delays += 1,
+            (None, _) => {}
+        }
+        let mut record = Record { key: info.key.filter(|_| self.policy.key_ordering), ..Record::NEW };
+        if due_ms > now.wall_ms {
+            // Stored, so that the next leader does not have to read the delayed records.
+            record.due_ms = due_ms;
+            self.writes.add_record(info.offset);
+        }
+        self.schedule(info.offset, record, now);
+        true
+    }
+}

@@ -1,0 +1,102 @@
+//! Records that wait: backoff, delays and key order.
+
+use super::*;
+use std::time::Duration;
+
+const HOUR_MS: i64 = 3_600_000;
+
+fn produce_with(f: &mut Fixture, key: Option<&str>, headers: &[(&str, &str)]) {
+    let headers = || headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
+    f.append(1, |offset| RecordInfo::new(offset, key.map(str::as_bytes), headers()));
+}
+
+#[test]
+fn a_wrong_wall_clock_neither_shortens_a_backoff_nor_strands_the_record() {
+    let mut f = Fixture::new(|policy| {
+        policy.backoff.initial_ms = 1_000;
+        policy.backoff.max_ms = 1_000;
+    });
+    f.produce(1);
+    f.fetch("a");
+    f.confirm("a", 0..=0, RELEASE);
+    f.now.wall_ms += HOUR_MS;
+    f.advance(999);
+    assert!(f.fetch("a").is_empty());
+    f.now.wall_ms -= 2 * HOUR_MS;
+    f.reload();
+    f.advance(1_001);
+    assert_eq!(f.fetch("a"), [0]);
+}
+
+#[test]
+fn a_group_delay_needs_no_state_and_a_future_timestamp_blocks_nothing() {
+    let mut f = Fixture::new(|policy| policy.delivery_delay_ms = 100);
+    f.produce(1).timestamp += HOUR_MS;
+    f.produce(2);
+    assert!(f.fetch("a").is_empty());
+    assert_eq!((f.partition.counts().delayed, f.partition.stall()), (1, Some(Stall::GroupDelay)));
+    assert_eq!(f.partition.next_timer(f.now), Some(Duration::from_millis(100)));
+    f.advance(100);
+    assert_eq!(f.fetch("a"), [1, 2]);
+    f.configure(|policy| policy.delivery_delay_ms = 0);
+    assert_eq!(f.fetch("a"), [0]);
+}
+
+#[test]
+fn a_delay_header_is_capped_and_a_malformed_one_means_now() {
+    let mut f = Fixture::new(|policy| policy.max_header_delay_ms = Some(500));
+    let soon = (f.now.wall_ms + 100).to_string();
+    for value in [soon.as_str(), "9223372036854775807", "1", "tomorrow", "", "-5"] {
+        produce_with(&mut f, None, &[(DELIVER_AT_HEADER, value)]);
+    }
+    assert_eq!(f.fetch("a"), [2, 3, 4, 5]);
+    assert_eq!(f.partition.take_counters().malformed_delays, 3);
+    for (ms, offsets) in [(99, vec![]), (1, vec![0]), (399, vec![]), (1, vec![1])] {
+        f.advance(ms);
+        assert_eq!(f.fetch("a"), offsets);
+    }
+}
+
+#[test]
+fn the_ordering_header_overrides_the_key_and_records_without_either_are_unordered() {
+    let mut f = Fixture::new(|policy| policy.key_ordering = true);
+    produce_with(&mut f, Some("x"), &[]);
+    produce_with(&mut f, Some("y"), &[(ORDERING_KEY_HEADER, "x")]);
+    produce_with(&mut f, Some("y"), &[]);
+    f.produce(2);
+    assert_eq!(f.fetch("a"), [0, 2, 3, 4]);
+    f.confirm("a", 0..=0, AckKind::Accept);
+    assert_eq!(f.fetch("b"), [1]);
+}
+
+#[test]
+fn an_inspection_names_the_record_and_consumer_behind_a_stall() {
+    let mut f = Fixture::new(|policy| {
+        policy.key_ordering = true;
+        policy.max_waiting = 3;
+    });
+    ["cold", "hot", "hot", "hot", "hot", "other"].into_iter().for_each(|key| produce_with(&mut f, Some(key), &[]));
+    assert_eq!(f.fetch("a"), [0, 1]);
+    assert!(f.partition.holds_locks("a") && !f.partition.holds_locks("b"));
+    f.advance(1_000);
+    let inspection = f.partition.inspect(f.now);
+    assert_eq!((inspection.stall, inspection.end_offset), (Some(Stall::WaitingLimit), 5));
+    let HotKey { head, blocked } = inspection.hot_key.unwrap();
+    assert_eq!((head.offset, head.held_ms, head.remaining_ms, blocked), (1, Some(1_000), Some(29_000), 3));
+    assert_eq!(head.holder, Some(Holder::Member("a".into())));
+    let listed = f.partition.list(0, 1, Some(RecordState::Blocked), f.now);
+    assert_eq!((listed.len(), listed[0].offset, listed[0].blocked_by), (1, 2, Some(1)));
+}
+
+#[test]
+fn the_memory_limit_stops_new_records_but_not_redeliveries() {
+    let mut f = Fixture::new(|_| ());
+    f.produce(4);
+    f.partition.set_memory_limit(f.partition.memory_bytes() + 2 * RECORD_BYTES);
+    assert_eq!(f.fetch("a"), [0, 1]);
+    assert_eq!(f.partition.stall(), Some(Stall::Memory));
+    f.confirm("a", 0..=1, RELEASE);
+    assert_eq!(f.fetch("a"), [0, 1]);
+    f.confirm("a", 0..=1, AckKind::Accept);
+    assert_eq!(f.fetch("a"), [2, 3]);
+}

@@ -1,0 +1,186 @@
+//! The inputs and outputs of a share-partition. The serde names are a peer format.
+
+use crate::coordinator::group::share::{DeadLetterCause, StateEnd, StateRange};
+use rookery_protocol::error::ErrorCode;
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+/// The header that delays a record until a time, in decimal Unix milliseconds.
+pub(crate) const DELIVER_AT_HEADER: &str = "rookery.deliver.at";
+/// The header that replaces a record's key for ordering.
+pub(crate) const ORDERING_KEY_HEADER: &str = "rookery.ordering.key";
+/// The longest reason for a rejection.
+pub(crate) const REASON_BYTES_MAX: usize = 256;
+
+/// A reading of both clocks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Now {
+    /// From any fixed origin. Measures locks and backoff.
+    pub monotonic_ms: i64,
+    /// Unix time. Measures delays, and carries a backoff to the next leader.
+    pub wall_ms: i64,
+}
+
+impl Now {
+    /// The first reading by which `ms` have certainly passed, given that readings round down.
+    pub(super) fn after(self, ms: i64) -> Self {
+        Self { monotonic_ms: self.monotonic_ms + ms + 1, wall_ms: self.wall_ms + ms + 1 }
+    }
+}
+
+/// The owner of a lock.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Holder {
+    /// A member of the group, by member id.
+    Member(Arc<str>),
+    /// An HTTP receiver. Its name is only a label: it acknowledges by receipt.
+    Receiver(Arc<str>),
+}
+
+/// How the sender of an acknowledgement identifies its locks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Claim<'a> {
+    Member(&'a str),
+    /// The number of an acquisition, which is unique within one load.
+    Receipt(u64),
+}
+
+/// A batch of the log, below the high watermark or the last stable offset.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogBatch<'a> {
+    pub base_offset: i64,
+    pub last_offset: i64,
+    /// Negative if unknown.
+    pub leader_epoch: i32,
+    pub max_timestamp: i64,
+    /// 0 for a control batch, and for an aborted one under `read_committed`.
+    pub record_count: i32,
+    /// All its records, ascending, if the share-partition needs them.
+    pub records: Option<&'a [RecordInfo]>,
+}
+
+/// The parts of a record that affect its delivery.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecordInfo {
+    pub(super) offset: i64,
+    /// A hash. Keys that collide are ordered together, which is safe.
+    pub(super) key: Option<NonZeroU64>,
+    /// 0 without a delay header; `None` if the header is malformed.
+    pub(super) deliver_at_ms: Option<i64>,
+}
+
+impl RecordInfo {
+    /// Of several headers with one name, the last counts.
+    pub fn new<'h>(
+        offset: i64,
+        key: Option<&[u8]>,
+        headers: impl IntoIterator<Item = (&'h [u8], Option<&'h [u8]>)>,
+    ) -> Self {
+        let mut ordering_key = None;
+        let mut deliver_at_ms = Some(0);
+        for (name, value) in headers {
+            if name == ORDERING_KEY_HEADER.as_bytes() {
+                ordering_key = value;
+            } else if name == DELIVER_AT_HEADER.as_bytes() {
+                let number = value.and_then(|value| std::str::from_utf8(value).ok()?.parse::<i64>().ok());
+                deliver_at_ms = number.filter(|ms| *ms >= 0);
+            }
+        }
+        let hash = |key: &[u8]| NonZeroU64::MIN | SipHasher13::new().hash(key);
+        Self { offset, key: ordering_key.or(key).map(hash), deliver_at_ms }
+    }
+}
+
+/// Consecutive records that one fetch has locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AcquiredRange {
+    pub first_offset: i64,
+    pub last_offset: i64,
+    pub delivery_count: i16,
+}
+
+/// One acknowledgement of consecutive records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ack {
+    pub first_offset: i64,
+    pub last_offset: i64,
+    pub kind: AckKind,
+}
+
+/// Kafka's acknowledge types. Only HTTP receivers can set the options.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AckKind {
+    /// The consumer found no record at the offset.
+    Gap,
+    Accept,
+    /// The delay replaces the group's backoff.
+    Release {
+        delay_ms: Option<i64>,
+    },
+    Reject {
+        reason: Option<String>,
+    },
+    /// By default a receiver's lock is renewed for its previous duration.
+    Renew {
+        lock_ms: Option<i64>,
+    },
+}
+
+/// Why none of a request's acknowledgements was applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub code: ErrorCode,
+    pub message: &'static str,
+}
+
+/// Identifies the write that makes a change durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(pub(super) u64);
+
+/// The changes since the previous write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StateWrite {
+    pub end: StateEnd,
+    /// Ascending, disjoint and below the end.
+    pub changes: Vec<StateRange>,
+}
+
+/// A record that must be written to the dead-letter topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DeadLetter {
+    pub offset: i64,
+    pub delivery_count: i16,
+    pub cause: DeadLetterCause,
+    pub reason: Option<String>,
+}
+
+/// Why a record cannot be redriven.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReviveError {
+    /// It is below the log start.
+    Deleted,
+    /// It is about to be finished. Retry.
+    Busy,
+    /// The limit of waiting records or of memory is reached. Retry.
+    Full,
+}
+
+/// Numbers of records, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counters {
+    pub acquired: u64,
+    pub accepted: u64,
+    /// By an acknowledgement or by the end of a session.
+    pub released: u64,
+    pub rejected: u64,
+    pub renewed: u64,
+    pub expired: u64,
+    /// Reached the delivery limit.
+    pub exhausted: u64,
+    pub dead_lettered: u64,
+    /// Deleted from the log while unfinished.
+    pub removed: u64,
+    pub malformed_delays: u64,
+}

@@ -1,0 +1,222 @@
+//! The configs of a share group that govern delivery, parsed.
+
+use crate::coordinator::group::ProtocolConfigs;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::{ConfigResource, ConfigResourceType};
+
+/// The name of the config that [`OffsetReset`] parses.
+pub(crate) const OFFSET_RESET: &str = "share.auto.offset.reset";
+/// Jitter lengthens a backoff by up to this fraction.
+const JITTER: f64 = 0.2;
+
+/// How one share group delivers records.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct SharePolicy {
+    pub lock_duration_ms: i64,
+    /// The longest lock that an HTTP receiver may request.
+    pub max_lock_duration_ms: i64,
+    pub max_locks: usize,
+    pub max_waiting: usize,
+    pub delivery_limit: i16,
+    pub renew_enabled: bool,
+    pub read_committed: bool,
+    /// `None` if the group does not set it.
+    pub offset_reset: Option<OffsetReset>,
+    pub dead_letter: Option<DeadLetterPolicy>,
+    pub key_ordering: bool,
+    pub backoff: Backoff,
+    /// The delay of every record, from the timestamp of its batch.
+    pub delivery_delay_ms: i64,
+    /// The longest delay by header. `None` if the header is ignored.
+    pub max_header_delay_ms: Option<i64>,
+}
+
+/// Where rejected records, and those at the delivery limit, are written (KIP-1191).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DeadLetterPolicy {
+    pub topic: String,
+    pub copy_record: bool,
+}
+
+/// The wait before a redelivery.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Backoff {
+    pub initial_ms: i64,
+    pub max_ms: i64,
+    pub multiplier: f64,
+}
+
+/// Where a share-partition without stored state starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OffsetReset {
+    Earliest,
+    Latest,
+    /// This many milliseconds before the first fetch (KIP-1106).
+    ByDuration(i64),
+}
+
+impl SharePolicy {
+    /// The group's configs, with this broker's defaults and within its bounds.
+    pub fn resolve(configs: &ProtocolConfigs, image: &MetadataImage, group_id: &str) -> Self {
+        let text = |name: &str| configs.group_text(image, group_id, name).trim();
+        let flag = |name: &str| text(name) == "true";
+        // The controller has validated the types and ranges.
+        let number = |name: &str| text(name).parse::<i64>().unwrap_or_default();
+        let bounded = |name: &str| configs.group_number(image, group_id, name);
+        let lock_duration_ms = bounded("share.record.lock.duration.ms");
+        let max_lock_duration_ms = configs.broker_number(image, "group.share.max.record.lock.duration.ms");
+        let resource = ConfigResource { kind: ConfigResourceType::Group, name: group_id.to_owned() };
+        let offset_reset = image.configs.of(&resource).and_then(|set| set.get(OFFSET_RESET));
+        let topic = text("errors.deadletterqueue.topic.name");
+        Self {
+            lock_duration_ms,
+            max_lock_duration_ms: max_lock_duration_ms.max(lock_duration_ms),
+            max_locks: bounded("share.partition.max.record.locks") as usize,
+            max_waiting: number("rookery.share.max.waiting.records") as usize,
+            delivery_limit: bounded("share.delivery.count.limit") as i16,
+            renew_enabled: flag("share.renew.acknowledge.enable"),
+            read_committed: text("share.isolation.level") == "read_committed",
+            // Any text has always been accepted here. The earliest offset skips no record.
+            offset_reset: offset_reset.map(|value| OffsetReset::parse(value).unwrap_or(OffsetReset::Earliest)),
+            dead_letter: (!topic.is_empty()).then(|| DeadLetterPolicy {
+                topic: topic.to_owned(),
+                copy_record: flag("errors.deadletterqueue.copy.record.enable"),
+            }),
+            key_ordering: text("rookery.share.ordering") == "key",
+            backoff: Backoff {
+                initial_ms: number("rookery.share.retry.backoff.ms"),
+                max_ms: number("rookery.share.retry.backoff.max.ms"),
+                multiplier: text("rookery.share.retry.backoff.multiplier").parse().unwrap_or(1.0),
+            },
+            delivery_delay_ms: number("rookery.share.delivery.delay.ms"),
+            max_header_delay_ms: flag("rookery.share.delay.header.enable")
+                .then(|| number("rookery.share.delay.max.ms")),
+        }
+    }
+
+    /// Whether a first delivery can be delayed.
+    pub(super) fn has_delays(&self) -> bool {
+        self.delivery_delay_ms > 0 || self.max_header_delay_ms.is_some()
+    }
+}
+
+impl Backoff {
+    /// The wait after delivery number `delivery_count`. `random` is in `0.0..1.0`.
+    pub(super) fn delay_ms(&self, delivery_count: i16, random: f64) -> i64 {
+        let base = self.initial_ms as f64 * self.multiplier.powi(i32::from(delivery_count) - 1);
+        ((base * (1.0 + JITTER * random)).ceil() as i64).min(self.max_ms)
+    }
+}
+
+impl OffsetReset {
+    /// Parses a value of [`OFFSET_RESET`].
+    pub fn parse(value: &str) -> Option<Self> {
+        match value.trim().to_ascii_lowercase().as_str() {
+            "earliest" => Some(Self::Earliest),
+            "latest" => Some(Self::Latest),
+            other => iso_duration_ms(other.strip_prefix("by_duration:")?).map(Self::ByDuration),
+        }
+    }
+}
+
+/// Parses an ISO 8601 duration of the form `PnDTnHnMn.nS`, in lower case.
+fn iso_duration_ms(text: &str) -> Option<i64> {
+    let text = text.strip_prefix('p').filter(|rest| !rest.is_empty() && !rest.ends_with('t'))?;
+    let (date, time) = text.split_once('t').unwrap_or((text, ""));
+    let sum = |mut rest: &str, units: &[(char, f64)]| {
+        let mut total = 0.0;
+        for &(unit, unit_ms) in units {
+            let Some((number, after)) = rest.split_once(unit) else { continue };
+            let is_plain = number.chars().all(|c| c.is_ascii_digit() || (c == '.' && unit == 's'));
+            total += number.parse::<f64>().ok().filter(|_| is_plain)? * unit_ms;
+            rest = after;
+        }
+        rest.is_empty().then_some(total)
+    };
+    let days = sum(date, &[('d', 86_400_000.0)])?;
+    Some((days + sum(time, &[('h', 3_600_000.0), ('m', 60_000.0), ('s', 1_000.0)])?).round() as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Scenario;
+    use rookery_raft::controller::{AlterConfigsRequest, ControllerRequest, ControllerResponse};
+    use rookery_raft::ids::NodeId;
+    use rookery_raft::record::{FeatureLevel, MetadataRecord};
+
+    fn cluster_at(levels: &[FeatureLevel]) -> Scenario {
+        let mut cluster = Scenario::with_brokers(1);
+        for feature in levels {
+            cluster.replay(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
+        }
+        cluster
+    }
+
+    fn configure(cluster: &mut Scenario, configs: &[(&str, &str)]) -> Result<(), String> {
+        let resource = ConfigResource { kind: ConfigResourceType::Group, name: "g".into() };
+        let configs = configs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let request = AlterConfigsRequest { resources: vec![(resource, configs)], validate_only: false };
+        match cluster.ask(ControllerRequest::AlterConfigs(request)) {
+            ControllerResponse::AlterConfigs(mut results) => results.remove(0).map_err(|error| error.to_string()),
+            other => panic!("unexpected response {other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_policy_combines_group_configs_with_the_defaults_and_bounds_of_the_broker() {
+        let mut cluster = cluster_at(&[FeatureLevel::METADATA_4, FeatureLevel::SHARE_2]);
+        let set = [
+            ("errors.deadletterqueue.topic.name", "dlq.g"),
+            ("rookery.share.delay.header.enable", "TRUE"),
+            ("rookery.share.ordering", "key"),
+            ("rookery.share.retry.backoff.ms", "2s"),
+            ("share.record.lock.duration.ms", "1000"),
+            (OFFSET_RESET, "oldest"),
+        ];
+        configure(&mut cluster, &set).unwrap();
+        let broker = ProtocolConfigs::new(NodeId(1), [("group.share.delivery.count.limit", "7")]);
+        let expected = SharePolicy {
+            lock_duration_ms: 15_000,
+            max_lock_duration_ms: 60_000,
+            max_locks: 2_000,
+            max_waiting: 200_000,
+            delivery_limit: 7,
+            renew_enabled: true,
+            read_committed: false,
+            offset_reset: Some(OffsetReset::Earliest),
+            dead_letter: Some(DeadLetterPolicy { topic: "dlq.g".into(), copy_record: true }),
+            key_ordering: true,
+            backoff: Backoff { initial_ms: 2_000, max_ms: 900_000, multiplier: 2.0 },
+            delivery_delay_ms: 0,
+            max_header_delay_ms: Some(86_400_000),
+        };
+        assert_eq!(SharePolicy::resolve(&broker, &cluster.image, "g"), expected);
+    }
+
+    #[test]
+    fn queue_configs_are_refused_until_the_upgrade_is_finalized() {
+        let mut cluster = cluster_at(&[FeatureLevel::METADATA_3]);
+        let error = configure(&mut cluster, &[("rookery.share.ordering", "key")]).unwrap_err();
+        assert!(error.contains("finalize-upgrade"), "{error}");
+        assert_eq!(configure(&mut cluster, &[(OFFSET_RESET, "earliest")]), Ok(()));
+    }
+
+    #[test]
+    fn backoff_grows_to_its_maximum_and_jitter_only_lengthens_it() {
+        let backoff = Backoff { initial_ms: 100, max_ms: 1_000, multiplier: 3.0 };
+        assert_eq!([1, 2, 3, 4, i16::MAX].map(|count| backoff.delay_ms(count, 0.0)), [100, 300, 900, 1_000, 1_000]);
+        assert_eq!([1, 3].map(|count| backoff.delay_ms(count, 0.99)), [120, 1_000]);
+    }
+
+    #[test]
+    fn reset_durations_are_iso_8601() {
+        let parse = |duration: &str| OffsetReset::parse(&format!("by_duration:{duration}"));
+        for (duration, ms) in [("P2D", 172_800_000), ("PT1H30M", 5_400_000), ("p1dt0.25s", 86_400_250)] {
+            assert_eq!(parse(duration), Some(OffsetReset::ByDuration(ms)), "{duration}");
+        }
+        for duration in ["", "P", "PT", "P1H", "PT-1S", "PT1S1M", "PT1.5H", "PT1e3S", "1h"] {
+            assert_eq!(parse(duration), None, "{duration}");
+        }
+    }
+}
