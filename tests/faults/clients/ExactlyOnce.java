@@ -27,6 +27,8 @@ final class ExactlyOnce {
     private static final int TIMEOUT_MS = 15_000;
     /** Each thread starts one transaction for this many plain records. */
     private static final int RECORDS_PER_STEP = 25;
+    /** Even at a low rate, each fault meets a transaction. */
+    private static final long STEP_MS_MAX = 3000;
     private static final int LIVE_KEYS = 20;
     /** Between transactions that are left to time out. */
     private static final long ABANDON_INTERVAL_NS = 100_000_000_000L;
@@ -47,10 +49,6 @@ final class ExactlyOnce {
         }
     }
 
-    private interface Task {
-        void run() throws InterruptedException;
-    }
-
     /** A producer for one topic, which starts again after `close`. It is transactional if it has an id. */
     private final class Sender implements AutoCloseable {
         private final String topic;
@@ -64,7 +62,7 @@ final class ExactlyOnce {
 
         void start() {
             if (producer != null) return;
-            Properties config = base();
+            Properties config = workload.base();
             config.put("max.block.ms", TIMEOUT_MS);
             config.put("delivery.timeout.ms", TIMEOUT_MS);
             config.put("transaction.timeout.ms", TIMEOUT_MS);
@@ -99,29 +97,18 @@ final class ExactlyOnce {
         compacted = workload.options.get("compacted");
         output = workload.options.get("output");
         firstValue = Long.parseLong(workload.options.get("writer")) * Workload.WRITER_STEP;
-        stepMs = (long) (1000 * RECORDS_PER_STEP / Double.parseDouble(workload.options.get("rate")));
+        double rate = Double.parseDouble(workload.options.get("rate"));
+        stepMs = Math.min((long) (1000 * RECORDS_PER_STEP / rate), STEP_MS_MAX);
         values = new AtomicLong(firstValue);
     }
 
     void run() throws InterruptedException {
-        List<Task> tasks = new ArrayList<>();
+        List<Workload.Task> tasks = new ArrayList<>();
         for (String topic : new String[] {workload.options.get("transactions"), compacted}) {
             if (topic != null) tasks.addAll(List.of(() -> write(topic), () -> observe(topic)));
         }
         if (output != null) tasks.addAll(List.of(() -> copy("a"), () -> copy("b")));
-        List<Thread> threads = tasks.stream().map(task -> new Thread(() -> runOrExit(task))).toList();
-        threads.forEach(Thread::start);
-        for (Thread thread : threads) thread.join();
-    }
-
-    /** An unexpected error ends the process, which the harness reports. */
-    private static void runOrExit(Task task) {
-        try {
-            task.run();
-        } catch (Throwable e) {
-            e.printStackTrace();
-            System.exit(1);
-        }
+        Workload.runAll(tasks);
     }
 
     /** `fields` are names and values in turn. A value is a string, or prints as JSON. */
@@ -131,12 +118,6 @@ final class ExactlyOnce {
             json.append(i % 2 == 0 ? ',' : ':').append(fields[i] instanceof String s ? Workload.text(s) : fields[i]);
         }
         workload.write("exactly-once", json.toString());
-    }
-
-    private Properties base() {
-        Properties config = workload.base();
-        config.put("metric.reporters", ""); // JMX needs a distinct id for each client.
-        return config;
     }
 
     private byte[] padded(Long value) {
@@ -211,7 +192,7 @@ final class ExactlyOnce {
     }
 
     private KafkaConsumer<byte[], byte[]> consumer(String group) {
-        Properties config = base();
+        Properties config = workload.consumerConfig();
         config.put("isolation.level", "read_committed");
         config.put("enable.auto.commit", false);
         config.put("auto.offset.reset", group == null ? "none" : "earliest");
@@ -229,7 +210,7 @@ final class ExactlyOnce {
             partitions.forEach(partition -> consumer.seek(partition, 0));
             while (!workload.stopping) {
                 try {
-                    for (var record : consumer.poll(POLL)) {
+                    for (var record : consumer.poll(POLL.multipliedBy(workload.slowdown))) {
                         Long value = record.value() == null ? null : Workload.valueOf(record.value());
                         String row = "[" + record.offset() + "," + Workload.valueOf(record.key()) + "," + value + "]";
                         event("observe", "topic", topic, "p", record.partition(), "rows", List.of(row));

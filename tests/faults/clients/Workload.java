@@ -28,12 +28,14 @@ public final class Workload {
     static final long WRITER_STEP = 1_000_000_000L;
 
     final Map<String, String> options = new HashMap<>();
+    final int slowdown;
     private final BufferedWriter out;
     private long flushed;
     volatile boolean stopping;
 
     private Workload(String[] arguments) throws IOException {
         for (int i = 1; i + 1 < arguments.length; i += 2) options.put(arguments[i].substring(2), arguments[i + 1]);
+        slowdown = Integer.parseInt(options.getOrDefault("slowdown", "1"));
         out = Files.newBufferedWriter(Path.of(options.get("out")), StandardCharsets.UTF_8);
         Thread waiting = new Thread(() -> {
             try {
@@ -53,10 +55,31 @@ public final class Workload {
             case "producer" -> workload.produce();
             case "consumer" -> workload.consume();
             case "member" -> workload.join();
-            case "exactly-once" -> new ExactlyOnce(workload).run();
+            case "applications" -> runAll(List.of(workload::consume, workload::join, new ExactlyOnce(workload)::run));
             default -> throw new IllegalArgumentException(arguments[0]);
         }
         workload.out.close();
+    }
+
+    interface Task {
+        void run() throws InterruptedException;
+    }
+
+    /** Runs each task on a thread of its own, and waits for all of them. */
+    static void runAll(List<Task> tasks) throws InterruptedException {
+        List<Thread> threads = tasks.stream().map(task -> new Thread(() -> runOrExit(task))).toList();
+        threads.forEach(Thread::start);
+        for (Thread thread : threads) thread.join();
+    }
+
+    /** An unexpected error ends the process, which the harness reports. */
+    private static void runOrExit(Task task) {
+        try {
+            task.run();
+        } catch (Throwable e) {
+            e.printStackTrace();
+            System.exit(1);
+        }
     }
 
     synchronized void write(String op, String fields) {
@@ -84,6 +107,13 @@ public final class Workload {
         Properties p = new Properties();
         p.put("bootstrap.servers", options.get("bootstrap"));
         p.put("client.id", options.get("name"));
+        p.put("metric.reporters", ""); // JMX needs a distinct id for each client.
+        return p;
+    }
+
+    Properties consumerConfig() {
+        Properties p = base();
+        p.put("fetch.max.wait.ms", 500 * slowdown);
         return p;
     }
 
@@ -145,7 +175,7 @@ public final class Workload {
     }
 
     private KafkaConsumer<byte[], byte[]> consumer(String group, String reset) {
-        Properties p = base();
+        Properties p = consumerConfig();
         p.put("enable.auto.commit", "false");
         p.put("auto.offset.reset", reset);
         if (group != null) {
@@ -179,7 +209,7 @@ public final class Workload {
             // At the end, what is there already is still read.
             for (int quiet = 0; !stopping || quiet < 4; quiet++) {
                 try {
-                    if (!note("poll", "", c.poll(Duration.ofMillis(250))).isEmpty()) quiet = 0;
+                    if (!note("poll", "", c.poll(Duration.ofMillis(250L * slowdown))).isEmpty()) quiet = 0;
                 } catch (KafkaException e) {
                     trouble("poll", e);
                 }
@@ -213,11 +243,11 @@ public final class Workload {
             long last = System.nanoTime();
             while (!stopping) {
                 try {
-                    handled.putAll(note("deliver", named, c.poll(Duration.ofMillis(100))));
+                    handled.putAll(note("deliver", named, c.poll(Duration.ofMillis(100L * slowdown))));
                 } catch (KafkaException e) {
                     trouble("poll", e);
                 }
-                if (System.nanoTime() - last > 500_000_000L) {
+                if (System.nanoTime() - last > 500_000_000L * slowdown) {
                     commit(c, topic, named, handled);
                     last = System.nanoTime();
                 }

@@ -17,6 +17,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 
 TIMEOUT = 15  # seconds: of a transaction, and of each blocking call
 RECORDS_PER_STEP = 25  # Each thread starts one transaction for this many plain records.
+STEP_SECONDS_MAX = 3  # Even at a low rate, each fault meets a transaction.
 LIVE_KEYS = 20
 ABANDON_INTERVAL = 100  # seconds between transactions that are left to time out
 
@@ -79,7 +80,7 @@ class ExactlyOnce:
         self.options, self.first_value, self.stop = options, first_value, stop
         self.config = {**config, "reconnect.backoff.max.ms": 1000}
         self.values = itertools.count(first_value)
-        self.step_seconds = RECORDS_PER_STEP / options.rate
+        self.step_seconds = min(RECORDS_PER_STEP / options.rate, STEP_SECONDS_MAX)
 
     def run(self) -> None:
         tasks = []
@@ -164,13 +165,14 @@ class ExactlyOnce:
     def consumer(self, group: str, reset: str) -> closing[Consumer]:
         config = {"group.id": group, "auto.offset.reset": reset, "enable.auto.commit": False}
         config |= {"isolation.level": "read_committed", "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000}
+        config["fetch.wait.max.ms"] = 500 * self.options.slowdown
         return closing(Consumer({**self.config, **config}))
 
     def observe(self, topic: str) -> None:
         with self.consumer("none", "error") as consumer:
             consumer.assign([TopicPartition(topic, p, 0) for p in range(self.options.partitions)])
             while not self.stop.is_set():
-                message = consumer.poll(0.25)
+                message = consumer.poll(1)
                 if message is None:
                     continue
                 if message.error():

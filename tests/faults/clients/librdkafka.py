@@ -2,7 +2,7 @@
 
 It writes what it does to a file of JSON lines (see src/history.rs) and ends when its standard input does.
     librdkafka.py producer|consumer|tail|member|topics --bootstrap A,B --topic T --partitions N --out FILE
-                  [--writer W --rate R --bytes B] [--group G]
+                  [--writer W --rate R --bytes B] [--group G] [--slowdown N]
 The role exactly-once takes the topic of each workload: [--transactions T] [--output T] [--compacted T]
 """
 
@@ -56,6 +56,10 @@ def base(a):
     return {"bootstrap.servers": a.bootstrap, "log_level": 3, "client.id": a.name, "error_cb": lambda e: a.journal.write("notice", error=f"{e.name()}: {e.str()}")}
 
 
+def consumer_config(a: argparse.Namespace) -> dict:
+    return {**base(a), **NO_REBOOTSTRAP, "fetch.wait.max.ms": 500 * a.slowdown}
+
+
 def value_of(message):
     raw = message.value() or b""
     digits = raw.split(b".", 1)[0]
@@ -100,7 +104,10 @@ def producer(a):
         ahead = begun + count / a.rate - time.monotonic()
         if ahead < -1:
             begun -= ahead
-        p.poll(max(0, ahead))
+        p.poll(0)
+        # poll() returns early when it has served a delivery report.
+        while (ahead := begun + count / a.rate - time.monotonic()) >= 0.001:
+            p.poll(ahead)
     p.flush(120)
     p.purge()
     p.flush(5)
@@ -109,7 +116,7 @@ def producer(a):
 def consumer(a, at_once=500):
     """Follows every partition from its start, by itself. A position that is out of range would be an anomaly: no reset."""
     journal, stop = a.journal, stopping()
-    c = Consumer({**base(a), **NO_REBOOTSTRAP, "group.id": "none", "enable.auto.commit": False, "auto.offset.reset": "error"})
+    c = Consumer({**consumer_config(a), "group.id": "none", "enable.auto.commit": False, "auto.offset.reset": "error"})
     c.assign([TopicPartition(a.topic, p, 0) for p in range(a.partitions)])
     quiet = 0
     # At the end, what is there already is still read.
@@ -132,7 +139,7 @@ def tail(a):
 
 
 def member(a):
-    """A member of a group: handles what it is given, then commits it, at least twice a second."""
+    """A member of a group: handles what it is given, then commits it, twice a second unless slowed down."""
     journal, stop, handled = a.journal, stopping(), {}
 
     def commit(c):
@@ -168,12 +175,12 @@ def member(a):
     def lost(c, partitions):
         handled.clear()
 
-    c = Consumer({**base(a), **NO_REBOOTSTRAP, "group.id": a.group, "enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 10000})
+    c = Consumer({**consumer_config(a), "group.id": a.group, "enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 10000})
     c.subscribe([a.topic], on_assign=assigned, on_revoke=revoked, on_lost=lost)
     last = time.monotonic()
     while not stop.is_set():
         rows = {}
-        for message in c.consume(500, 0.1):
+        for message in c.consume(500, 0.1 * a.slowdown):
             if message.error():
                 journal.write("trouble", error=f"{message.error().name()}: {message.error().str()}")
             else:
@@ -181,7 +188,7 @@ def member(a):
         for partition, found in rows.items():
             journal.write("deliver", group=a.group, p=partition, rows=found)
             handled[partition] = found[-1][0] + 1
-        if time.monotonic() - last > 0.5:
+        if time.monotonic() - last > 0.5 * a.slowdown:
             commit(c)
             last = time.monotonic()
     commit(c)
@@ -192,7 +199,7 @@ def topics(a):
     """Creates a topic every few seconds; none of those that were acknowledged may be gone in the end."""
     journal, stop, count = a.journal, stopping(), 0
     admin = AdminClient(base(a))
-    while not stop.wait(3):
+    while not stop.wait(3 * a.slowdown):
         name, since = f"{a.topic}-made-{count}", time.monotonic_ns()
         count += 1
         try:
@@ -216,6 +223,7 @@ def main():
     for number in "partitions", "writer", "bytes":
         parser.add_argument(f"--{number}", type=int)
     parser.add_argument("--rate", type=float)
+    parser.add_argument("--slowdown", type=int, default=1)
     a = parser.parse_args()
     a.journal = Journal(a.out)
     roles[a.role](a)

@@ -85,7 +85,8 @@ impl Disks {
     }
 
     fn take_away(&mut self) {
-        for (_, disk) in &self.all {
+        // Only once: another run may get the same loop device next.
+        for (_, disk) in self.all.drain(..) {
             if let Err(error) = disk.take_away() {
                 eprintln!("faults: cannot take away {}: {error:#}", disk.mount.display());
             }

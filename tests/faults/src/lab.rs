@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -213,8 +214,18 @@ impl Drop for Lab {
     }
 }
 
+/// Waits for an exclusive lock on a directory, which lasts until the result is dropped.
+pub fn lock(directory: &Path) -> Result<File> {
+    let file = File::open(directory)?;
+    rustix::fs::flock(&file, rustix::fs::FlockOperation::LockExclusive)?;
+    Ok(file)
+}
+
 /// Remove labs whose process is gone.
 fn sweep() -> Result<()> {
+    // Of two concurrent sweeps, the slower could detach a loop device that is already in use again.
+    std::fs::create_dir_all("/run/lock/rookery-faults")?;
+    let _lock = lock(Path::new("/run/lock/rookery-faults"))?;
     let mut dead: Vec<String> = Vec::new();
     for name in namespaces()? {
         let mut parts = name.splitn(3, '-');
@@ -234,7 +245,7 @@ fn sweep() -> Result<()> {
 
 /// Whether a process that things are named after is gone.
 pub fn is_gone(pid: &str) -> bool {
-    pid.bytes().all(|b| b.is_ascii_digit()) && !std::path::Path::new(&format!("/proc/{pid}")).exists()
+    pid.bytes().all(|b| b.is_ascii_digit()) && !Path::new(&format!("/proc/{pid}")).exists()
 }
 
 fn namespaces() -> Result<Vec<String>> {
@@ -290,7 +301,7 @@ impl Stop {
             if left.is_zero() {
                 return Ok(());
             }
-            std::thread::sleep(left.min(std::time::Duration::from_millis(20)));
+            std::thread::sleep(left.min(std::time::Duration::from_millis(200)));
         }
     }
 }

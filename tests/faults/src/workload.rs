@@ -5,10 +5,11 @@
 //! else is the library's default.
 
 use crate::history::{self, Line, Op, Time};
-use crate::lab::{Lab, Port, Stop};
+use crate::lab::{self, Lab, Port, Stop};
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use std::fs::File;
+use std::hash::{DefaultHasher, Hasher};
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -36,6 +37,21 @@ impl Library {
         match self {
             Library::Librdkafka => "librdkafka",
             Library::Java => "java",
+        }
+    }
+
+    /// Its processes in a fault test, with their names.
+    pub fn roles(self) -> &'static [(Role, &'static str)] {
+        match self {
+            Library::Librdkafka => &[
+                (Role::Producer, "producer"),
+                (Role::Consumer, "consumer"),
+                (Role::Member, "member-a"),
+                (Role::Member, "member-b"),
+                (Role::Topics, "topics"),
+                (Role::ExactlyOnce, "exactly-once"),
+            ],
+            Library::Java => &[(Role::Producer, "producer"), (Role::Applications, "applications")],
         }
     }
 
@@ -75,8 +91,10 @@ pub enum Role {
     Member,
     /// Creates topics.
     Topics,
-    /// Runs the [transactional and compacted workloads](crate::exactly_once).
+    /// Runs the [transactional and compacted workloads](crate::exactly_once). librdkafka only.
     ExactlyOnce,
+    /// All roles that run until the end, in one process, since each JVM costs seconds. Java only.
+    Applications,
 }
 
 impl Role {
@@ -89,6 +107,7 @@ impl Role {
             Role::Member => "member",
             Role::Topics => "topics",
             Role::ExactlyOnce => "exactly-once",
+            Role::Applications => "applications",
         }
     }
 }
@@ -147,9 +166,9 @@ impl Plan {
             Library::Java => {
                 let folder = runtimes.java.as_ref().context("no Java client: tests/faults/run sets it up")?;
                 let libraries = folder.join("libs");
-                let classes = java_classes(runtimes, &libraries, run)?;
+                let classes = java_classes(runtimes, folder)?;
                 let mut command = lab.command(self.library.room(), "java");
-                command.args(["-Xmx256M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
+                command.args(["-Xmx256M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]);
                 command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"]);
                 command.arg(format!("{}:{}/*", classes.display(), libraries.display())).arg("Workload");
                 command
@@ -169,23 +188,37 @@ impl Plan {
     }
 }
 
-/// The Java program, compiled once per run.
-fn java_classes(runtimes: &Runtimes, libraries: &Path, run: &Path) -> Result<PathBuf> {
-    let classes = run.join("classes");
-    if !classes.exists() {
-        let sources = ["Workload.java", "ExactlyOnce.java"].map(|file| runtimes.programs.join(file));
+/// The Java programs, compiled into the library's `folder` once for each version of their sources.
+fn java_classes(runtimes: &Runtimes, folder: &Path) -> Result<PathBuf> {
+    let sources = ["Workload.java", "ExactlyOnce.java"].map(|file| runtimes.programs.join(file));
+    let mut hasher = DefaultHasher::new();
+    for source in &sources {
+        hasher.write(&std::fs::read(source)?);
+    }
+    let classes = folder.join(format!("faults-{:x}", hasher.finish()));
+    std::fs::create_dir_all(&classes)?;
+    let _lock = lab::lock(&classes)?;
+    let complete = classes.join("complete");
+    if !complete.exists() {
         let compiled = Command::new("javac")
-            .args(["-encoding", "UTF-8", "-d"])
+            .args(["-J-XX:TieredStopAtLevel=1", "-encoding", "UTF-8", "-d"])
             .arg(&classes)
-            .args(["-cp", &format!("{}/*", libraries.display())])
+            .args(["-cp", &format!("{}/libs/*", folder.display())])
             .args(sources)
             .output()
             .context("cannot run javac")?;
         if !compiled.status.success() {
             bail!("javac: {}", String::from_utf8_lossy(&compiled.stderr));
         }
+        File::create(complete)?;
     }
     Ok(classes)
+}
+
+/// The option that slows down periodic work (empty fetches, offset commits, topic creation) when a
+/// producer sends only `rate` records per second. That work would otherwise be most of the load.
+pub fn slowdown(rate: f64) -> Vec<String> {
+    vec!["--slowdown".to_owned(), (25.0 / rate).clamp(1.0, 6.0).round().to_string()]
 }
 
 impl Client {

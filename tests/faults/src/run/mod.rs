@@ -10,7 +10,7 @@ use crate::history::{Clock, FaultPhase, Header, History, Journal, Op, Phase, Tim
 use crate::lab::{Lab, Stop};
 use crate::nodes::{Nodes, Role as NodeRole};
 use crate::schedule::{Schedule, Turn};
-use crate::workload::{Client, Goal, Library, Plan, RECORD_BYTES, Role, Runtimes};
+use crate::workload::{Client, Goal, Library, Plan, RECORD_BYTES, Role, Runtimes, slowdown};
 use crate::{reader, report};
 use anyhow::{Context, Result, bail};
 use rand::SeedableRng;
@@ -203,16 +203,8 @@ impl Run {
         self.create_workload_topics(arguments, &replicas)?;
         let share = arguments.rate / arguments.clients.len() as f64;
         for (n, library) in (1..).zip(&arguments.clients) {
-            for (role, name) in [
-                (Role::Producer, "producer"),
-                (Role::Consumer, "consumer"),
-                (Role::Member, "member-a"),
-                (Role::Member, "member-b"),
-                (Role::Topics, "topics"),
-                (Role::ExactlyOnce, "exactly-once"),
-            ] {
-                let only_once = matches!((library, name), (Library::Java, "member-b" | "topics"));
-                if only_once || (role == Role::ExactlyOnce && self.workload_topics.is_empty()) {
+            for &(role, name) in library.roles() {
+                if role == Role::ExactlyOnce && self.workload_topics.is_empty() {
                     continue;
                 }
                 let plan = Plan {
@@ -223,7 +215,7 @@ impl Run {
                     rate: share,
                     record_bytes: arguments.record_bytes,
                     group: format!("faults-{}", library.name()),
-                    options: exactly_once::options(&arguments.workloads, *library),
+                    options: [exactly_once::options(&arguments.workloads, *library), slowdown(share)].concat(),
                 };
                 self.clients.push(plan.start(&self.world.lab, &arguments.place.runtimes, &self.dir, &self.goal)?);
             }
@@ -395,7 +387,9 @@ impl Run {
                 self.journal.write(Op::Awaited { what: what.to_owned(), since, reached, detail })?;
                 return Ok(reached);
             }
-            self.world.stop.sleep(Duration::from_millis(50))?;
+            // Each check is several requests to every node, so a long wait checks less often.
+            let interval = Duration::from_nanos(Clock::now() - since) / 4;
+            self.world.stop.sleep(interval.clamp(Duration::from_millis(50), Duration::from_secs(1)))?;
         }
     }
 
@@ -452,15 +446,14 @@ impl Run {
         self.journal.write(Op::Topics { names })?;
         let ends = self.read_all(0)?;
         self.groups_at_end(&ends)?;
-        self.end_clients(&[Role::Consumer, Role::Member, Role::ExactlyOnce])?;
+        self.end_clients(&[Role::Consumer, Role::Member, Role::ExactlyOnce, Role::Applications])?;
         self.await_transactions()?;
         self.scan_all(0)?;
         // Every partition from another leader: each node is away once, so that what it led is led by another.
         for (pass, id) in (1..).zip(nodes) {
-            let World { nodes, stop, .. } = &mut self.world;
+            let nodes = &mut self.world.nodes;
             nodes.signal(id, rustix::process::Signal::KILL)?;
             nodes.wait(id)?;
-            stop.sleep(Duration::from_secs(3))?;
             self.read_all(pass)?;
             self.scan_all(pass)?;
             let World { lab, nodes, .. } = &mut self.world;
@@ -505,8 +498,7 @@ impl Run {
     }
 
     fn groups_at_end(&mut self, ends: &[i64]) -> Result<()> {
-        let mut groups: Vec<String> =
-            self.clients.iter().filter(|c| c.plan.role == Role::Member).map(|c| c.plan.group.clone()).collect();
+        let mut groups: Vec<String> = self.clients.iter().map(|c| c.plan.group.clone()).collect();
         groups.dedup();
         let pipelines: Vec<String> =
             self.workload_topics.iter().filter(|topic| topic.starts_with(OUTPUT_PREFIX)).cloned().collect();
