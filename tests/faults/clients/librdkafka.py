@@ -4,6 +4,7 @@ It writes what it does to a file of JSON lines (see src/history.rs) and ends whe
     librdkafka.py producer|consumer|tail|member|topics --bootstrap A,B --topic T --partitions N --out FILE
                   [--writer W --rate R --bytes B] [--group G] [--slowdown N]
 The role exactly-once takes the topic of each workload: [--transactions T] [--output T] [--compacted T]
+The role share takes --queue T --share-groups G,H --lock-ms N
 """
 
 import argparse
@@ -15,6 +16,7 @@ import time
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from exactly_once import ExactlyOnce
+from share import Share
 
 WRITER_STEP = 1_000_000_000
 # A consumer that reaches no broker, and begins anew from the bootstrap addresses, may deadlock (librdkafka's issue 5476). The nodes' addresses never change here.
@@ -214,13 +216,17 @@ def exactly_once(a: argparse.Namespace) -> None:
     ExactlyOnce(a, {**base(a), **NO_REBOOTSTRAP}, a.writer * WRITER_STEP, stopping()).run()
 
 
+def share(a: argparse.Namespace) -> None:
+    Share(a, {**base(a), **NO_REBOOTSTRAP}, stopping()).run()
+
+
 def main():
-    roles = {role.__name__.replace("_", "-"): role for role in (producer, consumer, tail, member, topics, exactly_once)}
+    roles = {role.__name__.replace("_", "-"): role for role in (producer, consumer, tail, member, topics, exactly_once, share)}
     parser = argparse.ArgumentParser()
     parser.add_argument("role", choices=roles)
-    for text in "name", "bootstrap", "topic", "out", "group", "transactions", "output", "compacted":
+    for text in "name", "bootstrap", "topic", "out", "group", "transactions", "output", "compacted", "queue", "share-groups":
         parser.add_argument(f"--{text}")
-    for number in "partitions", "writer", "bytes":
+    for number in "partitions", "writer", "bytes", "lock-ms":
         parser.add_argument(f"--{number}", type=int)
     parser.add_argument("--rate", type=float)
     parser.add_argument("--slowdown", type=int, default=1)

@@ -148,6 +148,8 @@ pub struct Facts<'a> {
     pub workloads: &'a [Workload],
     /// The events of the transactional and compacted workloads.
     pub ledger: Ledger<'a>,
+    /// The events of the queue workload.
+    pub queue: crate::queue::Ledger<'a>,
 }
 
 /// Later than everything.
@@ -195,6 +197,7 @@ impl<'a> Facts<'a> {
                 }
                 Op::Trouble { error } | Op::Notice { error } => facts.troubles.push((t, by, error)),
                 Op::ExactlyOnce(event) => facts.ledger.add(t, by, event),
+                Op::Queue(event) => facts.queue.add(t, by, event),
                 Op::Phase { name } => facts.phases.push((t, *name)),
                 Op::Awaited { what, reached, detail, .. } => {
                     facts.awaited.push(Awaited { t, what, reached: *reached, detail });

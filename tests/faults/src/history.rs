@@ -110,6 +110,8 @@ pub enum Op {
     },
     /// An event of the transactional and compacted workloads.
     ExactlyOnce(Event),
+    /// An event of the queue workload.
+    Queue(crate::queue::Event),
     /// A client told of an error that it goes on after.
     Trouble { error: String },
     /// A client's library told of something that it mends by itself.

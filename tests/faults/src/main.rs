@@ -26,6 +26,7 @@
 //! | which fault comes when | [`schedule`] |
 //! | the clients' command lines | [`workload`]; the programs are in `clients/` |
 //! | the transactional and compacted workloads | [`exactly_once`] |
+//! | the queue workload | [`queue`] |
 //! | what is kept of a run | [`history`], and put in order, [`facts`] |
 //! | one file per anomaly | [`checkers`] |
 //! | table, verdict | [`report`]; the picture: [`picture`] |
@@ -57,6 +58,7 @@ mod nodes;
 mod picture;
 mod probe;
 mod processes;
+mod queue;
 mod reader;
 mod report;
 mod rolling;

@@ -320,7 +320,8 @@ impl Cluster for Nodes {
     }
 }
 
-fn admin(id: i32) -> SocketAddr {
+/// The address of a node's HTTP API.
+pub fn admin(id: i32) -> SocketAddr {
     (Port::Node(id).address(), HTTP_PORT).into()
 }
 

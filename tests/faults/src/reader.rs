@@ -5,7 +5,7 @@ use crate::history::{Batch, Offset, Value};
 use crate::wire::{Wire, explain};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::SmolStr;
-use rookery_protocol::batch::RecordBatches;
+use rookery_protocol::batch::{Record, RecordBatches};
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::metadata::MetadataResponseTopic;
@@ -153,6 +153,11 @@ impl Leader {
 
 /// Read one partition.
 pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
+    visit(nodes, topic, p, |_| ())
+}
+
+/// Reads one partition, and passes each record to `visitor`.
+pub fn visit(nodes: &[i32], topic: &str, p: i32, mut visitor: impl FnMut(&Record)) -> Result<Whole> {
     let mut leader = Leader::connect(nodes, topic, p)?;
     let mut next = leader.list_offset(EARLIEST, Isolation::Uncommitted)?;
     let end = leader.list_offset(LATEST, Isolation::Uncommitted)?;
@@ -177,6 +182,7 @@ pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
                 for record in batch.records(RECORD_BYTES_MAX)? {
                     let record = record?;
                     if record.offset >= next {
+                        visitor(&record);
                         rows.push((record.offset, value(record.value.as_deref().unwrap_or_default())));
                     }
                 }
@@ -196,17 +202,22 @@ pub fn value(bytes: &[u8]) -> Value {
     std::str::from_utf8(&bytes[..digits]).ok().and_then(|d| d.parse().ok()).unwrap_or(-1)
 }
 
-/// What a group has committed, for each partition from 0.
-pub fn committed(nodes: &[i32], group: &str, topic: &str, partitions: i32) -> Result<Vec<Offset>> {
+/// The node that coordinates a group.
+pub fn coordinator(nodes: &[i32], group: &str) -> Result<i32> {
     let find = FindCoordinatorRequest { key: SmolStr::new(group), ..Default::default() };
     let found = any(nodes, |wire, deadline| wire.ask(&find, FIND_COORDINATOR, deadline))?;
     if found.error_code != 0 {
         bail!("the coordinator of group {group}: {}", explain(found.error_code));
     }
+    Ok(found.node_id)
+}
+
+/// What a group has committed, for each partition from 0.
+pub fn committed(nodes: &[i32], group: &str, topic: &str, partitions: i32) -> Result<Vec<Offset>> {
     let wanted = OffsetFetchRequestTopic { name: SmolStr::new(topic), partition_indexes: (0..partitions).collect() };
     let request =
         OffsetFetchRequest { group_id: SmolStr::new(group), topics: Some(vec![wanted]), ..Default::default() };
-    let answer = any(&[found.node_id], |wire, deadline| wire.ask(&request, OFFSET_FETCH, deadline))?;
+    let answer = any(&[coordinator(nodes, group)?], |wire, deadline| wire.ask(&request, OFFSET_FETCH, deadline))?;
     if answer.error_code != 0 {
         bail!("the offsets of group {group}: {}", explain(answer.error_code));
     }

@@ -5,9 +5,9 @@ use crate::exactly_once::coverage;
 use crate::facts::{Facts, Injected};
 use crate::faults::{LATER, catalogue};
 use crate::history::{History, Phase, Time};
-use crate::picture;
 use crate::run::seconds;
 use crate::schedule::NONE;
+use crate::{picture, queue};
 use anyhow::Result;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -42,6 +42,7 @@ pub fn again(run: &Path) -> Result<ExitCode> {
     table(&facts, &anomalies);
     troubles(&facts);
     workloads(&facts);
+    queues(&facts);
     details(&anomalies);
     let at = run.join("run.svg");
     std::fs::write(&at, picture::draw(&history.header, &facts))?;
@@ -51,7 +52,7 @@ pub fn again(run: &Path) -> Result<ExitCode> {
         Verdict::Passed => (
             format!(
                 "PASSED: no anomaly in {} operations, {} faults (seed {seed})",
-                facts.sent.len() + facts.ledger.writes.len() + facts.ledger.copied.len(),
+                facts.sent.len() + facts.ledger.writes.len() + facts.ledger.copied.len() + facts.queue.deliveries.len(),
                 facts.faults.len()
             ),
             0,
@@ -90,7 +91,8 @@ pub fn judge(facts: &Facts<'_>, anomalies: &[Anomaly]) -> Verdict {
     if facts.reads.is_empty() {
         why.push("nothing was read back".to_owned());
     }
-    why.extend(coverage::counts(facts).iter().filter(|(_, count)| *count == 0).map(|(what, _)| format!("no {what}")));
+    let counts = [coverage::counts(facts), queue::coverage::counts(facts)].concat();
+    why.extend(counts.iter().filter(|(_, count)| *count == 0).map(|(what, _)| format!("no {what}")));
     if facts.faults.is_empty() && !facts.is_control {
         why.push("nothing was broken".to_owned());
     }
@@ -232,6 +234,19 @@ fn workloads(facts: &Facts<'_>) {
         say(&format!("{count:>8} {what}"));
     }
     say(&format!("{:>8} TV1 transactions whose EndTxn was sent more than once", facts.ledger.resent.len()));
+}
+
+fn queues(facts: &Facts<'_>) {
+    let counts = queue::coverage::counts(facts);
+    if counts.is_empty() {
+        return;
+    }
+    say("\nqueues:");
+    for (what, count) in counts {
+        say(&format!("{count:>8} {what}"));
+    }
+    let acks = facts.queue.deliveries.iter().filter_map(|(_, delivery)| delivery.ack);
+    say(&format!("{:>8} acknowledgements with an unknown outcome", acks.filter(|ack| ack.confirmed.is_none()).count()));
 }
 
 fn details(anomalies: &[Anomaly]) {

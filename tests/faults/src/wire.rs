@@ -91,6 +91,17 @@ impl Wire {
         // A record of 1970 that is alone in its log is rightly taken by retention.
         let now = std::time::UNIX_EPOCH.elapsed()?.as_millis();
         batch.push(i64::try_from(now)?, None, Some(value), &[]);
+        self.produce_batch(topic, p, batch, deadline)
+    }
+
+    /// The same with any batch.
+    pub fn produce_batch(
+        &mut self,
+        topic: &str,
+        p: i32,
+        batch: RecordBatchBuilder,
+        deadline: Instant,
+    ) -> Result<Answer> {
         let timeout = left(deadline)?.as_millis();
         let request = ProduceRequest {
             acks: -1,

@@ -50,6 +50,7 @@ impl Library {
                 (Role::Member, "member-b"),
                 (Role::Topics, "topics"),
                 (Role::ExactlyOnce, "exactly-once"),
+                (Role::Share, "share"),
             ],
             Library::Java => &[(Role::Producer, "producer"), (Role::Applications, "applications")],
         }
@@ -93,6 +94,8 @@ pub enum Role {
     Topics,
     /// Runs the [transactional and compacted workloads](crate::exactly_once). librdkafka only.
     ExactlyOnce,
+    /// Runs the share consumers of the [queue workload](crate::queue). librdkafka only.
+    Share,
     /// All roles that run until the end, in one process, since each JVM costs seconds. Java only.
     Applications,
 }
@@ -107,6 +110,7 @@ impl Role {
             Role::Member => "member",
             Role::Topics => "topics",
             Role::ExactlyOnce => "exactly-once",
+            Role::Share => "share",
             Role::Applications => "applications",
         }
     }
@@ -190,7 +194,7 @@ impl Plan {
 
 /// The Java programs, compiled into the library's `folder` once for each version of their sources.
 fn java_classes(runtimes: &Runtimes, folder: &Path) -> Result<PathBuf> {
-    let sources = ["Workload.java", "ExactlyOnce.java"].map(|file| runtimes.programs.join(file));
+    let sources = ["Workload.java", "ExactlyOnce.java", "Share.java"].map(|file| runtimes.programs.join(file));
     let mut hasher = DefaultHasher::new();
     for source in &sources {
         hasher.write(&std::fs::read(source)?);

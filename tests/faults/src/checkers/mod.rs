@@ -1,7 +1,8 @@
 //! One file per anomaly: a pure function from the facts of a run to what is wrong with them.
 //!
-//! Never here: judging by time, except which of two operations ended before the other began. An operation whose outcome is
-//! unknown may have happened at any time after it began, once, or never.
+//! No checker depends on how fast the machine is. They compare which of two operations ended before
+//! the other began, and check minimum delays. An operation whose outcome is unknown may have
+//! happened at any time after it began, once, or never.
 
 mod aborted_read;
 mod delayed_end_txn;
@@ -18,6 +19,7 @@ mod nonmonotonic_poll;
 mod output;
 mod phantom;
 mod poll_skip;
+mod queue;
 mod reorder;
 mod replica_divergence;
 #[cfg(test)]
@@ -59,6 +61,13 @@ const GENERAL: &[(&str, Checker)] = &[
     ("lost-topic", lost_topic::check),
     ("stuck", stuck::check),
     ("stuck-txn", stuck_txn::check),
+    ("queue-lost", queue::lost),
+    ("queue-phantom", queue::phantom),
+    ("wrong-dead-letter", queue::wrong_dead_letter),
+    ("queue-returned", queue::returned),
+    ("queue-early", queue::early),
+    ("locked-twice", queue::locked_twice),
+    ("key-order", queue::key_order),
 ];
 
 /// What a checker of transaction outcomes found.

@@ -1,6 +1,5 @@
-//! The workloads for transactions and compaction. They run beside the plain workload, as threads of
-//! one more process per client library. Java uses the transaction protocol of KIP-890 (TV2), and
-//! librdkafka that of KIP-98 (TV1).
+//! The workloads for transactions and compaction. They run beside the plain workload, in each client
+//! library. Java uses the transaction protocol of KIP-890 (TV2), and librdkafka that of KIP-98 (TV1).
 //!
 //! Clients and the harness record [`Event`]s. [`Ledger`] indexes them for the checkers, and
 //! [`scan`] reads the topics back after healing. [`coverage`] decides if the run tested enough.
@@ -52,6 +51,8 @@ pub enum Workload {
     Pipeline,
     /// Updates and tombstones on a compacted topic, with and without transactions
     Compaction,
+    /// Share consumers and HTTP receivers, with key ordering, delays and dead letters
+    Queue,
 }
 
 /// The output topic and the group of a library's pipeline.
@@ -59,10 +60,10 @@ pub fn output_of(library: &str) -> String {
     format!("{OUTPUT_PREFIX}{library}")
 }
 
-/// The topics that these workloads write, other than the plain one.
+/// The topics of the transactional and compacted workloads among these.
 pub fn topics(workloads: &[Workload], libraries: &[Library]) -> Vec<String> {
     let of = |workload: &Workload| match workload {
-        Workload::Plain => Vec::new(),
+        Workload::Plain | Workload::Queue => Vec::new(),
         Workload::Transactions => vec![TRANSACTIONS.to_owned()],
         Workload::Pipeline => libraries.iter().map(|library| output_of(library.name())).collect(),
         Workload::Compaction => vec![COMPACTED.to_owned()],
@@ -73,7 +74,7 @@ pub fn topics(workloads: &[Workload], libraries: &[Library]) -> Vec<String> {
 /// The options that start these workloads in a client program. Each names a topic.
 pub fn options(workloads: &[Workload], library: Library) -> Vec<String> {
     let of = |workload: &Workload| match workload {
-        Workload::Plain => None,
+        Workload::Plain | Workload::Queue => None,
         Workload::Transactions => Some(["--transactions".to_owned(), TRANSACTIONS.to_owned()]),
         Workload::Pipeline => Some(["--output".to_owned(), output_of(library.name())]),
         Workload::Compaction => Some(["--compacted".to_owned(), COMPACTED.to_owned()]),

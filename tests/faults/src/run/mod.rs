@@ -1,5 +1,6 @@
 //! A run from start to verdict: cluster, clients, faults, healing, reading back, checking.
 
+mod queue;
 mod transactions;
 
 use crate::cluster::Cluster;
@@ -9,6 +10,7 @@ use crate::faults::{Active, Kind, LATER, Need, Shim, World, catalogue};
 use crate::history::{Clock, FaultPhase, Header, History, Journal, Op, Phase, Time};
 use crate::lab::{Lab, Stop};
 use crate::nodes::{Nodes, Role as NodeRole};
+use crate::queue::{LOCK_SETTING, Worker};
 use crate::schedule::{Schedule, Turn};
 use crate::workload::{Client, Goal, Library, Plan, RECORD_BYTES, Role, Runtimes, slowdown};
 use crate::{reader, report};
@@ -29,7 +31,7 @@ pub const TOPIC: &str = "faults";
 const WARM: Duration = Duration::from_secs(5);
 /// What healing, groups and clients may take before something is stuck: also a store whose disk has failed several times is
 /// opened again by then.
-const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(120);
 /// A producer may keep what it holds for two minutes.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(150);
 
@@ -53,7 +55,7 @@ pub struct RunArguments {
     clients: Vec<Library>,
     /// What the clients do
     #[arg(long, env = "WORKLOADS", value_delimiter = ',', value_enum)]
-    #[arg(default_value = "plain,transactions,pipeline,compaction")]
+    #[arg(default_value = "plain,transactions,pipeline,compaction,queue")]
     workloads: Vec<Workload>,
     /// Records a second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
@@ -118,6 +120,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     if arguments.workloads.contains(&Workload::Compaction) {
         settings.insert(0, exactly_once::CLEANER_SETTING.to_owned());
     }
+    if arguments.workloads.contains(&Workload::Queue) {
+        settings.insert(0, LOCK_SETTING.to_owned());
+    }
     let nodes = Nodes::new(&arguments.place.rookery, &dir, &roles, &settings)?;
     let header = Header {
         seed,
@@ -154,6 +159,8 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         goal: Goal { bootstrap: String::new(), topic: TOPIC.into(), partitions: PARTITIONS },
         workload_topics: exactly_once::topics(&arguments.workloads, &arguments.clients),
         clients: Vec::new(),
+        queue_producer: None,
+        receivers: Vec::new(),
         injected: 0,
     };
     let chosen: Vec<&Kind> = kinds.iter().filter(|kind| schedule.has(kind)).collect();
@@ -180,6 +187,9 @@ struct Run {
     /// The topics of the transactional and compacted workloads.
     workload_topics: Vec<String>,
     clients: Vec<Client>,
+    queue_producer: Option<Worker>,
+    /// Empty without the queue workload.
+    receivers: Vec<Worker>,
     injected: u32,
 }
 
@@ -201,10 +211,13 @@ impl Run {
         create_topic(&nodes.ids(), TOPIC, &replicas, PATIENCE, stop)?;
         arguments.configs.iter().try_for_each(|config| nodes.configure(TOPIC, config))?;
         self.create_workload_topics(arguments, &replicas)?;
+        self.start_queue(arguments)?;
         let share = arguments.rate / arguments.clients.len() as f64;
         for (n, library) in (1..).zip(&arguments.clients) {
             for &(role, name) in library.roles() {
-                if role == Role::ExactlyOnce && self.workload_topics.is_empty() {
+                if (role == Role::ExactlyOnce && self.workload_topics.is_empty())
+                    || (role == Role::Share && self.receivers.is_empty())
+                {
                     continue;
                 }
                 let plan = Plan {
@@ -215,7 +228,12 @@ impl Run {
                     rate: share,
                     record_bytes: arguments.record_bytes,
                     group: format!("faults-{}", library.name()),
-                    options: [exactly_once::options(&arguments.workloads, *library), slowdown(share)].concat(),
+                    options: [
+                        exactly_once::options(&arguments.workloads, *library),
+                        crate::queue::options(&arguments.workloads),
+                        slowdown(share),
+                    ]
+                    .concat(),
                 };
                 self.clients.push(plan.start(&self.world.lab, &arguments.place.runtimes, &self.dir, &self.goal)?);
             }
@@ -436,6 +454,7 @@ impl Run {
     fn settle(&mut self) -> Result<()> {
         self.journal.write(Op::Phase { name: Phase::Settle })?;
         report::say("all is healed; reading everything back");
+        Worker::stop_all(self.queue_producer.take())?;
         self.await_well()?;
         self.world.stop.sleep(Duration::from_secs(2))?;
         self.end_clients(&[Role::Producer, Role::Topics])?;
@@ -446,7 +465,8 @@ impl Run {
         self.journal.write(Op::Topics { names })?;
         let ends = self.read_all(0)?;
         self.groups_at_end(&ends)?;
-        self.end_clients(&[Role::Consumer, Role::Member, Role::ExactlyOnce, Role::Applications])?;
+        self.drain_queue()?;
+        self.end_clients(&[Role::Consumer, Role::Member, Role::ExactlyOnce, Role::Share, Role::Applications])?;
         self.await_transactions()?;
         self.scan_all(0)?;
         // Every partition from another leader: each node is away once, so that what it led is led by another.
@@ -460,6 +480,7 @@ impl Run {
             nodes.start(lab, id)?;
             self.await_well()?;
         }
+        self.read_queue()?;
         self.journal.write(Op::Phase { name: Phase::End })?;
         Ok(())
     }

@@ -1,0 +1,133 @@
+//! The anomalies of the [queue workload](crate::queue).
+//!
+//! A response can be delayed for any time, and a failover ends locks without notice. So two
+//! consumers may both believe that they hold a record, and a delivery may arrive after the record
+//! was accepted. The rules therefore compare only intervals that do not overlap ([`Fate::locks`]).
+
+#[cfg(test)]
+mod tests;
+
+use crate::facts::{Facts, NEVER};
+use crate::history::Time;
+use crate::queue::{Action, BACKOFF_MS, DELIVERY_LIMIT, Fate, MILLISECOND, ORDERED, Stored};
+use std::collections::HashSet;
+use std::ops::Range;
+
+/// Brokers round their clocks to milliseconds, at each conversion between wall and monotonic time.
+const ROUNDING: Time = 5 * MILLISECOND;
+
+/// Applies a rule to each record in each group. Its text continues a sentence about the record.
+fn each(facts: &Facts<'_>, rule: impl Fn(&Fate<'_>) -> Option<String>) -> Vec<(Time, String)> {
+    let broken = facts.queue.fates.values().filter_map(|fate| {
+        let what = rule(fate)?;
+        let last_delivery = fate.deliveries.iter().map(|delivery| delivery.until).max();
+        let sent = || Some(facts.queue.sent.get(&fate.record?.v())?.t);
+        Some((last_delivery.or_else(sent).unwrap_or(0), format!("{} {what}", fate.name)))
+    });
+    broken.collect()
+}
+
+/// queue-lost: a record is neither accepted nor dead-lettered, or is gone from the topic.
+pub fn lost(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    let Some(log) = facts.queue.log else { return Vec::new() };
+    let mut found = each(facts, |fate| {
+        let may_be_accepted =
+            fate.first_possible(Action::Accept).is_some() && fate.confirmed(&[Action::Reject]).is_empty();
+        let is_lost = fate.record.is_some() && fate.dead_letters.is_empty() && !may_be_accepted;
+        is_lost.then(|| "is neither accepted nor dead-lettered".to_owned())
+    });
+    let stored: HashSet<_> = log.iter().map(Stored::v).collect();
+    let gone = facts.queue.sent.iter().filter(|(v, sent)| sent.is_written && !stored.contains(*v));
+    found.extend(gone.map(|(v, sent)| (sent.t, format!("value {v} was acknowledged, but is not in the topic"))));
+    found
+}
+
+/// queue-phantom: a consumer got a value that the topic does not have at that offset.
+pub fn phantom(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    each(facts, |fate| {
+        facts.queue.log?;
+        let stored = fate.record.map(Stored::v);
+        let wrong = fate.deliveries.iter().find(|delivery| Some(delivery.v) != stored)?;
+        Some(format!("was delivered as {}, but the topic has {stored:?}", wrong.v))
+    })
+}
+
+/// wrong-dead-letter: a dead letter is not a whole copy, or has no cause. Duplicates are allowed.
+pub fn wrong_dead_letter(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    each(facts, |fate| {
+        fate.dead_letters.iter().find_map(|letter| {
+            let is_whole = fate.record.is_some_and(|record| {
+                letter.key == record.key && letter.value == record.value && letter.headers.starts_with(&record.headers)
+            });
+            let is_exhausted = letter.origin("delivery.count") >= Some(DELIVERY_LIMIT);
+            if !is_whole {
+                Some(format!("is {:?}, but its dead letter is {letter:?}", fate.record))
+            } else if !fate.confirmed(&[Action::Accept]).is_empty() {
+                Some("was both accepted and dead-lettered".to_owned())
+            } else if !is_exhausted && fate.first_possible(Action::Reject).is_none() {
+                Some("was dead-lettered below the delivery limit, without a rejection".to_owned())
+            } else {
+                None
+            }
+        })
+    })
+}
+
+/// queue-returned: a record was locked again after a confirmed accept or reject.
+pub fn returned(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    each(facts, |fate| match &fate.confirmed(&[Action::Accept, Action::Reject])[..] {
+        [] => None,
+        [finish] => {
+            let lock = fate.locks().find(|lock| lock.start > finish.end)?;
+            Some(format!("was finished by {}, but locked in {lock:?}", finish.end))
+        }
+        finishes => Some(format!("was finished more than once, in {finishes:?}")),
+    })
+}
+
+/// queue-early: a record came before its delay or backoff had passed. Delays follow the leader's
+/// wall clock, so a wait that overlaps a clock fault is not judged.
+pub fn early(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    let clock_faults: Vec<_> = facts.faults.iter().filter(|fault| fault.name.contains("clock-")).collect();
+    let is_early = |wait: Range<Time>, due: Time| {
+        let mut faults = clock_faults.iter();
+        wait.end + ROUNDING < due && !faults.any(|f| f.inject <= wait.end && wait.start <= f.heal.unwrap_or(NEVER))
+    };
+    each(facts, |fate| {
+        let first = fate.deliveries.iter().min_by_key(|delivery| delivery.until).filter(|_| fate.group == ORDERED)?;
+        if let Some(sent) = facts.queue.sent.get(&first.v).filter(|sent| is_early(sent.t..first.until, sent.due)) {
+            return Some(format!("was due at {}, but delivered by {}", sent.due, first.until));
+        }
+        fate.confirmed(&[Action::Release]).into_iter().find_map(|release| {
+            let due = release.start + BACKOFF_MS * MILLISECOND;
+            let lock = fate.locks().find(|lock| lock.start > release.end && is_early(release.start..lock.end, due))?;
+            Some(format!("was backing off until {due}, but locked in {lock:?}"))
+        })
+    })
+}
+
+/// locked-twice: a record was locked for a second consumer while a receipt for it was valid. The
+/// confirmation of a receipt proves that its lock lasted from the delivery to the acknowledgement.
+pub fn locked_twice(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    each(facts, |fate| {
+        fate.deliveries.iter().filter(|delivery| delivery.has_receipt).find_map(|delivery| {
+            let ack = delivery.ack.filter(|ack| ack.confirmed.is_some())?;
+            let other = fate.locks().find(|lock| lock.start > delivery.until && lock.end < ack.since)?;
+            Some(format!("was held throughout {:?}, but also locked in {other:?}", delivery.until..ack.since))
+        })
+    })
+}
+
+/// key-order: a record was delivered while an earlier record of its key was unfinished. This also
+/// covers a key of which two records are locked.
+pub fn key_order(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    let broken = facts.queue.key_pairs(ORDERED).into_iter().filter_map(|(earlier, later)| {
+        let delivered = later.first_delivery()?;
+        // Unseen deliveries can exhaust a record, so the time of a dead letter is unknown.
+        let may_be_finished =
+            !earlier.dead_letters.is_empty() || earlier.first_possible(Action::Accept).is_some_and(|t| t < delivered);
+        let is_unfinished = !may_be_finished || earlier.locks().any(|lock| lock.start > delivered);
+        is_unfinished.then(|| (delivered, format!("{} came before {} was finished", later.name, earlier.name)))
+    });
+    broken.collect()
+}

@@ -1,0 +1,113 @@
+//! Creates the queue's topics and groups, and reads their final state.
+
+use super::{
+    BACKOFF_MS, DELIVERY_LIMIT, Event, GROUP_DELAY_MS, GROUPS, LOCK_MS, ORDERED, PARTITIONS, Stored, TOPIC,
+    dead_letter_topic,
+};
+use crate::lab::Stop;
+use crate::nodes::Nodes;
+use crate::reader;
+use crate::run::{PATIENCE, create_topic};
+use crate::wire::explain;
+use anyhow::{Context, Result, ensure};
+use rookery_protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+};
+use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use rookery_protocol::messages::{DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRequest};
+
+const INCREMENTAL_ALTER_CONFIGS: i16 = 1;
+const DESCRIBE_SHARE_GROUP_OFFSETS: i16 = 1;
+const GROUP_RESOURCE: i8 = 32;
+
+/// Each node leads a partition of the queue. Its dead letters go to that node in one group, and to
+/// another node in the other.
+pub fn create(nodes: &Nodes, topic_configs: &[String], stop: &Stop) -> Result<()> {
+    let create = |topic: &str, replicas: &[Vec<i32>]| {
+        create_topic(&nodes.ids(), topic, replicas, PATIENCE, stop)?;
+        topic_configs.iter().try_for_each(|config| nodes.configure(topic, config))
+    };
+    let mut replicas = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]];
+    create(TOPIC, &replicas)?;
+    for group in GROUPS {
+        create(&dead_letter_topic(group), &replicas)?;
+        nodes.configure(&dead_letter_topic(group), "errors.deadletterqueue.group.enable=true")?;
+        configure_group(&nodes.ids(), group)?;
+        replicas.rotate_left(1);
+    }
+    Ok(())
+}
+
+fn configure_group(nodes: &[i32], group: &str) -> Result<()> {
+    let config = |name: &str, value: &dyn ToString| AlterableConfig {
+        name: name.into(),
+        value: Some(value.to_string().into()),
+        ..Default::default()
+    };
+    let mut configs = vec![
+        config("share.auto.offset.reset", &"earliest"),
+        config("share.record.lock.duration.ms", &LOCK_MS),
+        config("share.delivery.count.limit", &DELIVERY_LIMIT),
+        config("errors.deadletterqueue.topic.name", &dead_letter_topic(group)),
+    ];
+    if group == ORDERED {
+        configs.extend([
+            config("rookery.share.ordering", &"key"),
+            config("rookery.share.delivery.delay.ms", &GROUP_DELAY_MS),
+            config("rookery.share.delay.header.enable", &true),
+            config("rookery.share.retry.backoff.ms", &BACKOFF_MS),
+            config("rookery.share.retry.backoff.max.ms", &(BACKOFF_MS * 3 / 2)),
+        ]);
+    }
+    let resources = vec![AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name: group.into(), configs }];
+    let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+    reader::any(nodes, |wire, deadline| {
+        let response = wire.ask(&request, INCREMENTAL_ALTER_CONFIGS, deadline)?;
+        let result = response.responses.first().context("the response names no group")?;
+        ensure!(result.error_code == 0, "configuring {group}: {:?}", result.error_message);
+        Ok(())
+    })
+}
+
+/// Describes each partition in which the group has unfinished records.
+pub fn unfinished(nodes: &[i32], group: &str) -> Result<Vec<String>> {
+    let topic =
+        DescribeShareGroupOffsetsRequestTopic { topic_name: TOPIC.into(), partitions: (0..PARTITIONS).collect() };
+    let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: Some(vec![topic]) }];
+    let request = DescribeShareGroupOffsetsRequest { groups };
+    let coordinator = reader::coordinator(nodes, group)?;
+    let response =
+        reader::any(&[coordinator], |wire, deadline| wire.ask(&request, DESCRIBE_SHARE_GROUP_OFFSETS, deadline))?;
+    let described = response.groups.first().context("the response names no group")?;
+    let topic = described.topics.first().with_context(|| explain(described.error_code))?;
+    let behind = topic.partitions.iter().filter(|p| p.error_code != 0 || p.lag != 0);
+    Ok(behind
+        .map(|p| format!("partition {} starts at {} with lag {}", p.partition_index, p.start_offset, p.lag))
+        .collect())
+}
+
+/// Reads the queue's topic and the dead-letter topics.
+pub fn read_back(nodes: &[i32]) -> Result<Vec<Event>> {
+    let mut events = vec![Event::Log { records: read(nodes, TOPIC)? }];
+    for group in GROUPS {
+        events.push(Event::DeadLetters { group: group.to_owned(), records: read(nodes, &dead_letter_topic(group))? });
+    }
+    Ok(events)
+}
+
+fn read(nodes: &[i32], topic: &str) -> Result<Vec<Stored>> {
+    let text = |bytes: Option<&[u8]>| bytes.map(|bytes| bytes.escape_ascii().to_string());
+    let mut records = Vec::new();
+    for p in 0..PARTITIONS {
+        reader::visit(nodes, topic, p, |record| {
+            records.push(Stored {
+                p,
+                o: record.offset,
+                key: text(record.key.as_deref()),
+                value: text(record.value.as_deref()).unwrap_or_default(),
+                headers: record.headers.iter().map(|h| (h.key.to_string(), text(h.value.as_deref()))).collect(),
+            });
+        })?;
+    }
+    Ok(records)
+}

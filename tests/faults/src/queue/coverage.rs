@@ -1,0 +1,44 @@
+//! Counts the cases that the queue's checkers had. A run in which any count is zero cannot pass.
+
+use super::{Action, DELIVERY_LIMIT, Delivery, Fate, GROUPS, ORDERED};
+use crate::exactly_once::Workload;
+use crate::facts::{Facts, NEVER};
+use crate::history::Phase;
+
+/// A description and a count for each case. A consumer's work counts only during the faults.
+pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
+    if !facts.workloads.contains(&Workload::Queue) {
+        return Vec::new();
+    }
+    let queue = &facts.queue;
+    let faults = facts.phase(Phase::Faults).unwrap_or(0)..facts.phase(Phase::Settle).unwrap_or(NEVER);
+    let is_counted = |d: &Delivery| d.ack.and_then(|ack| ack.confirmed).is_some_and(|t| faults.contains(&t));
+    let mut counts = Vec::new();
+    for consumer in facts.clients.iter().map(String::as_str).chain(["http"]) {
+        let confirmed = queue.deliveries.iter().filter(|(by, d)| by.starts_with(consumer) && is_counted(d));
+        counts.push((format!("confirmed acknowledgements by {consumer}"), confirmed.count()));
+    }
+    let mut count = |what: &str, group: &str, holds: &dyn Fn(&Fate<'_>) -> bool| {
+        let fates = queue.fates.values().filter(|fate| fate.group == group && holds(fate));
+        counts.push((format!("records {what} in {group}"), fates.count()));
+    };
+    for group in GROUPS {
+        count("accepted", group, &|fate| !fate.confirmed(&[Action::Accept]).is_empty());
+        count("rejected", group, &|fate| !fate.confirmed(&[Action::Reject]).is_empty());
+        count("released and redelivered", group, &|fate| {
+            fate.deliveries.len() > 1 && !fate.confirmed(&[Action::Release]).is_empty()
+        });
+        count("dead-lettered at the delivery limit", group, &|fate| {
+            fate.dead_letters.iter().any(|letter| letter.origin("delivery.count") >= Some(DELIVERY_LIMIT))
+        });
+    }
+    count("delayed by a header", ORDERED, &|fate| {
+        fate.deliveries.iter().any(|d| queue.sent.get(&d.v).is_some_and(|sent| sent.has_delay_header))
+    });
+    let contended = queue.key_pairs(ORDERED).into_iter().filter(|(earlier, later)| {
+        let sent = later.deliveries.first().and_then(|delivery| queue.sent.get(&delivery.v));
+        sent.is_some_and(|sent| earlier.locks().any(|lock| lock.start > sent.due))
+    });
+    counts.push(("waits for an earlier record of the same key".to_owned(), contended.count()));
+    counts
+}

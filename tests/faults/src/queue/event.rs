@@ -1,0 +1,96 @@
+//! The history lines of the queue workload.
+
+use crate::history::{Offset, Time, Value};
+use serde::{Deserialize, Serialize};
+
+/// What happened.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
+pub enum Event {
+    /// The producer is about to send a value, which the ordered group must not get before `due`.
+    Send { v: Value, due: Time, has_delay_header: bool },
+    /// The broker acknowledged the write.
+    Written { v: Value },
+    /// A consumer is done with a delivery.
+    Delivery(Delivery),
+    /// The queue's topic after healing, by partition and offset.
+    Log { records: Vec<Stored> },
+    /// A group's dead-letter topic after healing.
+    DeadLetters { group: String, records: Vec<Stored> },
+}
+
+/// One delivery of one record.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Delivery {
+    /// The share group.
+    pub group: String,
+    /// The partition.
+    pub p: i32,
+    /// The offset.
+    pub o: Offset,
+    /// The value.
+    pub v: Value,
+    /// The broker's delivery count.
+    pub count: i16,
+    /// A time before the request was sent. Libraries prefetch, so they give the consumer's start.
+    pub since: Time,
+    /// A time after the response arrived.
+    pub until: Time,
+    /// Whether the acknowledgement names this very delivery. That of a group member applies to any
+    /// lock that the member has on the record, including a later one from a prefetch.
+    #[serde(default)]
+    pub has_receipt: bool,
+    /// `None` if the consumer abandoned the record.
+    pub ack: Option<Acknowledgement>,
+}
+
+/// A consumer's decision about a delivery.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Acknowledgement {
+    /// The decision.
+    pub action: Action,
+    /// A time before the request was sent.
+    pub since: Time,
+    /// A time after the broker confirmed it; `None` if the outcome is unknown.
+    pub confirmed: Option<Time>,
+}
+
+/// The type of an acknowledgement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Action {
+    /// Finishes the record.
+    Accept,
+    /// Asks for another delivery.
+    Release,
+    /// Sends the record to the dead-letter topic.
+    Reject,
+}
+
+/// A record in a topic.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Stored {
+    /// The partition.
+    pub p: i32,
+    /// The offset.
+    pub o: Offset,
+    /// The key.
+    pub key: Option<String>,
+    /// The whole value.
+    pub value: String,
+    /// Names and values, in order.
+    pub headers: Vec<(String, Option<String>)>,
+}
+
+impl Stored {
+    /// The number at the start of the value.
+    pub fn v(&self) -> Value {
+        crate::reader::value(self.value.as_bytes())
+    }
+
+    /// The number in the header `__dlq.errors.NAME` of a dead letter (KIP-1191).
+    pub fn origin<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
+        let (_, value) = self.headers.iter().find(|(key, _)| key.strip_prefix("__dlq.errors.") == Some(name))?;
+        value.as_ref()?.parse().ok()
+    }
+}

@@ -1,0 +1,47 @@
+//! The steps of a run for the [queue workload](crate::queue).
+
+use super::{PATIENCE, Run, RunArguments};
+use crate::exactly_once::Workload;
+use crate::history::Op;
+use crate::queue::{GROUPS, Worker, admin};
+use anyhow::Result;
+
+impl Run {
+    pub(super) fn start_queue(&mut self, arguments: &RunArguments) -> Result<()> {
+        if arguments.workloads.contains(&Workload::Queue) {
+            let nodes = self.world.nodes.ids();
+            admin::create(&self.world.nodes, &arguments.configs, &self.world.stop)?;
+            self.queue_producer = Some(Worker::producer(&self.dir, &nodes, arguments.rate)?);
+            self.receivers = Worker::receivers(&self.dir, &nodes, arguments.rate)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until both groups have finished every record.
+    pub(super) fn drain_queue(&mut self) -> Result<()> {
+        if self.receivers.is_empty() {
+            return Ok(());
+        }
+        let nodes = self.world.nodes.ids();
+        for group in GROUPS {
+            self.wait_for(&format!("share group {group} has no lag"), PATIENCE, |_| admin::unfinished(&nodes, group))?;
+        }
+        Ok(())
+    }
+
+    /// Runs last, so that the receivers see any record that returns after the final restarts.
+    pub(super) fn read_queue(&mut self) -> Result<()> {
+        if self.receivers.is_empty() {
+            return Ok(());
+        }
+        self.drain_queue()?;
+        Worker::stop_all(self.receivers.drain(..))?;
+        self.wait_for("the queue's topics can be read", PATIENCE, |run| {
+            for event in admin::read_back(&run.world.nodes.ids())? {
+                run.journal.write(Op::Queue(event))?;
+            }
+            Ok(Vec::new())
+        })
+        .map(drop)
+    }
+}
