@@ -9,6 +9,8 @@ mod dispatch_tests;
 mod produce_tests;
 #[path = "produce_transaction_tests.rs"]
 mod produce_transaction_tests;
+#[path = "share_group_tests.rs"]
+mod share_group_tests;
 #[path = "streams_group_tests.rs"]
 mod streams_group_tests;
 #[path = "transaction_tests.rs"]
@@ -1086,6 +1088,8 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
     }
     let consumer_groups = consumer_group_tests::every_version().await;
     f.answered.lock().extend(consumer_groups);
+    let share_groups = share_group_tests::every_version().await;
+    f.answered.lock().extend(share_groups);
     let streams_groups = streams_group_tests::every_version().await;
     f.answered.lock().extend(streams_groups);
     let transactional = transaction_tests::every_version().await;

@@ -117,6 +117,8 @@ impl Row {
                 crate::storage::simulate_transactions(seed);
                 Ok(())
             }
+            "share_members" => crate::coordinator::group::share::simulate_members(seed),
+            "share_state" => crate::coordinator::group::share::simulate_state(seed).map(drop),
             "streams" => crate::coordinator::group::simulate_streams(seed).map(drop),
             "cluster" => cluster::run(seed).map(drop),
             "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),

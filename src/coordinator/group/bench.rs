@@ -10,6 +10,7 @@ use crate::state_budget::{StateBudget, StateKind};
 use bytes::{Bytes, BytesMut};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
@@ -239,6 +240,24 @@ impl Bench {
         self.event_loop.loaded(self.now);
         self.event_loop.metadata_changed(self.now, &self.image);
         self.settle();
+    }
+
+    /// Fails over to a committed log whose keys are in another order. `false` if the log is empty.
+    pub fn fail_over_shuffled(&mut self, random: &mut StdRng) -> bool {
+        let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for record in self.records() {
+            by_key.entry(record.key.clone()).or_default().push(record);
+        }
+        let mut keys: Vec<_> = by_key.values().map(|records| &records[records.len().saturating_sub(2)..]).collect();
+        if keys.is_empty() {
+            return false;
+        }
+        keys.shuffle(random);
+        self.log.clear();
+        self.append_raw(&encode_batch(keys.into_iter().flatten(), 0));
+        self.high_watermark = self.log_end();
+        self.fail_over(false);
+        true
     }
 
     /// One step of latest-key rewriting, as the runtime does it. `false`: nothing to do.

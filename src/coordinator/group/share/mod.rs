@@ -39,6 +39,11 @@ mod offsets;
 mod records;
 mod state;
 
+#[cfg(test)]
+mod tests;
+
 pub(crate) use offsets::ShareOffset;
 pub(super) use records::KIND;
 pub(crate) use state::types::*;
+#[cfg(test)]
+pub(crate) use tests::{simulate_members, simulate_state};

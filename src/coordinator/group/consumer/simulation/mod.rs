@@ -19,14 +19,11 @@ mod client;
 use super::fixture::{Fixture, GROUP};
 use super::group::ConsumerGroup;
 use super::member::Partitions;
-use crate::coordinator::encode_batch;
 use crate::simulation::invariants::Violation;
 use crate::simulation::{every_seed, seeds};
 use client::{Client, Protocol};
 use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const STEP: Duration = Duration::from_millis(100);
@@ -116,20 +113,9 @@ impl World {
     fn reload_shuffled(&mut self) -> Result<(), Violation> {
         self.fixture.bench.release();
         let before = self.fixture.describe();
-        let bench = &mut self.fixture.bench;
-        let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for record in bench.records() {
-            by_key.entry(record.key.clone()).or_default().push(record);
-        }
-        let mut keys: Vec<_> = by_key.values().map(|records| &records[records.len().saturating_sub(2)..]).collect();
-        if keys.is_empty() {
+        if !self.fixture.bench.fail_over_shuffled(&mut self.random) {
             return Ok(());
         }
-        keys.shuffle(&mut self.random);
-        bench.log.clear();
-        bench.append_raw(&encode_batch(keys.into_iter().flatten(), 0));
-        bench.high_watermark = bench.log_end();
-        bench.fail_over(false);
         self.seen.shuffles += 1;
         let after = self.fixture.describe();
         ensure(before == after, "restored", || format!("{before:?} became {after:?}"))

@@ -13,7 +13,7 @@ type Out = ShardOutput<GroupShard>;
 
 /// Even a repeated write waits, because the first attempt may not be committed yet. The size of the
 /// records depends on the stored pages, so the event loop counts it afterwards.
-const WRITE: Access = Access::Write { bytes: 0 };
+pub const WRITE: Access = Access::Write { bytes: 0 };
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Commits a new fencing token, and returns it with the state.

@@ -31,7 +31,7 @@
 //! 5. An offset from the start on is finished only if a write said so.
 //! 6. A refused request changes nothing.
 
-mod calls;
+pub(super) mod calls;
 mod pages;
 mod range_codec;
 mod ranges;

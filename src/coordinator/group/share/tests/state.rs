@@ -1,0 +1,172 @@
+//! The start, lifetime, limits and cost of share-partition state.
+
+use super::*;
+use crate::coordinator::group::share::state::calls::WRITE;
+use crate::state_budget::{StateBudget, StateKind};
+
+#[test]
+fn the_first_load_decides_the_start_except_in_partitions_added_later() {
+    let mut f = Fixture::sharing(&[]);
+    f.share_heartbeat(&join("m")).unwrap();
+    f.bench.fail_over(false);
+    f.grow("a", 5);
+    assert_eq!((f.share_offset(0), f.share_offset(4).unwrap().lag(30)), (None, 30));
+    assert_eq!(f.load_state(3, 30).end, end_at(30));
+    assert_eq!(f.load_state(3, 40).end, end_at(30));
+    assert_eq!(f.load_state(4, 30).end.offset, 0);
+}
+
+#[test]
+fn a_refused_load_or_reset_creates_no_group() {
+    let mut f = Fixture::sharing(&[]);
+    let valid = f.load_request(0, 0);
+    let named =
+        |id: &str| LoadState { key: SharePartitionKey { group_id: id.into(), ..valid.key.clone() }, ..valid.clone() };
+    for (load, expected) in [
+        (LoadState { create_group: false, ..valid.clone() }, ErrorCode::GroupIdNotFound),
+        (LoadState { initial: None, ..valid.clone() }, ErrorCode::GroupIdNotFound),
+        (LoadState { leader_epoch: LeaderEpoch::NONE, ..valid.clone() }, ErrorCode::FencedLeaderEpoch),
+        (f.load_request(4, 0), ErrorCode::UnknownTopicOrPartition),
+        (f.load_request(0, -1), ErrorCode::InvalidRequest),
+        (named(""), ErrorCode::InvalidGroupId),
+        (named(&"x".repeat(32_768)), ErrorCode::InvalidGroupId),
+    ] {
+        assert_eq!(f.try_load(load), Err(expected));
+    }
+    assert_eq!(f.reset_offset(-1, 0), ErrorCode::UnknownTopicOrPartition.code());
+    assert_eq!(f.reset_offset(0, -2), ErrorCode::InvalidRequest.code());
+    assert_eq!((f.bench.log_end(), f.share_group()), (0, None));
+}
+
+#[test]
+fn a_malformed_write_changes_nothing() {
+    let mut f = Fixture::sharing(&[]);
+    let token = f.load_state(0, 0).token;
+    let log_end = f.bench.log_end();
+    for (sequence, end, changes) in [
+        (0, 10, vec![]),
+        (2, 10, vec![]),
+        (1, -1, vec![]),
+        (1, 10, vec![finished(-1..=3)]),
+        (1, 10, vec![finished(0..=10)]),
+        (1, 10, vec![finished(0..=3), finished(3..=4)]),
+        (1, 10, vec![StateRange { first: 5, last: 4, state: None }]),
+        (1, i64::MAX, vec![finished(0..=i64::MAX)]),
+    ] {
+        assert_eq!(f.write_state(token, sequence, end, changes), Err(ErrorCode::InvalidRequest));
+    }
+    assert_eq!(f.bench.log_end(), log_end);
+    f.write_state(token, 1, i64::MAX, vec![finished(1..=i64::MAX - 2)]).unwrap();
+    assert_eq!(f.share_offset(0).unwrap().lag(i64::MAX), 2);
+}
+
+#[test]
+fn a_deposed_coordinator_confirms_no_check_write_or_repeated_write() {
+    let mut f = Fixture::sharing(&[]);
+    let token = f.load_state(0, 0).token;
+    f.bench.held = true;
+    let key = f.state_key(0);
+    let mut replies = vec![f.bench.start_call(WRITE, move |shard, _, out| shard.check_share_state(&key, token, out))];
+    for _ in 0..2 {
+        let write = WriteState { key: f.state_key(0), token, sequence: 1, end: end_at(5), changes: Vec::new() };
+        replies.push(f.bench.start_call(WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)));
+    }
+    f.bench.settle();
+    f.bench.fail_over(true);
+    assert!(replies.iter_mut().all(|reply| reply.try_recv() == Ok(Err(CoordinatorError::NotCoordinator))));
+}
+
+#[test]
+fn a_group_without_members_never_expires() {
+    let mut f = Fixture::sharing(&[]);
+    f.load_state(0, 7);
+    f.bench.pass(f.bench.config.offsets_retention * 2);
+    assert_eq!(f.share_offset(0).unwrap().start_offset, 7);
+}
+
+#[test]
+fn deleted_offsets_are_not_recreated_by_a_members_late_load() {
+    let mut f = Fixture::sharing(&[]);
+    assert_eq!(f.reset_offset(0, 7), 0);
+    assert_eq!(f.delete_topic_offsets("a"), 0);
+    f.bench.fail_over(false);
+    for topic in ["a", "missing"] {
+        assert_eq!(f.delete_topic_offsets(topic), ErrorCode::UnknownTopicOrPartition.code());
+    }
+    let late = LoadState { create_group: false, ..f.load_request(0, 9) };
+    assert_eq!(f.try_load(late), Err(ErrorCode::UnknownTopicOrPartition));
+}
+
+#[test]
+fn state_is_deleted_with_its_topic_but_not_by_a_coordinator_with_older_metadata() {
+    let mut f = Fixture::sharing(&[]);
+    f.delete_topic("a");
+    let older = f.bench.image.clone();
+    f.grow("a", 1);
+    f.load_state(0, 7);
+    f.bench.image = older;
+    f.bench.fail_over(false);
+    f.publish(&[]);
+    assert_eq!(f.share_offset(0).unwrap().start_offset, 7);
+
+    f.bench.held = true;
+    f.delete_topic("a");
+    f.bench.fail_over(true);
+    f.bench.check_counts();
+    assert_eq!(f.bench.event_loop.live_keys().len(), 1, "only the group's epoch remains");
+}
+
+#[test]
+fn a_partition_is_listed_while_it_has_records_for_the_dead_letter_topic() {
+    let mut f = Fixture::sharing(&[]);
+    let token = f.load_state(0, 0).token;
+    let rejected = Unfinished { dead_letter: Some(DeadLetterCause::Rejected), ..Unfinished::default() };
+    f.write_state(token, 1, 5, vec![unfinished(2..=2, rejected)]).unwrap();
+    f.bench.fail_over(false);
+    assert_eq!(f.bench.event_loop.shard().archiving_share_partitions(), [f.state_key(0)]);
+    f.write_state(token, 2, 5, vec![finished(2..=2)]).unwrap();
+    assert!(f.bench.event_loop.shard().archiving_share_partitions().is_empty());
+}
+
+#[test]
+fn at_the_memory_limit_state_stops_growing_and_still_drains() {
+    let mut f = Fixture::sharing(&[]);
+    f.bench.budget = StateBudget::new(StateKind::Groups, 20_000);
+    f.bench.fail_over(false);
+    let token = f.load_state(0, 0).token;
+    let mut grow =
+        |step: i64| f.write_state(token, step as u64, step * 50, ((step - 1) * 50..step * 50).map(waiting).collect());
+    let refused = (1..100).find(|step| grow(*step) == Err(ErrorCode::GroupMaxSizeReached)).unwrap();
+    let end = (refused - 1) * 50;
+    assert_eq!(f.share_offset(0).unwrap().lag(0), end);
+    assert_eq!(f.try_load(f.load_request(1, 0)), Err(ErrorCode::GroupMaxSizeReached));
+
+    let token = f.load_state(0, 0).token;
+    for step in 1..=end / 10 {
+        f.write_state(token, step as u64, end, vec![finished(0..=step * 10 - 1)]).unwrap();
+    }
+    assert_eq!(f.share_offset(0).unwrap().start_offset, end);
+    f.bench.check_counts();
+}
+
+#[test]
+fn scattered_waiting_records_take_little_memory_and_do_not_enlarge_writes() {
+    const COUNT: i64 = 100_000;
+    const GAP: i64 = 5000;
+    const END: i64 = COUNT * GAP;
+    let mut f = Fixture::sharing(&[]);
+    let token = f.load_state(0, 0).token;
+    let changes = (0..COUNT).flat_map(|n| [waiting(n * GAP), finished(n * GAP + 1..=(n + 1) * GAP - 1)]);
+    f.write_state(token, 1, END, changes.collect()).unwrap();
+    assert!(f.bench.budget.usage().bytes < 16 * COUNT as usize);
+
+    for (sequence, accepted, records) in [(2, END..=END + 499, 1), (3, END / 2..=END / 2, 2)] {
+        f.write_state(token, sequence, END + 500, vec![finished(accepted)]).unwrap();
+        let (first, last, batch) = f.bench.log.last().unwrap();
+        assert_eq!(last - first + 1, records);
+        assert!(batch.len() < 650 * records as usize, "{} bytes", batch.len());
+    }
+    f.bench.fail_over(false);
+    let expected = (0..COUNT).filter(|n| *n != COUNT / 2).map(|n| waiting(n * GAP));
+    assert!(f.load_state(0, 0).unfinished.into_iter().eq(expected));
+}
