@@ -9,6 +9,8 @@
 //! | `kafka` | sends Kafka requests to the handlers of a node |
 //! | `offsets` | a run in which a group member commits offsets while its coordinator fails |
 //! | `transactions` | a run with transactional producers and `read_committed` consumers |
+//! | `queues` | a run with share consumers and a dead-letter topic |
+//! | `workload` | runs the applications of those two |
 //! | `schedules` | runs in which a certain thing happens |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
@@ -19,11 +21,13 @@ mod kafka;
 mod machine;
 mod offsets;
 mod operator;
+mod queues;
 pub(super) mod schedules;
 #[cfg(test)]
 mod tests;
 mod transactions;
 mod watch;
+mod workload;
 
 use super::invariants::{FencedLeader, OneCluster, OneHistory, PartitionInvariants, Violation, stuck};
 use super::network::{End, Network};
@@ -44,8 +48,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use transactions::PeerDelays;
 use uuid::Uuid;
+use workload::delivery::PeerDelays;
 
 const NODES: i32 = 3;
 const PARTITIONS: i32 = 2;

@@ -340,6 +340,7 @@ fn config(start: &Start) -> ServerConfig {
     set("offsets.topic.num.partitions", "3");
     set("transaction.state.log.num.partitions", "3");
     set("group.initial.rebalance.delay.ms", "0");
+    set("group.share.min.record.lock.duration.ms", "1000");
     let mut config = ServerConfig::new(settings).expect("the settings are valid");
     // Most reads must come from the disk.
     config.limits.memory.log_cache = CACHED_BYTES;

@@ -39,6 +39,20 @@ impl World {
         self.network.trace.note(|| format!("{} {} at {at}: {frame:?}", self.now, R::KEY.name()));
         Ok(Some(read_response::<R>(frame, version).expect("the response decodes").1))
     }
+
+    /// Reports the end of a client's connection to the running brokers.
+    pub(super) fn close_connection(&mut self, id: u64) {
+        for process in self.machines.iter_mut().filter_map(|machine| machine.running()) {
+            process.reach(self.now);
+            if let Some(handlers) = process.handlers() {
+                process.within(|| handlers.connection_closed(&connection(id)));
+            }
+        }
+    }
+}
+
+fn connection(id: u64) -> ConnectionInfo {
+    ConnectionInfo { id, peer: ([127, 0, 0, 1], 1).into(), listener: "PLAINTEXT".into() }
 }
 
 /// The frame of a request, without its length prefix.
@@ -50,7 +64,7 @@ pub(super) fn encode<R: Request>(request: &R, version: i16) -> Bytes {
 /// Returns the response to `frame` without its length prefix, or why the broker closed connection
 /// `id`.
 pub(super) async fn exchange(handlers: Arc<impl RequestHandler>, id: u64, frame: Bytes) -> Result<Bytes, String> {
-    let connection = Arc::new(ConnectionInfo { id, peer: ([127, 0, 0, 1], 1).into(), listener: "PLAINTEXT".into() });
+    let connection = Arc::new(connection(id));
     let held = RequestBudget::new(8 << 20).take(frame.len()).await;
     let mut handled = handlers.handle(&connection, frame, held).await;
     loop {

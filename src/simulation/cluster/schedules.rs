@@ -44,6 +44,11 @@ pub(crate) fn transactions(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_transactions).0
 }
 
+/// Share consumers run while the brokers that they depend on fail.
+pub(crate) fn queues(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, |world| world.run_queue(seed)).0
+}
+
 /// So long the cluster is without a quorum.
 const NO_QUORUM: u64 = 15_000;
 /// No producer waits longer for an acknowledgement.

@@ -185,6 +185,23 @@ fn transactions_are_atomic_and_every_input_is_processed_once_under_faults() {
 }
 
 #[test]
+fn a_queue_finishes_every_record_once_and_in_order_under_faults() {
+    let expected = [
+        "accepted",
+        "released",
+        "rejected",
+        "unknown_acknowledgements",
+        "stale_acknowledgements",
+        "dead_letters",
+        "fetches_at_deposed_leaders",
+        "failed_leaders",
+        "failed_coordinators",
+        "failed_dead_letter_leaders",
+    ];
+    these_see(seeds(4, 4), schedules::queues, &expected);
+}
+
+#[test]
 fn two_internal_topics_requested_at_once_are_both_created() {
     const SECOND: InternalTopic = InternalTopic {
         name: "__share_group_state",
@@ -225,6 +242,11 @@ fn the_same_seed_gives_the_same_kafka_responses() {
 #[test]
 fn the_same_seed_gives_the_same_transactions() {
     assert_deterministic(1, World::run_transactions);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_queue_deliveries() {
+    assert_deterministic(1, |world| world.run_queue(0));
 }
 
 fn assert_deterministic(default_seeds: u64, schedule: fn(&mut World) -> Result<Seen, Violation>) {

@@ -19,6 +19,7 @@
 //! | `one_cluster` | there is one cluster id, ever |
 //! | `unclean` | an unclean election happens only where it was allowed, is told of, and takes nothing that the new leader has on its disk |
 //! | `exactly_once` | `read_committed` sees whole committed transactions, and nothing else |
+//! | `queue` | a share group finishes each record once, on time and in the order of its key |
 //! | `liveness` | once everything is healed, everything works again |
 //!
 //! They know no simulation: whoever runs one tells them what it sees.
@@ -38,6 +39,7 @@ mod one_cluster;
 mod one_history;
 mod one_value;
 mod present_life;
+pub(crate) mod queue;
 mod single_leader;
 mod unclean;
 mod unfenced;
@@ -57,6 +59,7 @@ pub(crate) use one_cluster::OneCluster;
 pub(crate) use one_history::OneHistory;
 pub(crate) use one_value::{OneValue, logs_match};
 pub(crate) use present_life::present_life;
+pub(crate) use queue::Queue;
 pub(crate) use single_leader::SingleLeader;
 use unclean::Histories;
 pub(crate) use unfenced::unfenced;

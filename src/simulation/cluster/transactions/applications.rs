@@ -8,11 +8,10 @@
 use super::client::{Client, Stop};
 use super::consumer::{Consumer, Member};
 use super::producer::{Producer, TRANSACTION_TIMEOUT_MS};
-use super::{INPUTS, OUTPUTS, Shared, Stage};
+use super::{Application, INPUTS, OUTPUTS, Shared, Stage};
 use crate::coordinator::transaction::TransactionVersion;
 use crate::simulation::invariants::Violation;
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -20,12 +19,6 @@ use std::rc::Rc;
 pub(super) const TRANSACTIONAL_IDS: [[&str; 3]; 2] = [["writer1", "copy1a", "copy1b"], ["writer2", "copy2a", "copy2b"]];
 const VERSIONS: [TransactionVersion; 2] = [TransactionVersion::V1, TransactionVersion::V2];
 const GROUPS: [&str; 2] = ["group1", "group2"];
-
-pub(super) struct Application {
-    pub name: String,
-    pub ends_in: Stage,
-    pub run: LocalBoxFuture<'static, Result<(), Violation>>,
-}
 
 /// Writers and processors hold an index into the tables above, and readers their partition.
 #[derive(Debug, Clone, Copy)]

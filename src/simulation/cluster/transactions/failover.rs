@@ -1,9 +1,8 @@
 //! How long a killed broker delays a transactional producer, in simulated time.
 
-use super::applications::Application;
 use super::client::{Client, Stop};
 use super::producer::Producer;
-use super::{INPUTS, OUTPUTS, Stage, Workload};
+use super::{Application, INPUTS, OUTPUTS, Stage, Workload};
 use crate::coordinator::transaction::TransactionVersion;
 use crate::simulation::cluster::{Seen, Violation, World, run_world};
 use crate::simulation::every_seed;
@@ -36,7 +35,7 @@ impl World {
     fn kill_during_commit(&mut self, victim: usize, version: TransactionVersion) -> Result<Seen, Violation> {
         self.producers.clear();
         self.create_topics()?;
-        let mut workload = self.start_workload();
+        let mut workload = self.start_workload(|_| Vec::new());
         self.peer_delays.percent = 0;
         workload.shared.borrow_mut().late_percent = 0;
         let client = Client::new("writer".into(), workload.shared.clone());

@@ -1,5 +1,6 @@
-//! The workloads for transactions and compaction. They run beside the plain workload, in each client
-//! library. Java uses the transaction protocol of KIP-890 (TV2), and librdkafka that of KIP-98 (TV1).
+//! The workloads for transactions and compaction. They run beside the plain workload, in each
+//! client library. Java uses the transaction protocol of KIP-890 (TV2), and librdkafka that of
+//! KIP-98 (TV1).
 //!
 //! Clients and the harness record [`Event`]s. [`Ledger`] indexes them for the checkers, and
 //! [`scan`] reads the topics back after healing. [`coverage`] decides if the run tested enough.

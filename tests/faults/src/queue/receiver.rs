@@ -49,7 +49,7 @@ pub(super) struct Receiver {
     path: String,
 }
 
-/// The same choice as in the client programs. Some values always fail, and reach the delivery limit.
+/// Chooses as the client programs do. Some values always fail, and reach the delivery limit.
 fn choose(v: Value) -> Action {
     match rand::random_range(0..10) {
         _ if v % 17 == 0 => Action::Release,

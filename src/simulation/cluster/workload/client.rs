@@ -29,14 +29,14 @@ const REQUEST_TIMEOUT_MS: u64 = 700;
 
 /// What a request is routed by.
 #[derive(Clone, Copy)]
-pub(super) enum Target {
+pub(in crate::simulation::cluster) enum Target {
     Partition(i32),
     Group(&'static str),
     Transaction(&'static str),
 }
 
 /// Why an instance of an application ends early.
-pub(super) enum Stop {
+pub(in crate::simulation::cluster) enum Stop {
     /// It was fenced, or it crashed.
     Restart,
     Violation(Violation),
@@ -48,14 +48,14 @@ impl From<Violation> for Stop {
     }
 }
 
-pub(super) struct Call<R> {
+pub(in crate::simulation::cluster) struct Call<R> {
     pub target: Target,
     pub version: i16,
     pub late: Late,
     pub request: R,
 }
 
-pub(super) struct Client {
+pub(in crate::simulation::cluster) struct Client {
     name: String,
     shared: Rc<RefCell<Shared>>,
     image: RefCell<Arc<MetadataImage>>,
@@ -195,7 +195,17 @@ impl Client {
         self.connection.set(shared.next_connection);
     }
 
-    fn refresh_metadata(&self) {
+    /// Reconnects, and lets the brokers know that the old connection has ended.
+    pub fn disconnect(&self) {
+        self.shared().closed.push(self.connection.get());
+        self.reconnect();
+    }
+
+    pub fn metadata(&self) -> Arc<MetadataImage> {
+        self.image.borrow().clone()
+    }
+
+    pub fn refresh_metadata(&self) {
         let shared = &mut *self.shared();
         let mut known = self.image.borrow_mut();
         if let Some(newer) = shared.images.choose(&mut shared.rng).filter(|image| image.offset > known.offset) {

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 
 /// Whether a request can still take effect after its client has stopped waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Late {
+pub(in crate::simulation::cluster) enum Late {
     Always,
     /// Only in the leader epoch in which it was sent.
     UntilFailover,
@@ -51,7 +51,7 @@ pub(super) fn delay(rng: &mut StdRng) -> u64 {
 /// Delays markers and verifications.
 #[derive(Default)]
 pub(in crate::simulation::cluster) struct PeerDelays {
-    pub(super) percent: u32,
+    pub percent: u32,
     markers: Vec<LateMarker>,
 }
 

@@ -1,0 +1,173 @@
+//! Compares what the consumers of one share-partition saw with its log and its dead letters.
+//!
+//! | violation | meaning |
+//! |---|---|
+//! | `queue_returned` | a record is locked again after a confirmed accept or reject |
+//! | `locked_twice` | an acknowledgement is confirmed although another consumer got the record |
+//! | `queue_early` | a record comes before its delay or backoff has passed |
+//! | `queue_lost` | a record ends neither accepted nor dead-lettered |
+//! | `wrong_dead_letter` | a dead letter is not a whole copy, or has no cause |
+//! | `key_order` | a record comes while an earlier record of its key is unfinished |
+//!
+//! Responses can be late, so a delivery is certainly after an event only if its fetch was sent
+//! after it. Each acknowledgement is sent once, before or with its consumer's next fetch.
+
+use super::Violation;
+use rookery_protocol::batch::Record;
+use std::collections::BTreeMap;
+
+pub(crate) const DELIVERY_LIMIT: i16 = 3;
+pub(crate) const BACKOFF_MS: u64 = 400;
+pub(crate) const GROUP_DELAY_MS: i64 = 60;
+pub(crate) const DELIVER_AT: &str = "rookery.deliver.at";
+/// A simulated process lags up to 5 ms behind the wall clock, when it stores and when it loads.
+const CLOCK_SKEW_MS: u64 = 12;
+
+/// Acknowledgement types, with their numbers in the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Accept = 1,
+    Release = 2,
+    Reject = 3,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ack {
+    pub action: Action,
+    pub sent: u64,
+    /// `None` if the outcome is unknown.
+    pub confirmed: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Delivery {
+    pub offset: i64,
+    pub requested: u64,
+    pub received: u64,
+    pub ack: Option<Ack>,
+}
+
+/// Times are milliseconds of the simulation.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    pub deliveries: Vec<Delivery>,
+    /// When each offset of the dead-letter topic was committed.
+    pub dead_letter_times: Vec<u64>,
+    /// Whether the coordinator has reported that every record is finished.
+    pub is_drained: bool,
+}
+
+/// The committed logs at the end of a run.
+pub(crate) struct Logs {
+    pub records: Vec<Record>,
+    pub dead_letters: Vec<Record>,
+    /// The wall clock at time 0.
+    pub start_unix_ms: i64,
+}
+
+/// What became of one record.
+#[derive(Debug)]
+struct Fate<'a> {
+    record: &'a Record,
+    deliveries: Vec<Delivery>,
+    dead_letters: Vec<(&'a Record, u64)>,
+}
+
+fn header(record: &Record, name: &str) -> Option<i64> {
+    let value = record.headers.iter().find(|header| header.key == name)?.value.as_ref()?;
+    std::str::from_utf8(value).ok()?.parse().ok()
+}
+
+impl Queue {
+    /// `is_ordered`: the group has key ordering, delays and backoff.
+    pub fn check(&self, logs: &Logs, is_ordered: bool) -> Result<(), Violation> {
+        let mut fates: Vec<_> = logs
+            .records
+            .iter()
+            .map(|record| Fate { record, deliveries: Vec::new(), dead_letters: Vec::new() })
+            .collect();
+        for delivery in &self.deliveries {
+            fates[delivery.offset as usize].deliveries.push(*delivery);
+        }
+        for (letter, time) in logs.dead_letters.iter().zip(&self.dead_letter_times) {
+            let offset = header(letter, "__dlq.errors.offset").expect("a dead letter names its source");
+            fates[offset as usize].dead_letters.push((letter, *time));
+        }
+        fates.iter().try_for_each(Fate::check_locks)?;
+        fates.iter().try_for_each(Fate::check_end)?;
+        let mut last_of_key = BTreeMap::new();
+        for fate in fates.iter().filter(|_| is_ordered) {
+            fate.check_waits(logs.start_unix_ms)?;
+            if let Some(earlier) = fate.record.key.as_ref().and_then(|key| last_of_key.insert(key, fate)) {
+                fate.check_follows(earlier)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Fate<'_> {
+    fn require(&self, holds: bool, invariant: &'static str) -> Result<(), Violation> {
+        if holds { Ok(()) } else { Err(Violation::new(invariant, format!("{self:?}"))) }
+    }
+
+    fn confirmed(&self) -> impl Iterator<Item = (&Delivery, Ack)> {
+        self.deliveries
+            .iter()
+            .filter_map(|delivery| Some((delivery, delivery.ack.filter(|ack| ack.confirmed.is_some())?)))
+    }
+
+    fn requested_after(&self, time: u64) -> impl Iterator<Item = &Delivery> {
+        self.deliveries.iter().filter(move |delivery| delivery.requested > time)
+    }
+
+    /// When the first acknowledgement of this type was sent that no later delivery disproves.
+    fn first_possible(&self, action: Action) -> Option<u64> {
+        let last = self.deliveries.iter().filter(|delivery| self.requested_after(delivery.received).next().is_none());
+        last.filter_map(|delivery| delivery.ack).filter(|ack| ack.action == action).map(|ack| ack.sent).min()
+    }
+
+    fn check_locks(&self) -> Result<(), Violation> {
+        for (delivery, ack) in self.confirmed() {
+            for later in self.requested_after(delivery.received) {
+                self.require(later.received >= ack.sent, "locked_twice")?;
+                self.require(ack.action == Action::Release, "queue_returned")?;
+            }
+        }
+        self.require(self.confirmed().filter(|(_, ack)| ack.action != Action::Release).count() <= 1, "queue_returned")
+    }
+
+    fn check_end(&self) -> Result<(), Violation> {
+        let has_confirmed = |action| self.confirmed().any(|(_, ack)| ack.action == action);
+        for (letter, _) in &self.dead_letters {
+            let Record { key, value, headers, .. } = self.record;
+            let is_whole = letter.key == *key && letter.value == *value && letter.headers.starts_with(headers);
+            let is_exhausted = header(letter, "__dlq.errors.delivery.count") >= Some(DELIVERY_LIMIT.into());
+            let has_cause = is_exhausted || self.first_possible(Action::Reject).is_some();
+            self.require(is_whole && has_cause && !has_confirmed(Action::Accept), "wrong_dead_letter")?;
+        }
+        let may_be_accepted = self.first_possible(Action::Accept).is_some() && !has_confirmed(Action::Reject);
+        self.require(may_be_accepted || !self.dead_letters.is_empty(), "queue_lost")
+    }
+
+    fn check_waits(&self, start_unix_ms: i64) -> Result<(), Violation> {
+        let due = header(self.record, DELIVER_AT).unwrap_or(self.record.timestamp + GROUP_DELAY_MS) - start_unix_ms;
+        let is_due = |delivery: &Delivery, due: u64| delivery.received + CLOCK_SKEW_MS >= due;
+        self.require(self.deliveries.iter().all(|delivery| is_due(delivery, due as u64)), "queue_early")?;
+        self.confirmed().try_for_each(|(released, ack)| {
+            let mut later = self.requested_after(released.received);
+            self.require(later.all(|delivery| is_due(delivery, ack.sent + BACKOFF_MS)), "queue_early")
+        })
+    }
+
+    fn check_follows(&self, earlier: &Self) -> Result<(), Violation> {
+        let Some(first) = self.deliveries.iter().map(|delivery| delivery.received).min() else { return Ok(()) };
+        let finished = earlier.dead_letters.first().map(|(_, time)| *time).or(earlier.first_possible(Action::Accept));
+        let is_locked_later =
+            earlier.requested_after(first).next().is_some() || earlier.confirmed().any(|(_, ack)| ack.sent > first);
+        if is_locked_later || finished.is_none_or(|time| time > first) {
+            return Err(Violation::new("key_order", format!("{self:?} overtook {earlier:?}")));
+        }
+        Ok(())
+    }
+}
