@@ -42,6 +42,12 @@ impl RequestHandler for Handlers {
     ) -> BoxFuture<'a, Handled> {
         dispatch(self, connection, session, frame, held).boxed()
     }
+
+    fn connection_closed(&self, connection: &ConnectionInfo) {
+        if let Some(share) = &self.share {
+            share.sessions.connection_closed(connection.id);
+        }
+    }
 }
 
 /// The entry. Runs in the connection's reader.

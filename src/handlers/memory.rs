@@ -28,7 +28,7 @@ use rookery_protocol::messages::{ApiKey, RequestKind};
 /// What one partition's append takes until it is answered: its place in the purgatory, its timer, its part of the answer.
 pub(super) const WAITING_BYTES: usize = 640;
 /// An entry of another request. The most is that of a fetch, which remembers each partition as a session does.
-const ENTRY_BYTES: usize = 400;
+pub(super) const ENTRY_BYTES: usize = 400;
 /// A connection is answered one request at a time, so this much is its own: most of what clients ask waits for no pool.
 const OF_CONNECTION: usize = 4 << 10;
 /// Of a produce to one partition of one topic. That is counted with its frame if there is room, so that it does not stand in line behind wide ones.
@@ -66,7 +66,7 @@ impl Memory {
     pub fn pool(&self, key: ApiKey) -> &Pool {
         match key {
             ApiKey::Produce => &self.produces,
-            ApiKey::Fetch => &self.fetches,
+            ApiKey::Fetch | ApiKey::ShareFetch => &self.fetches,
             key if only_reads(key) => &self.reads,
             _ => &self.others,
         }

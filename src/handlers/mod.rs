@@ -14,6 +14,7 @@
 //! | `produce_config.rs`, `record_validation.rs` | typed topic configs, and the checks they set |
 //! | `transactions.rs` | the feature gate of transactions, and the verification of writes |
 //! | `produce_verification.rs` | verifies transactional batches with their coordinator |
+//! | `share_delivery.rs` | what ShareFetch and ShareAcknowledge have in common |
 //! | `request.rs`, `errors.rs`, `endpoints.rs`, `groups.rs`, `config_changes.rs` | shared helpers |
 //!
 //! # Order
@@ -122,6 +123,9 @@ mod produce_verification;
 mod record_validation;
 mod remove_raft_voter;
 mod request;
+mod share_acknowledge;
+mod share_delivery;
+mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod streams_group_describe;
@@ -151,6 +155,7 @@ pub struct Handlers {
     produce_configs: Arc<produce_config::ProduceConfigCache>,
     producers: Option<Arc<ProducerAdmission>>,
     transactions: Option<Arc<TransactionCoordinator>>,
+    share: Option<Arc<share_delivery::ShareDelivery>>,
 }
 
 impl Handlers {
@@ -161,7 +166,17 @@ impl Handlers {
             Arc::new(fetch_sessions::FetchSessions::new(limits.fetch_sessions, limits.memory.fetch_sessions));
         let memory = Arc::new(memory::Memory::new(&limits.memory));
         let produce_configs = Arc::new(produce_config::ProduceConfigCache::new(broker.config.topic_configs.clone()));
-        Self { broker, replicas, groups, fetch_sessions, memory, produce_configs, producers: None, transactions: None }
+        Self {
+            broker,
+            replicas,
+            groups,
+            fetch_sessions,
+            memory,
+            produce_configs,
+            producers: None,
+            transactions: None,
+            share: None,
+        }
     }
 
     /// Makes Produce refuse the producer ids that `producers` does not admit.

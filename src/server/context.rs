@@ -7,12 +7,14 @@ use crate::config::ServerConfig;
 use crate::coordinator::transaction::TransactionService;
 use crate::peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool};
 use crate::replica::{ReplicaLane, Unpackers};
+use crate::share::rpc::ShareRouter;
 use rookery_raft::ids::QuorumNodeId;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// The handles that exist before any role starts. The roles fill `metadata`, `publishers`,
-/// `replica_lane` and `transaction_service`, so the peer listener can serve from the start.
+/// `replica_lane`, `transaction_service` and `share_router`, so the peer listener can serve from
+/// the start.
 pub struct NodeContext {
     pub config: Arc<ServerConfig>,
     pub clock: NodeClock,
@@ -26,6 +28,7 @@ pub struct NodeContext {
     pub publishers: Arc<LatePublishers>,
     pub replica_lane: ReplicaLane,
     pub transaction_service: Arc<TransactionService>,
+    pub share_router: Arc<ShareRouter>,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
     pub unpackers: Unpackers,
@@ -49,12 +52,21 @@ impl NodeContext {
         let departures = Departures::new();
         let following = departures.clone().follow(peer_events.subscribe(), tasks.stop_token());
         tasks.spawn_vital_on_control("the broker departure monitor", following);
+        let clock = NodeClock::start();
+        let share_memory = config.limits.memory.share_groups();
         Self {
+            share_router: ShareRouter::new(
+                config.node_id,
+                Arc::new(metadata.clone()),
+                &pool,
+                Arc::new(clock),
+                share_memory,
+            ),
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             unpackers: Unpackers::new(config.limits.memory.unpacking),
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),
             config: Arc::new(config),
-            clock: NodeClock::start(),
+            clock,
             publishers: Arc::default(),
             replica_lane: ReplicaLane::default(),
             tasks,

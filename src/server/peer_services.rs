@@ -7,6 +7,7 @@ use crate::broker::{
 use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
 use crate::peer::{Lane, PeerServices};
 use crate::replica::{KIND_BATCH, KIND_FETCH};
+use crate::share;
 use std::sync::Arc;
 
 /// The one table of them.
@@ -20,4 +21,5 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
         .with(Lane::Heartbeat, KIND_CONTROLLER..=KIND_CONTROLLER, controller)
         .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))
         .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())
+        .with(Lane::Replication, share::rpc::KINDS, node.share_router.clone())
 }

@@ -137,6 +137,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_replica_replicas", Gauge, "", "replicas on this broker"),
     metric("rookery_replica_under_min_isr", Gauge, "", "partitions led by this broker with fewer in-sync replicas than min.insync.replicas"),
     metric("rookery_replica_under_replicated", Gauge, "", "under-replicated partitions led by this broker"),
+    metric("rookery_share_sessions", Gauge, "", "open share sessions; the limit is group.share.max.share.sessions"),
     metric("rookery_storage_available_bytes", Gauge, "", "free space on the data directory's disk"),
     metric("rookery_storage_background_errors", Gauge, "store", "RocksDB background errors since the store was opened, for partition data (`log`) or metadata (`quorum`)"),
     metric("rookery_storage_commit_seconds", Histogram, "durability", "time for one group commit of all queued writes, including fsync if required"),

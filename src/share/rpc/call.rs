@@ -1,0 +1,107 @@
+//! What both ends of a call agree on. Kinds and serde names are a format between nodes.
+
+use super::RpcError;
+use crate::broker::Broker;
+use crate::coordinator::ReplicaLog;
+use crate::coordinator::group::GroupCoordinator;
+use crate::replica::ReplicaManager;
+use crate::share::manager::ShareManager;
+use bytes::Bytes;
+use rookery_protocol::error::ErrorCode;
+use serde::de::{DeserializeOwned, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Weak};
+
+/// The request kinds of share groups on the replication lane.
+pub(crate) const KINDS: RangeInclusive<u16> = 0x200..=0x2ff;
+
+pub(in crate::share) mod kind {
+    pub const LOAD_STATE: u16 = 0x200;
+    pub const WRITE_STATE: u16 = 0x201;
+    pub const CHECK_STATE: u16 = 0x202;
+    pub const AWAIT_RECORDS: u16 = 0x203;
+    pub const ACQUIRE: u16 = 0x204;
+    pub const ACKNOWLEDGE: u16 = 0x205;
+    pub const END_OFFSETS: u16 = 0x206;
+    pub const INSPECT: u16 = 0x207;
+    pub const REVIVE: u16 = 0x208;
+    pub const LIST_STALLED: u16 = 0x209;
+    pub const APPEND_DEAD_LETTERS: u16 = 0x20a;
+}
+
+/// A request. The response on the wire is `Result<Self::Response, RpcError>`.
+pub(in crate::share) trait Call: Clone + Serialize + DeserializeOwned + Send + Sync {
+    const KIND: u16;
+    const TRAFFIC: Traffic;
+    /// The largest encoded request that a node serves.
+    const BYTES_MAX: usize = 4 << 20;
+
+    type Response: Serialize + DeserializeOwned + Send;
+
+    /// Runs at the target. Must be cancel-safe.
+    fn serve(self, local: &LocalBroker) -> impl Future<Output = Result<Self::Response, RpcError>> + Send;
+}
+
+/// Calls that may delay each other.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::share) enum Traffic {
+    State,
+    LongPolls,
+    Records,
+    /// Acknowledgements by receipt, and operators' requests.
+    Commands,
+    DeadLetters,
+}
+
+impl Traffic {
+    /// The purpose of each one's connections, in the order of the variants.
+    pub const NAMES: [&'static str; 5] =
+        ["share state", "share long polls", "share records", "share commands", "dead letters"];
+}
+
+/// The services of this node's broker role.
+pub(in crate::share) struct LocalBroker {
+    /// Weak, because the manager holds the router.
+    pub(super) manager: Weak<ShareManager>,
+    pub broker: Arc<Broker>,
+    pub groups: Arc<GroupCoordinator<ReplicaLog>>,
+    pub replicas: Arc<ReplicaManager>,
+}
+
+impl LocalBroker {
+    pub fn manager(&self) -> Result<Arc<ShareManager>, RpcError> {
+        self.manager.upgrade().ok_or_else(|| RpcError::new(ErrorCode::NotLeaderOrFollower, "the broker is stopping"))
+    }
+}
+
+/// Bytes that are encoded as one binary value.
+#[derive(Debug, Clone)]
+pub(in crate::share) struct Blob(pub Bytes);
+
+impl Serialize for Blob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_bytes(BlobVisitor)
+    }
+}
+
+struct BlobVisitor;
+
+impl Visitor<'_> for BlobVisitor {
+    type Value = Blob;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("bytes")
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Blob, E> {
+        Ok(Blob(Bytes::copy_from_slice(bytes)))
+    }
+}

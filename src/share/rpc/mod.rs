@@ -1,0 +1,41 @@
+//! All calls between nodes for share groups. Every node has a [`ShareRouter`], also a dedicated
+//! controller. It finds the target in the metadata, and serves a call to itself without encoding.
+//!
+//! | file | calls | target |
+//! |---|---|---|
+//! | `state.rs` | load, write and check the state of a share-partition | group coordinator |
+//! | `receive.rs`, `watch.rs` | acquire records over HTTP, and wait for some | partition leaders |
+//! | `acknowledge.rs` | acknowledge by [`Receipt`] | partition leaders |
+//! | `admin.rs` | end offsets, inspect, revive, stalled share-partitions | partition leaders |
+//! | [`dead_letter`](super::dead_letter) | append dead letters | the dead-letter topic's leader |
+//!
+//! `router.rs` sends, `service.rs` serves, and `call.rs` is what they agree on.
+//!
+//! # Invariants
+//!
+//! 1. Each class of [`Traffic`] has its own connections, in-flight limit and memory, and no call
+//!    waits for another of its class. So long polls and records never delay a state write.
+//! 2. A call is abandoned as soon as the metadata shows that its target has moved. It is repeated
+//!    only if a duplicate is harmless.
+//! 3. A receive acquires at one leader at a time, and returns all that it acquired.
+//! 4. Nothing is sent before `share.version` is finalized.
+
+mod acknowledge;
+mod admin;
+mod call;
+mod error;
+mod receipt;
+mod receive;
+mod router;
+mod service;
+mod state;
+mod watch;
+
+pub(crate) use acknowledge::Disposition;
+pub(crate) use call::KINDS;
+pub(super) use call::{Blob, Call, LocalBroker, Traffic, kind};
+pub(crate) use error::RpcError;
+pub(crate) use receipt::Receipt;
+pub(crate) use receive::{OwnedRecord, Receive, Received};
+pub(crate) use router::ShareRouter;
+pub(super) use router::Target;

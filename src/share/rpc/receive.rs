@@ -1,0 +1,278 @@
+//! A long poll over the partitions of several leaders, for receivers that have no share session.
+//!
+//! 1. Try to acquire at one leader, a different one each time, so that no backlog starves another.
+//! 2. Check the other leaders together, and try each one that has records.
+//! 3. Wait at all leaders together (`watch.rs`), and try the first one that gets records.
+//!
+//! The first acquisition that returns records ends the receive. The deadline interrupts only waits,
+//! so no acquired record is dropped. If a response is lost, its locks expire.
+
+use super::router::by_leader;
+use super::watch::Source;
+use super::{Blob, Call, LocalBroker, Receipt, RpcError, ShareRouter, Target, Traffic, kind};
+use crate::coordinator::group::share::FencingToken;
+use crate::memory::Held;
+use crate::share::manager::{Acquired, ShareFetch};
+use crate::share::partition::{AcquiredRange, Holder};
+use bytes::Bytes;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use rookery_protocol::batch::{HEADER_BYTES, RecordBatch};
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::{TopicId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// The most bytes of records in one acquisition, unless its first record is larger.
+const BYTES_MAX: usize = 4 << 20;
+/// At least this many acquisitions fit in memory together.
+const ACQUISITIONS_MIN: usize = 16;
+/// Pauses before the next wait at a leader whose acquisition was empty, or failed.
+const PAUSE_AFTER_MISS: Duration = Duration::from_millis(2);
+const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Receive {
+    pub group: Arc<str>,
+    pub topics: Vec<TopicId>,
+    /// The name that operators see as the holder of the locks.
+    pub consumer: Arc<str>,
+    pub max_records: usize,
+    pub max_bytes: usize,
+    pub wait: Duration,
+    /// Replaces the group's lock duration.
+    pub lock: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Received {
+    pub receipt: Receipt,
+    pub delivery_count: i16,
+    pub lock: Duration,
+    pub record: OwnedRecord,
+    _memory: Arc<Held>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OwnedRecord {
+    pub offset: i64,
+    /// Unix milliseconds.
+    pub timestamp: i64,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Acquire {
+    group: Arc<str>,
+    partitions: Arc<[TopicIdPartition]>,
+    consumer: Arc<str>,
+    max_records: usize,
+    max_bytes: usize,
+    lock: Option<Duration>,
+}
+
+/// The records that were acquired in one partition.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Delivery {
+    partition: TopicIdPartition,
+    /// Uncompressed. They may also hold records outside `ranges`.
+    batches: Vec<Blob>,
+    ranges: Vec<AcquiredRange>,
+    token: FencingToken,
+    acquisition: u64,
+    lock: Duration,
+}
+
+/// The result of a receive that gets no record: an error only if every attempt has failed.
+struct EmptyResult(Result<Vec<Received>, RpcError>);
+
+impl EmptyResult {
+    /// Records an attempt. Returns its result if that ends the receive.
+    fn note(&mut self, attempt: Result<Vec<Received>, RpcError>) -> Option<Result<Vec<Received>, RpcError>> {
+        if attempt.as_ref().map_or_else(|error| !error.code.is_retriable(), |records| !records.is_empty()) {
+            return Some(attempt);
+        }
+        if self.0.is_err() {
+            self.0 = attempt;
+        }
+        None
+    }
+}
+
+impl ShareRouter {
+    /// Acquires records of one leader, or returns none after `request.wait`. The caller bounds the
+    /// number of concurrent receives.
+    pub async fn receive(self: &Arc<Self>, request: Receive) -> Result<Vec<Received>, RpcError> {
+        let deadline = Instant::now() + request.wait;
+        let mut images = self.metadata.images();
+        let mut sources = find_sources(&images.borrow_and_update().clone(), &request)?;
+        let mut empty = EmptyResult(Err(ErrorCode::LeaderNotAvailable.into()));
+        if let Some(result) = self.try_each(&sources, &request, &mut empty).await {
+            return result;
+        }
+        let turn = |source: Source, pause: Duration| async move {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            self.await_turn(&source).await;
+            source
+        };
+        let mut turns = FuturesUnordered::new();
+        while Instant::now() < deadline {
+            turns.extend(sources.drain(..).map(|source| turn(source, Duration::ZERO)));
+            let source = tokio::select! {
+                biased;
+                () = sleep_until(deadline) => break,
+                Ok(()) = images.changed() => {
+                    sources = find_sources(&images.borrow_and_update().clone(), &request)?;
+                    turns.clear();
+                    continue;
+                }
+                Some(source) = turns.next() => source,
+            };
+            let attempt = self.acquire(&source, &request).await;
+            turns.push(turn(source, if attempt.is_ok() { PAUSE_AFTER_MISS } else { PAUSE_AFTER_ERROR }));
+            if let Some(result) = empty.note(attempt) {
+                return result;
+            }
+        }
+        empty.0
+    }
+
+    /// Steps 1 and 2. `None` if the receive goes on.
+    async fn try_each(
+        &self,
+        sources: &[Source],
+        request: &Receive,
+        empty: &mut EmptyResult,
+    ) -> Option<Result<Vec<Received>, RpcError>> {
+        // Hashed, because groups that take turns would each meet the same leader every time.
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.receives.fetch_add(1, Ordering::Relaxed));
+        let first = &sources[(hash as usize).checked_rem(sources.len())?];
+        if let Some(result) = empty.note(self.acquire(first, request).await) {
+            return Some(result);
+        }
+        let mut checks = FuturesUnordered::new();
+        for (index, source) in sources.iter().enumerate().filter(|(_, source)| source.leader != first.leader) {
+            checks.push(self.has_records(source, Duration::ZERO).map(move |result| (index, result)));
+        }
+        while let Some((index, has_records)) = checks.next().await {
+            let attempt =
+                if has_records == Ok(false) { Ok(Vec::new()) } else { self.acquire(&sources[index], request).await };
+            if let Some(result) = empty.note(attempt) {
+                return Some(result);
+            }
+        }
+        None
+    }
+
+    async fn acquire(&self, source: &Source, request: &Receive) -> Result<Vec<Received>, RpcError> {
+        let max_bytes = request.max_bytes.min(BYTES_MAX).min(self.receive_memory.total() / ACQUISITIONS_MIN);
+        let mut memory = self.receive_memory.take(max_bytes).await;
+        let call = Acquire {
+            group: source.group.clone(),
+            partitions: source.partitions.clone(),
+            consumer: request.consumer.clone(),
+            max_records: request.max_records,
+            max_bytes,
+            lock: request.lock,
+        };
+        let deliveries = self.call_once(Target::Broker(source.leader), &call).await?;
+        let bytes = deliveries.iter().flat_map(|delivery| &delivery.batches).map(|batch| batch.0.len()).sum();
+        // The records are locked, so an oversized first one is returned even if the pool is full.
+        memory.try_grow_to(bytes);
+        memory.keep(bytes);
+        let memory = Arc::new(memory);
+        let mut received = Vec::new();
+        for delivery in deliveries {
+            delivery.decode(&memory, &mut received)?;
+        }
+        Ok(received)
+    }
+}
+
+/// The request's partitions that have a leader, by leader.
+fn find_sources(image: &MetadataImage, request: &Receive) -> Result<Vec<Source>, RpcError> {
+    let mut partitions = BTreeSet::new();
+    for &topic_id in &request.topics {
+        let topic = image.topics.by_id(topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        partitions.extend(topic.iter().map(|(partition, _)| TopicIdPartition { topic_id, partition }));
+    }
+    let sources = by_leader(image, partitions, |id| *id).into_iter().filter_map(|(leader, partitions)| {
+        Some(Source { leader: leader.ok()?, group: request.group.clone(), partitions: partitions.into() })
+    });
+    Ok(sources.collect())
+}
+
+impl Delivery {
+    fn decode(self, memory: &Arc<Held>, received: &mut Vec<Received>) -> Result<(), RpcError> {
+        let Self { partition, batches, ranges, token, acquisition, lock } = self;
+        for Blob(bytes) in batches {
+            let batch = RecordBatch::parse(bytes.clone())?;
+            let slice = |part: Option<&[u8]>| part.map(|part| bytes.slice_ref(part));
+            for record in batch.walk(&bytes[HEADER_BYTES..]) {
+                let record = record?;
+                let offset = record.offset(batch.header());
+                let range = ranges.get(ranges.partition_point(|range| range.last_offset < offset));
+                let Some(range) = range.filter(|range| range.first_offset <= offset) else { continue };
+                let headers = record.headers.map(|(name, value)| (Bytes::from(name.to_owned()), slice(value)));
+                received.push(Received {
+                    receipt: Receipt { partition, offset, token, acquisition },
+                    delivery_count: range.delivery_count,
+                    lock,
+                    record: OwnedRecord {
+                        offset,
+                        timestamp: record.timestamp(batch.header()),
+                        key: slice(record.key),
+                        value: slice(record.value),
+                        headers: headers.collect(),
+                    },
+                    _memory: memory.clone(),
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Call for Acquire {
+    const KIND: u16 = kind::ACQUIRE;
+    const TRAFFIC: Traffic = Traffic::Records;
+    type Response = Vec<Delivery>;
+
+    /// Reports a partition's error only if no other partition has records.
+    async fn serve(self, local: &LocalBroker) -> Result<Vec<Delivery>, RpcError> {
+        let manager = local.manager()?;
+        let fetch = ShareFetch {
+            group: &self.group,
+            holder: Holder::Receiver(self.consumer.clone()),
+            partitions: &self.partitions,
+            arrived: manager.arrival(),
+            max_wait: Duration::ZERO,
+            max_bytes: self.max_bytes.min(BYTES_MAX),
+            max_records: self.max_records,
+            strict: true,
+            lock: self.lock,
+        };
+        let mut deliveries = Vec::new();
+        let mut failure = None;
+        for (partition, result) in manager.fetch(fetch).await.partitions {
+            match result {
+                Ok(Acquired { batches, ranges, token, acquisition, lock }) => {
+                    let batches = batches.into_iter().map(Blob).collect();
+                    deliveries.push(Delivery { partition, batches, ranges, token, acquisition, lock });
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.filter(|_| deliveries.is_empty()).map_or(Ok(deliveries), Err)
+    }
+}

@@ -1,0 +1,81 @@
+//! A partition leader's calls to the group coordinator, which stores the share-partition's state.
+//!
+//! Each call is sent at once and alone. Concurrent calls still share socket writes and fsyncs. An
+//! abandoned attempt may arrive late; the fencing token and the sequence number make it harmless.
+
+use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
+use crate::coordinator::group::share::{
+    FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, WriteState,
+};
+use rookery_protocol::error::ErrorCode;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Covers a failover of the coordinator, so that consumers keep their locks through it.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// More than the longest encoding of a range.
+const RANGE_BYTES: usize = 40;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct CheckState {
+    key: SharePartitionKey,
+    token: FencingToken,
+}
+
+/// For all three calls, COORDINATOR_NOT_AVAILABLE means that the outcome is unknown.
+impl ShareRouter {
+    pub async fn load_state(&self, request: LoadState) -> Result<LoadedState, RpcError> {
+        self.call_coordinator(&request.key.group_id, &request).await
+    }
+
+    /// Returns once the change is committed.
+    pub async fn write_state(&self, request: WriteState) -> Result<(), RpcError> {
+        self.call_coordinator(&request.key.group_id, &request).await
+    }
+
+    /// Checks that `token` is not fenced, without a write.
+    pub async fn check_state(&self, key: SharePartitionKey, token: FencingToken) -> Result<(), RpcError> {
+        let request = CheckState { key, token };
+        self.call_coordinator(&request.key.group_id, &request).await
+    }
+
+    async fn call_coordinator<C: Call>(&self, group: &str, call: &C) -> Result<C::Response, RpcError> {
+        self.call(Target::Coordinator(group), call, PATIENCE).await.map_err(|error| {
+            if !error.is_transient() {
+                return error;
+            }
+            RpcError::new(ErrorCode::CoordinatorNotAvailable, format!("cannot reach the group coordinator: {error}"))
+        })
+    }
+}
+
+impl Call for LoadState {
+    const KIND: u16 = kind::LOAD_STATE;
+    const TRAFFIC: Traffic = Traffic::State;
+    type Response = LoadedState;
+
+    async fn serve(self, local: &LocalBroker) -> Result<LoadedState, RpcError> {
+        Ok(local.groups.load_share_state(self).await?)
+    }
+}
+
+impl Call for WriteState {
+    const KIND: u16 = kind::WRITE_STATE;
+    const TRAFFIC: Traffic = Traffic::State;
+    const BYTES_MAX: usize = RANGES_MAX * RANGE_BYTES;
+    type Response = ();
+
+    async fn serve(self, local: &LocalBroker) -> Result<(), RpcError> {
+        Ok(local.groups.write_share_state(self).await?)
+    }
+}
+
+impl Call for CheckState {
+    const KIND: u16 = kind::CHECK_STATE;
+    const TRAFFIC: Traffic = Traffic::State;
+    type Response = ();
+
+    async fn serve(self, local: &LocalBroker) -> Result<(), RpcError> {
+        Ok(local.groups.check_share_state(self.key, self.token).await?)
+    }
+}

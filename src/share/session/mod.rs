@@ -1,0 +1,189 @@
+//! Share sessions (KIP-932): the partitions that a member fetches from this broker, and the epoch
+//! that orders its requests. A session is keyed by group id and member id.
+//!
+//! | event | effect |
+//! |---|---|
+//! | ShareFetch with epoch 0 | opens or replaces the session; the member keeps its locks |
+//! | either API with the expected epoch | advances the epoch; ShareFetch edits the partitions |
+//! | either API with epoch -1 | ends the session, after the request's acknowledgements |
+//! | the connection that opened it closes | ends the session |
+//!
+//! # Invariants
+//!
+//! 1. The end of a session releases the member's records. That happens under the cache's lock, so
+//!    it never releases the records of the member's next session.
+//! 2. A session has at most one waiting fetch. The next fetch, or the session's end, interrupts it.
+//! 3. Sessions are bounded in number and in bytes. None is evicted for another.
+
+use crate::memory::{Held, Pool};
+use parking_lot::Mutex;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::TopicIdPartition;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+pub(crate) const INITIAL_EPOCH: i32 = 0;
+pub(crate) const FINAL_EPOCH: i32 = -1;
+
+/// The memory of a session, and of each of its partitions. Both include a waiting fetch.
+const SESSION_BYTES: usize = 768;
+const PARTITION_BYTES: usize = 128;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SessionKey {
+    pub group: SmolStr,
+    pub member: SmolStr,
+}
+
+/// What a ShareFetch request says about its session.
+pub(crate) struct SessionUpdate<'a> {
+    pub connection: u64,
+    pub epoch: i32,
+    pub added: &'a [TopicIdPartition],
+    pub forgotten: &'a [TopicIdPartition],
+}
+
+/// What a ShareFetch request may fetch, and for how long.
+#[derive(Debug, Default)]
+pub(crate) struct SessionFetch {
+    /// Sorted, without duplicates.
+    pub partitions: Arc<[TopicIdPartition]>,
+    pub interrupted: CancellationToken,
+}
+
+/// Releases a member's records. The flag says whether the member itself closed the session.
+type Release = Box<dyn Fn(&SessionKey, bool) + Send + Sync>;
+
+/// The share sessions of one broker.
+pub(crate) struct ShareSessions {
+    table: Mutex<SessionTable>,
+    sessions_max: usize,
+    memory: Pool,
+    release: Release,
+}
+
+#[derive(Default)]
+struct SessionTable {
+    sessions: BTreeMap<SessionKey, ShareSession>,
+    by_connection: BTreeSet<(u64, SessionKey)>,
+}
+
+struct ShareSession {
+    connection: u64,
+    next_epoch: i32,
+    partitions: Arc<[TopicIdPartition]>,
+    /// Interrupts the latest fetch when dropped.
+    fetch: Option<DropGuard>,
+    memory: Held,
+}
+
+impl ShareSessions {
+    pub fn new(sessions_max: usize, memory_bytes: usize, release: Release) -> Self {
+        Self { table: Mutex::default(), sessions_max, memory: Pool::new("share_groups", memory_bytes), release }
+    }
+
+    /// Admits a ShareFetch request. A session that outgrows the memory ends.
+    pub fn begin_fetch(&self, key: &SessionKey, update: &SessionUpdate<'_>) -> Result<SessionFetch, ErrorCode> {
+        let mut table = self.table.lock();
+        if update.epoch == INITIAL_EPOCH {
+            table.remove(key);
+            if table.sessions.len() >= self.sessions_max {
+                return Err(ErrorCode::ShareSessionLimitReached);
+            }
+            table.insert(key, update.connection, self.memory.nothing());
+        }
+        let session = table.advance(key, update.epoch)?;
+        if update.epoch == FINAL_EPOCH {
+            return Ok(SessionFetch::default());
+        }
+        session.edit_partitions(update);
+        let bytes = SESSION_BYTES + key.group.len() + session.partitions.len() * PARTITION_BYTES;
+        // One session must leave memory for the others.
+        if bytes > self.memory.total() / 2 || !session.memory.try_grow_to(bytes) {
+            self.end(&mut table, key, false);
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        session.memory.keep(bytes);
+        let interrupted = CancellationToken::new();
+        session.fetch.replace(interrupted.clone().drop_guard());
+        Ok(SessionFetch { partitions: session.partitions.clone(), interrupted })
+    }
+
+    /// Admits a ShareAcknowledge request.
+    pub fn begin_acknowledge(&self, key: &SessionKey, epoch: i32) -> Result<(), ErrorCode> {
+        if epoch == INITIAL_EPOCH {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        self.table.lock().advance(key, epoch).map(|_| ())
+    }
+
+    /// Ends a session at its member's request.
+    pub fn close(&self, key: &SessionKey) {
+        self.end(&mut self.table.lock(), key, true);
+    }
+
+    /// Ends the sessions that the connection opened.
+    pub fn connection_closed(&self, connection: u64) {
+        let mut table = self.table.lock();
+        let following = table.by_connection.range((connection, SessionKey::default())..);
+        let keys: Vec<_> = following.take_while(|(id, _)| *id == connection).map(|(_, key)| key.clone()).collect();
+        for key in keys {
+            self.end(&mut table, &key, false);
+        }
+    }
+
+    fn end(&self, table: &mut SessionTable, key: &SessionKey, orderly: bool) {
+        table.remove(key);
+        (self.release)(key, orderly);
+    }
+}
+
+impl SessionTable {
+    fn insert(&mut self, key: &SessionKey, connection: u64, memory: Held) {
+        let session =
+            ShareSession { connection, next_epoch: INITIAL_EPOCH, partitions: Arc::default(), fetch: None, memory };
+        self.sessions.insert(key.clone(), session);
+        self.by_connection.insert((connection, key.clone()));
+        self.report();
+    }
+
+    fn remove(&mut self, key: &SessionKey) {
+        if let Some(session) = self.sessions.remove(key) {
+            self.by_connection.remove(&(session.connection, key.clone()));
+            self.report();
+        }
+    }
+
+    fn report(&self) {
+        metrics::gauge!("rookery_share_sessions").set(self.sessions.len() as f64);
+    }
+
+    fn advance(&mut self, key: &SessionKey, epoch: i32) -> Result<&mut ShareSession, ErrorCode> {
+        let session = self.sessions.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if epoch == session.next_epoch {
+            session.next_epoch = epoch.checked_add(1).unwrap_or(1);
+        } else if epoch != FINAL_EPOCH {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        Ok(session)
+    }
+}
+
+impl ShareSession {
+    fn edit_partitions(&mut self, update: &SessionUpdate<'_>) {
+        // A request also names each partition that it acknowledges, which rarely adds one.
+        if update.forgotten.is_empty() && update.added.iter().all(|id| self.partitions.binary_search(id).is_ok()) {
+            return;
+        }
+        let mut partitions: BTreeSet<_> = self.partitions.iter().chain(update.added).copied().collect();
+        for id in update.forgotten {
+            partitions.remove(id);
+        }
+        self.partitions = partitions.into_iter().collect();
+    }
+}
+
+#[cfg(test)]
+mod tests;
