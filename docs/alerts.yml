@@ -129,6 +129,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot fully compact {{ $value }} partitions"
           what_to_do: "`rookery health` on that node names the cause; docs/compaction.md lists the remedies"
+      - alert: RookeryQueueStalled
+        expr: rookery_share_partitions_stalled > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} share-partitions on {{ $labels.instance }} are stalled"
+          what_to_do: "`rookery health --cluster` names the group and the cause, such as a missing dead-letter topic"
+      - alert: RookeryQueueStateRefused
+        expr: increase(rookery_share_state_writes_refused_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot store acknowledgements, so records are delivered again"
+          what_to_do: "Its log names the group; raise `group.state.max.bytes` on that group's coordinator"
+      - alert: RookeryQueueRecordsRemoved
+        expr: increase(rookery_share_records_removed_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Records on {{ $labels.instance }} were deleted before a share group finished them"
+          what_to_do: "Add consumers, or keep the topic's retention above the group's lag and delays"
       - alert: RookerySlowCommits
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m

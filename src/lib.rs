@@ -17,6 +17,7 @@
 //! | 4 | [`handlers`] | the Kafka request dispatcher, and one file per API |
 //! | 4 | [`net`] | Kafka listeners: connections, sessions, frames, back-pressure |
 //! | 4 | [`admin`] | the HTTP API: Confluent REST v3, health, events, `why` |
+//! | 3 | `share` | share groups on the partition leader: locks, retries, dead letters |
 //! | 3 | [`coordinator`] | the group and transaction coordinators, and their runtime |
 //! | 3 | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
 //! | 2 | [`replica`] | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
@@ -84,6 +85,7 @@ pub mod replica;
 mod scenario;
 #[cfg(any(feature = "rocksdb", test))]
 pub mod server;
+mod share;
 #[cfg(test)]
 mod simulation;
 pub mod state_budget;

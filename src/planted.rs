@@ -269,6 +269,20 @@ mod switch {
         TrustLoadedPrepare,
         /// The transaction coordinator responds from state that is not committed.
         ConfirmUncommittedTransactionState,
+        /// An acknowledgement is confirmed before its state write commits.
+        ConfirmBeforeShareCommit,
+        /// A share fetch acquires records without proof that no new leader has taken over.
+        SkipShareBarrier,
+        /// A share fetch uses loaded state without checking for a reset of the group.
+        SkipShareResetCheck,
+        /// The records of a batch that does not fit the response are acquired.
+        AcquireBeforeTrimming,
+        /// A record is archived before its dead letter is durable.
+        ArchiveBeforeDeadLetterWrite,
+        /// Offsets that a truncated log reuses stay finished.
+        KeepShareStateAfterTruncation,
+        /// A `read_committed` share group gets aborted records.
+        DeliverAbortedRecords,
         /// A leader that nobody confirms serves on.
         IgnoreLease,
         /// A damaged batch is mended with one of another leader epoch.

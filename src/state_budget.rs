@@ -1,4 +1,4 @@
-//! Counts the memory of state that clients create: groups, producer ids and transactional ids.
+//! Counts the memory of state that clients create, such as groups and producer ids.
 //!
 //! A buffer can wait for a [`Pool`](crate::memory::Pool). State cannot: what a log holds must load
 //! after a restart, after a failover and on a follower, whatever its size. So owners report what
@@ -41,6 +41,8 @@ pub enum StateKind {
     Producers,
     /// Transactional ids, and the partitions of their open transactions.
     Transactions,
+    /// The unfinished records of share groups, on the leaders of their partitions.
+    SharePartitions,
 }
 
 impl StateKind {
@@ -50,6 +52,7 @@ impl StateKind {
             Self::Groups => "group.state.max.bytes",
             Self::Producers => "producer.state.max.bytes",
             Self::Transactions => "transaction.state.max.bytes",
+            Self::SharePartitions => "share.state.max.bytes",
         }
     }
 
@@ -58,6 +61,7 @@ impl StateKind {
             Self::Groups => "groups",
             Self::Producers => "producers",
             Self::Transactions => "transactions",
+            Self::SharePartitions => "share-partitions",
         }
     }
 
@@ -66,6 +70,7 @@ impl StateKind {
             Self::Groups => "delete unused groups or lower offsets.retention.minutes",
             Self::Producers => "reuse producer instances or lower producer.id.expiration.ms",
             Self::Transactions => "reuse transactional ids or lower transactional.id.expiration.ms",
+            Self::SharePartitions => "shorten delays or lower rookery.share.max.waiting.records",
         }
     }
 }
@@ -88,7 +93,7 @@ pub enum Growth {
 pub struct StateUsage {
     /// Estimated heap memory.
     pub bytes: usize,
-    /// Groups, transactional ids, or pairs of producer id and partition.
+    /// Groups, transactional ids, share-partitions, or pairs of producer id and partition.
     pub entries: usize,
     /// Committed offsets; 0 for producers.
     pub offsets: usize,
@@ -115,6 +120,18 @@ struct Totals {
     loaded_bytes: usize,
     is_near_limit: bool,
     refusal_logged_at: Option<Instant>,
+}
+
+impl Totals {
+    /// The usage up to which `growth` is admitted.
+    fn threshold(&self, limit: usize, growth: Growth) -> usize {
+        let reserves_from = self.loaded_bytes.max(limit);
+        match growth {
+            Growth::New => limit,
+            Growth::Existing => reserves_from.saturating_add(limit / 8),
+            Growth::Member => reserves_from.saturating_add(limit / 4),
+        }
+    }
 }
 
 /// One owner's part of the usage. Dropping it releases that part.
@@ -153,12 +170,7 @@ impl StateBudget {
         }
         let Shared { kind, limit, totals } = &*self.0;
         let mut totals = totals.lock();
-        let reserves_from = totals.loaded_bytes.max(*limit);
-        let threshold = match growth {
-            Growth::New => *limit,
-            Growth::Existing => reserves_from.saturating_add(limit / 8),
-            Growth::Member => reserves_from.saturating_add(limit / 4),
-        };
+        let threshold = totals.threshold(*limit, growth);
         let usage = totals.usage;
         if usage.bytes.saturating_add(bytes) <= threshold {
             return true;
@@ -173,6 +185,12 @@ impl StateBudget {
             tracing::warn!(id = %subject, ?growth, "request refused: {}", self.describe(usage));
         }
         false
+    }
+
+    /// The bytes that [`admit`](Self::admit) would accept now.
+    pub(crate) fn headroom(&self, growth: Growth) -> usize {
+        let totals = self.0.totals.lock();
+        totals.threshold(self.0.limit, growth).saturating_sub(totals.usage.bytes)
     }
 
     /// A message for the health check while usage is near or above the limit.
@@ -194,6 +212,7 @@ impl StateBudget {
                 metrics::gauge!("rookery_coordinator_offsets").set(usage.offsets as f64);
             }
             StateKind::Producers => metrics::gauge!("rookery_replica_producer_ids").set(usage.entries as f64),
+            StateKind::SharePartitions => metrics::gauge!("rookery_share_partitions").set(usage.entries as f64),
             StateKind::Transactions => {
                 metrics::gauge!("rookery_coordinator_transactional_ids").set(usage.entries as f64);
             }
@@ -206,6 +225,7 @@ impl StateBudget {
             StateKind::Groups => format!("{} groups with {} offsets", usage.entries, usage.offsets),
             StateKind::Producers => format!("{} producer ids (counted per partition)", usage.entries),
             StateKind::Transactions => format!("{} transactional ids", usage.entries),
+            StateKind::SharePartitions => format!("the records of {} share-partitions", usage.entries),
         };
         let percent = usage.bytes.saturating_mul(100) / (*limit).max(1);
         format!(

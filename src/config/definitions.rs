@@ -115,6 +115,13 @@ pub const OWN: &[ConfigDef] = &[
          are refused (by default an eighth of `memory.budget` beyond its first 64 MiB)",
     ),
     ConfigDef::setting(
+        "share.state.max.bytes",
+        Long(1 << 16, 1 << 45),
+        "159383552",
+        "memory for the locked and waiting records of share groups on this broker, in bytes or with a unit; beyond it \
+         further records stay in the log (by default an eighth of `memory.budget` beyond its first 64 MiB)",
+    ),
+    ConfigDef::setting(
         "log.dirs.free.bytes.soft",
         Long(0, 1 << 50),
         "1073741824",

@@ -25,7 +25,8 @@ const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
 /// Unless more are asked for: each takes a file descriptor, too.
 const CONNECTIONS_MAX: usize = 10_000;
 const NAME: &str = "memory.budget";
-const STATE_KINDS: [StateKind; 3] = [StateKind::Groups, StateKind::Producers, StateKind::Transactions];
+const STATE_KINDS: [StateKind; 4] =
+    [StateKind::Groups, StateKind::Producers, StateKind::Transactions, StateKind::SharePartitions];
 /// The smallest limit for a kind of state, as in the settings' definitions.
 const STATE_LEAST: u64 = 64 << 10;
 
@@ -97,12 +98,12 @@ impl MemoryShares {
     }
 
     /// The limit for one kind of state, in bytes: its setting, or a third of what is shared out (an
-    /// eighth for transactions).
+    /// eighth for transactions and for share-partitions).
     ///
     /// State is not one of the shares. Those bound bursts and are mostly unused, so they overlap.
     pub fn state_limit(&self, s: &Settings, kind: StateKind) -> Result<usize, ConfigError> {
         let name = kind.setting();
-        let divisor = if kind == StateKind::Transactions { 8 } else { 3 };
+        let divisor = if matches!(kind, StateKind::Transactions | StateKind::SharePartitions) { 8 } else { 3 };
         let bytes = if s.is_set(name) {
             size::bytes(s.text(name).trim())
         } else {
@@ -189,7 +190,7 @@ impl MemoryShares {
                 all as u64 - budget
             )));
         }
-        let [groups, producers, transactions] = STATE_KINDS.map(|kind| shares.state_limit(s, kind));
+        let [groups, producers, transactions, share_partitions] = STATE_KINDS.map(|kind| shares.state_limit(s, kind));
         let (groups, producers) = (groups?, producers?);
         if set != 0 && groups.saturating_add(producers) as u64 > budget - OWN {
             return Err(ConfigError::Conflict(format!(
@@ -198,15 +199,20 @@ impl MemoryShares {
                 OWN / MIB
             )));
         }
-        // The default is not checked: the other two limits may be set to use the whole budget.
-        let name = StateKind::Transactions.setting();
-        let transactions = transactions?;
-        if set != 0 && s.is_set(name) && transactions as u64 > budget - OWN - (groups + producers) as u64 {
-            return Err(ConfigError::Conflict(format!(
-                "{name} ({transactions}) and the limits for groups and producers together exceed {NAME} ({budget}) \
-                 minus {}MiB of fixed overhead: lower one, or raise the budget (docs/memory.md)",
-                OWN / MIB
-            )));
+        // The defaults are not checked: the other two limits may be set to use the whole budget.
+        let mut left = (budget - OWN).saturating_sub((groups + producers) as u64);
+        for (kind, bytes) in [(StateKind::Transactions, transactions?), (StateKind::SharePartitions, share_partitions?)]
+        {
+            let name = kind.setting();
+            if set != 0 && s.is_set(name) {
+                left = left.checked_sub(bytes as u64).ok_or_else(|| {
+                    ConfigError::Conflict(format!(
+                        "{name} ({bytes}) and the other state limits together exceed {NAME} ({budget}) minus {}MiB \
+                         of fixed overhead: lower one, or raise the budget (docs/memory.md)",
+                        OWN / MIB
+                    ))
+                })?;
+            }
         }
         Ok(shares)
     }

@@ -91,6 +91,7 @@ async fn serve(
         partitions: &existing,
         arrived,
         max_wait: max_wait.saturating_sub(started.elapsed()),
+        min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(handlers.broker.config.limits.fetch_bytes),
         max_records: usize::try_from(request.max_records).unwrap_or(0),
         strict: request.share_acquire_mode == RECORD_LIMIT,

@@ -68,7 +68,7 @@ pub use answer_budget::AnswerBudget;
 pub(crate) use consumer::fetch::PartitionResult;
 pub use consumer::fetch::{ConsumerFetchAnswer, FetchBounds, PartitionRead};
 pub use consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
-pub(crate) use consumer_read::{IsolatedRead, IsolationLevel};
+pub(crate) use consumer_read::{IsolatedRead, IsolationLevel, VisibleOffsets};
 pub use error::ReplicaError;
 pub use fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
 pub use fetch_task::{KIND_FETCH, KIND_PROGRESS};

@@ -20,6 +20,7 @@ use crate::coordinator::{Coordinator, Elections, ReplicaLog};
 use crate::handlers::Handlers;
 use crate::net::{Admission, ConnectionBounds};
 use crate::replica::{ProducerAdmission, ReplicaManager};
+use crate::share::manager::{ShareManager, ShareManagerParts, resume_dead_letters};
 use crate::state_budget::{StateBudget, StateKind};
 use crate::storage::{LogConfig, LogDirectory, LogStore};
 use parking_lot::Mutex;
@@ -51,13 +52,14 @@ pub struct BrokerParts {
 pub struct BrokerRole {
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,
+    pub(super) shares: Arc<ShareManager>,
     /// To be served only after [`Self::wait_until_registered`].
     pub handlers: Arc<Handlers>,
     /// The connection limits, which follow the dynamic broker configs.
     pub admission: Arc<Admission>,
     pub state: watch::Receiver<BrokerState>,
-    /// The budgets of group, producer and transaction state.
-    pub state_budgets: [StateBudget; 3],
+    /// The budgets of group, producer, transaction and share-partition state.
+    pub state_budgets: [StateBudget; 4],
     /// Keeps the channel open after a refused registration. Otherwise the store keeper could end
     /// first, and the node would report that instead of the refusal.
     registration: watch::Sender<Option<Registration>>,
@@ -73,6 +75,7 @@ impl BrokerRole {
         let group_budget = settings::state_budget(config, StateKind::Groups)?;
         let producer_budget = settings::state_budget(config, StateKind::Producers)?;
         let transaction_budget = settings::state_budget(config, StateKind::Transactions)?;
+        let share_budget = settings::state_budget(config, StateKind::SharePartitions)?;
         let transaction_config =
             TransactionConfig::new(config).map_err(|error| StartError::Refused(error.to_string()))?;
         let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
@@ -107,6 +110,7 @@ impl BrokerRole {
         let transaction_elections =
             wiring.start_coordinator("the transaction coordinator election task", transactions.clone());
         node.transaction_service.open(transactions.clone());
+        let shares = wiring.start_share_manager(&broker, &groups, share_budget.clone());
 
         let admission = Admission::new(ConnectionBounds::default());
         let bounds = Arc::new(FollowedBounds::new(config.broker_configs.clone(), admission.clone()));
@@ -122,14 +126,16 @@ impl BrokerRole {
         let state = wiring.start_lifecycle(cluster_id);
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone())
             .with_producer_admission(producers)
-            .with_transactions(transactions);
+            .with_transactions(transactions)
+            .with_share_groups(shares.clone(), node.share_router.clone());
         Ok(Self {
             replicas,
             groups,
+            shares,
             handlers: Arc::new(handlers),
             admission,
             state,
-            state_budgets: [group_budget, producer_budget, transaction_budget],
+            state_budgets: [group_budget, producer_budget, transaction_budget, share_budget],
             registration: wiring.registration,
             lifecycle: wiring.lifecycle,
             coordinators: wiring.coordinators,
@@ -227,6 +233,27 @@ impl<'a> Wiring<'a> {
             coordinator.runtime().shutdown().await;
         });
         elections
+    }
+
+    /// Starts to serve share-partitions, also to other nodes.
+    fn start_share_manager(
+        &self,
+        broker: &Arc<Broker>,
+        groups: &Arc<GroupCoordinator<ReplicaLog>>,
+        budget: StateBudget,
+    ) -> Arc<ShareManager> {
+        let node = self.node;
+        let shares = ShareManager::new(ShareManagerParts {
+            replicas: self.replicas.clone(),
+            backend: node.share_router.clone(),
+            configs: settings::group_protocols(&node.config),
+            clock: Arc::new(node.clock),
+            budget,
+            stop: self.coordinators.stop.clone(),
+        });
+        node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone());
+        node.tasks.spawn(resume_dead_letters(groups.clone(), node.share_router.clone(), node.metadata.images()));
+        shares
     }
 
     fn start_store_keeper(&self, logs: LogConfig) {

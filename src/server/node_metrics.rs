@@ -18,6 +18,9 @@ use std::fmt::{Display, Write};
 /// Gauges of the state budgets and the quorum, and on the active controller of the cluster.
 pub fn measure(view: &View) {
     view.state_budgets.get().into_iter().flatten().for_each(StateBudget::export);
+    if let Some(shares) = view.shares.get() {
+        shares.export_metrics();
+    }
     let image = view.metadata.image();
     let mut is_controller = false;
     metrics::gauge!("rookery_quorum_applied_offset").set(image.offset.0 as f64);
@@ -89,6 +92,7 @@ impl Lines {
 pub async fn of_partitions(view: &View, text: &mut String) {
     let mut lines = Lines::default();
     add_partitions(view, &mut lines);
+    add_share_partitions(view, &mut lines);
     add_committed_offsets(view, &mut lines).await;
     for Metric { name, kind, help, .. } in ON_REQUEST {
         if let Some(lines) = lines.0.get(name) {
@@ -120,6 +124,18 @@ fn add_partitions(view: &View, lines: &mut Lines) {
         lines.add("rookery_topic_received_records_total", &labels, traffic.received.records);
         lines.add("rookery_topic_sent_bytes_total", &labels, traffic.sent.bytes);
         lines.add("rookery_topic_sent_records_total", &labels, traffic.sent.records);
+    }
+}
+
+fn add_share_partitions(view: &View, lines: &mut Lines) {
+    let Some(shares) = view.shares.get() else { return };
+    let image = view.metadata.image();
+    for (key, counts) in shares.record_counts() {
+        let Some(topic) = image.topics.by_id(key.partition.topic_id) else { continue };
+        let labels = format!("{},{}", of_partition(&topic.name, key.partition.partition), of_group(&key.group_id));
+        for (state, count) in counts {
+            lines.add("rookery_share_partition_records", &format!("{labels},state=\"{state}\""), count);
+        }
     }
 }
 

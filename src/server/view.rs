@@ -21,6 +21,7 @@ use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::gossip::{Liveness, MembershipView};
 use crate::replica::ReplicaManager;
+use crate::share::manager::ShareManager;
 use crate::state_budget::StateBudget;
 use crate::storage::DataDirectory;
 use crate::storage::disk_space::SpaceReading;
@@ -56,8 +57,8 @@ pub struct View {
     pub is_listening: AtomicBool,
     pub replicas: OnceLock<Arc<ReplicaManager>>,
     pub groups: OnceLock<Arc<GroupCoordinator<ReplicaLog>>>,
-    /// The budgets of groups and of producers.
-    pub state_budgets: OnceLock<[StateBudget; 3]>,
+    pub(super) shares: OnceLock<Arc<ShareManager>>,
+    pub state_budgets: OnceLock<[StateBudget; 4]>,
     pub gossip: OnceLock<watch::Receiver<Arc<MembershipView>>>,
     pub space: watch::Receiver<SpaceReading>,
     /// Why a store is not open yet, while it waits for something.
@@ -80,6 +81,7 @@ impl View {
             is_listening: AtomicBool::new(false),
             replicas: OnceLock::new(),
             groups: OnceLock::new(),
+            shares: OnceLock::new(),
             state_budgets: OnceLock::new(),
             gossip: OnceLock::new(),
             space: disk.space.reading(),
@@ -94,6 +96,7 @@ impl View {
         self.broker.get_or_init(|| broker.state.clone());
         self.replicas.get_or_init(|| broker.replicas.clone());
         self.groups.get_or_init(|| broker.groups.clone());
+        self.shares.get_or_init(|| broker.shares.clone());
     }
 
     /// Where the node is in its life, in words.

@@ -91,7 +91,7 @@ impl AnswerBudget {
     /// Reports a response that leaves records behind because it had only `reserved` of the `wanted`
     /// bytes. If it came from the small pool, slow clients in the other pools are disconnected, so
     /// that they cannot keep all responses small.
-    pub(super) fn note_backlog(&self, reserved: usize, wanted: usize) {
+    pub(crate) fn note_backlog(&self, reserved: usize, wanted: usize) {
         if reserved <= SMALL && reserved < wanted {
             self.general.note_missed();
             self.medium.note_missed();

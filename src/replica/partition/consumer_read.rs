@@ -86,6 +86,16 @@ impl IsolatedRead {
     }
 }
 
+/// The offsets of a leader's log, for a consumer at one isolation level.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct VisibleOffsets {
+    pub log_start: i64,
+    /// The first offset that the consumer may not read.
+    pub upper_bound: i64,
+    pub high_watermark: i64,
+    pub log_end: i64,
+}
+
 /// The result of a read that must not block.
 pub(crate) enum ReadOutcome<'a> {
     /// The read is complete, with or without records.
@@ -244,6 +254,20 @@ impl Partition {
         let place = Place { id: self.id(), leader_epoch, offset };
         let mut disk = DiskRead { partition: self, log, place, limit, result };
         if disk.try_memory()? { ready(disk.result) } else { Ok(ReadOutcome::NeedsDisk(disk)) }
+    }
+
+    /// Fails unless this replica leads in `leader_epoch` and holds its lease.
+    pub(crate) fn visible_offsets(
+        &self,
+        leader_epoch: LeaderEpoch,
+        isolation: IsolationLevel,
+    ) -> Result<VisibleOffsets, ReplicaError> {
+        let role = self.role.read();
+        self.check_leads(&role, leader_epoch, self.context.clock.now()).or(Err(ReplicaError::NotLeaderOrFollower))?;
+        let high_watermark = self.high_watermark();
+        let upper_bound = isolation.upper_bound(high_watermark, role.log.last_stable_offset(high_watermark));
+        let offsets = role.log.offsets();
+        Ok(VisibleOffsets { log_start: offsets.log_start, upper_bound, high_watermark, log_end: offsets.log_end })
     }
 
     /// Rejects a read that overlapped a leader change: it may hold another leader's records.

@@ -61,6 +61,7 @@ pub use super::consumer::fetch as consumer_fetch;
 pub use super::table::ReplicaCounts;
 pub use super::traffic;
 
+use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::fetch::{ConsumerFetchAnswer, ConsumerFetches, FetchBounds, FetchResult};
 use super::consumer::fetch_session::FetchContext;
 use super::consumer::list_offsets::OffsetFinder;
@@ -281,6 +282,16 @@ impl ReplicaManager {
     /// This node's threads and memory for decompression.
     pub fn unpackers(&self) -> &Unpackers {
         &self.context.config.unpackers
+    }
+
+    /// The memory for records on their way to consumers.
+    pub(crate) fn answer_budget(&self) -> &AnswerBudget {
+        &self.context.config.answer_budget
+    }
+
+    /// The metadata that the replicas have applied.
+    pub(crate) fn image(&self) -> Arc<MetadataImage> {
+        self.table.image.load_full()
     }
 
     /// Resolves topic configs with this broker's defaults.

@@ -257,6 +257,7 @@ impl Call for Acquire {
             partitions: &self.partitions,
             arrived: manager.arrival(),
             max_wait: Duration::ZERO,
+            min_bytes: 0,
             max_bytes: self.max_bytes.min(BYTES_MAX),
             max_records: self.max_records,
             strict: true,

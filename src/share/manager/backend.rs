@@ -1,0 +1,39 @@
+//! The requests that share-partitions send to other nodes. Tests replace them.
+
+use crate::coordinator::group::share::{FencingToken, LoadState, LoadedState, SharePartitionKey, WriteState};
+use crate::share::dead_letter::DeadLetters;
+use crate::share::rpc::{RpcError, ShareRouter};
+use futures_util::future::BoxFuture;
+
+pub(super) type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
+
+/// Durable storage for share-partitions. `CoordinatorNotAvailable` means that the outcome of a
+/// request is unknown; any other error from the coordinator means that it changed nothing.
+pub(crate) trait StateBackend: Send + Sync {
+    /// Returns the committed state, and fences all earlier loads.
+    fn load(&self, request: LoadState) -> Reply<'_, LoadedState>;
+    /// Returns after the commit. A write that is repeated applies once.
+    fn write(&self, request: WriteState) -> Reply<'_, ()>;
+    /// Succeeds if `token` is the newest that the coordinator knows. Writes nothing.
+    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, ()>;
+    /// Returns how many records, from the first on, are durable in the dead-letter topic.
+    fn dead_letter(&self, letters: DeadLetters) -> Reply<'_, usize>;
+}
+
+impl StateBackend for ShareRouter {
+    fn load(&self, request: LoadState) -> Reply<'_, LoadedState> {
+        Box::pin(self.load_state(request))
+    }
+
+    fn write(&self, request: WriteState) -> Reply<'_, ()> {
+        Box::pin(self.write_state(request))
+    }
+
+    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, ()> {
+        Box::pin(self.check_state(key, token))
+    }
+
+    fn dead_letter(&self, letters: DeadLetters) -> Reply<'_, usize> {
+        Box::pin(self.write_dead_letters(letters))
+    }
+}

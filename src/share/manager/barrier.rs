@@ -1,0 +1,105 @@
+//! Decides whether a share-partition's state is current enough for a request.
+//!
+//! The state can be stale in two ways, and nothing notifies the leader reliably of either:
+//!
+//! | cause | ruled out by something that began after the request arrived | or else |
+//! |---|---|---|
+//! | a reset or deletion | a check, write or load | the member has passed before: its group is not empty |
+//! | a new leader | a write or load | a record that was appended since is committed |
+//!
+//! A check is a read under the coordinator's lease, which outlasts a failover, so it cannot rule
+//! out a new leader. A busy consumer pays nothing, because its acknowledgements are a write. Nor
+//! does a parked one, because a new record wakes it.
+
+use super::context::Arrival;
+use crate::planted::planted;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a quiet share-partition with members is checked: a session can outlive a membership.
+const CHECK_INTERVAL_WITH_MEMBERS: Duration = Duration::from_secs(5);
+/// The memory of a member's entry and its parked fetch.
+const MEMBER_BYTES: usize = 128;
+
+pub(super) struct Barrier {
+    /// The start of the latest write or load, and of the latest committed one.
+    write_began: Arrival,
+    committed: Arrival,
+    /// The start of the latest successful request of any kind.
+    checked: Arrival,
+    checked_at: Instant,
+    /// The latest arrival that needs a check.
+    check_for: Arrival,
+    members: BTreeSet<Arc<str>>,
+}
+
+impl Barrier {
+    /// `loaded` is the start of the load.
+    pub fn new(loaded: Arrival) -> Self {
+        Self {
+            write_began: loaded,
+            committed: loaded,
+            checked: loaded,
+            checked_at: Instant::now(),
+            check_for: loaded,
+            members: BTreeSet::new(),
+        }
+    }
+
+    pub fn rules_out_reset(&mut self, arrived: Arrival, member: Option<&Arc<str>>) -> bool {
+        if member.is_some_and(|member| self.members.contains(member)) {
+            return true;
+        }
+        let is_checked = self.checked > arrived || planted!(SkipShareResetCheck);
+        self.members.extend(member.filter(|_| is_checked).cloned());
+        is_checked
+    }
+
+    pub fn rules_out_new_leader(&self, arrived: Arrival) -> bool {
+        self.committed > arrived || planted!(SkipShareBarrier)
+    }
+
+    /// Whether the request needs another write than the one in flight.
+    pub fn needs_write(&self, arrived: Arrival) -> bool {
+        self.write_began < arrived
+    }
+
+    pub fn begin_write(&mut self, now: Arrival) {
+        self.write_began = now;
+    }
+
+    /// Returns when that write began.
+    pub fn write_committed(&mut self) -> Arrival {
+        self.committed = self.write_began;
+        self.check_passed(self.committed);
+        self.committed
+    }
+
+    pub fn request_check(&mut self, arrived: Arrival) {
+        self.check_for = self.check_for.max(arrived);
+    }
+
+    pub fn needs_check(&self) -> bool {
+        self.check_for > self.checked
+    }
+
+    /// Whether to check although no request waits for it.
+    pub fn is_check_due(&self) -> bool {
+        self.members.is_empty() || self.checked_at.elapsed() >= CHECK_INTERVAL_WITH_MEMBERS
+    }
+
+    pub fn check_passed(&mut self, began: Arrival) {
+        self.checked = self.checked.max(began);
+        self.checked_at = Instant::now();
+    }
+
+    pub fn end_session(&mut self, member: &str) {
+        self.members.remove(member);
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.members.len() * MEMBER_BYTES
+    }
+}

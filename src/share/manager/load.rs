@@ -1,0 +1,83 @@
+//! Loads a share-partition's state from the coordinator, and reconciles it with the local log.
+
+use super::slot::{Active, Slot, isolation};
+use crate::coordinator::group::share::{LoadState, LoadedState, StateEnd};
+use crate::planted::planted;
+use crate::replica::{OffsetSpec, ReplicaError};
+use crate::share::partition::SharePartition;
+use crate::share::policy::{OffsetReset, SharePolicy};
+use crate::share::rpc::RpcError;
+use crate::storage::PartitionLog;
+use rookery_protocol::error::ErrorCode;
+
+/// What a load may create. Each purpose may do more than the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    /// Needs stored state.
+    Administration,
+    /// Decides where the group starts.
+    Member,
+    /// Also creates the group, and by default starts at the earliest offset.
+    Receiver,
+}
+
+pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
+    let policy = slot.policy();
+    let log = slot.replica.log_as_leader(slot.leader_epoch)?;
+    // A new leader cannot look up offsets yet (KIP-207). That matters only without stored state.
+    let initial = initial_offset(slot, &policy).await;
+    let request = LoadState {
+        key: slot.key.clone(),
+        leader_epoch: slot.leader_epoch,
+        initial: initial.clone().ok().flatten().map(|offset| end_at(&log, offset)),
+        create_group: slot.purpose == Purpose::Receiver,
+    };
+    let began = slot.context.arrival();
+    let loaded = slot.context.parts.backend.load(request).await;
+    let LoadedState { token, end, unfinished } = loaded.map_err(|error| match initial {
+        Err(cause) if error.code == ErrorCode::GroupIdNotFound => cause.into(),
+        _ => error,
+    })?;
+    let mut records = SharePartition::load(SharePolicy::clone(&policy), end, unfinished, token.0, slot.context.now());
+    let valid_end = valid_end(&log, end);
+    // A follower's log may be shorter than the state without any loss.
+    slot.replica.log_as_leader(slot.leader_epoch)?;
+    if valid_end < end.offset && !planted!(KeepShareStateAfterTruncation) {
+        tracing::warn!(
+            group = %slot.key.group_id, partition = %slot.key.partition, stored = end.offset, valid_end,
+            "the share group's position is beyond the log or was truncated from it; moving it back"
+        );
+        records.truncate(end_at(&log, valid_end));
+    }
+    slot.limit_memory(&mut records);
+    Ok(Active::new(records, token, began))
+}
+
+/// Resolves `share.auto.offset.reset`.
+async fn initial_offset(slot: &Slot, policy: &SharePolicy) -> Result<Option<i64>, ReplicaError> {
+    let spec = match (slot.purpose, &policy.offset_reset) {
+        (Purpose::Administration, _) => return Ok(None),
+        (Purpose::Receiver, None) | (_, Some(OffsetReset::Earliest)) => OffsetSpec::Earliest,
+        (Purpose::Member, None) | (_, Some(OffsetReset::Latest)) => OffsetSpec::Latest,
+        (_, Some(OffsetReset::ByDuration(ms))) => {
+            OffsetSpec::Timestamp(slot.context.now().wall_ms.saturating_sub(*ms).max(0))
+        }
+    };
+    let isolation = isolation(policy);
+    // Before the search, so that a record that arrives meanwhile is not skipped.
+    let end = slot.replica.visible_offsets(slot.leader_epoch, isolation)?.upper_bound;
+    let replicas = &slot.context.parts.replicas;
+    let found = replicas.find_offset_isolated(slot.key.partition, slot.leader_epoch, spec, isolation).await?;
+    Ok(Some(if found.offset < 0 { end } else { found.offset }))
+}
+
+fn end_at(log: &PartitionLog, offset: i64) -> StateEnd {
+    StateEnd { offset, epoch: log.epoch_of(offset - 1) }
+}
+
+/// The offset up to which the log has the records that the state describes. After an unclean
+/// election, the offsets above it belong to other records (KIP-320).
+fn valid_end(log: &PartitionLog, end: StateEnd) -> i64 {
+    let epoch_end = end.epoch.and_then(|epoch| log.end_offset_for_epoch(epoch));
+    epoch_end.map_or(log.offsets().log_end, |found| found.end_offset)
+}

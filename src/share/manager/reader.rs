@@ -1,0 +1,163 @@
+//! Reads the log for one share-partition.
+//!
+//! Fetches take turns, because concurrent ones would all read the same batches. What came from disk
+//! or was decoded stays for the next fetches: for up to a second, in spare response memory. It is
+//! below the high watermark of the slot's leader epoch, so only compaction can outdate it, and a
+//! slow consumer may see a compacted record anyway.
+
+use super::batches::Decoded;
+use super::slot::Slot;
+use crate::memory::Held;
+use crate::planted::planted;
+use crate::replica::consumer_read::ReadOutcome;
+use crate::replica::{ConsumerFetch, IsolatedRead, IsolationLevel, ReplicaError};
+use crate::share::rpc::RpcError;
+use crate::storage::{self, AbortedTransaction, ReadLimit, StorageError};
+use parking_lot::Mutex;
+use rookery_protocol::batch::RecordBatch;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The size of a read at a new position, such as that of a single redelivery.
+const READ_BYTES_MIN: usize = 16 << 10;
+/// Sequential reads from disk grow to this size.
+const READ_BYTES_MAX: usize = 1 << 20;
+/// Entries per cache: new records, and a few positions of waiting ones.
+const CACHED: usize = 4;
+
+pub(super) struct Reader {
+    turn: Semaphore,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Default)]
+struct Cache {
+    chunks: VecDeque<(Arc<Chunk>, Held)>,
+    decoded: VecDeque<(Arc<Decoded>, Held)>,
+    /// The end offsets and sizes of the latest reads from disk.
+    reads: VecDeque<(i64, usize)>,
+}
+
+/// All batches that hold a record in `offsets`.
+pub(super) struct Chunk {
+    offsets: Range<i64>,
+    isolation: IsolationLevel,
+    batches: Vec<RecordBatch>,
+    aborted: Vec<AbortedTransaction>,
+    pub bytes: usize,
+}
+
+impl Chunk {
+    fn new(from: i64, result: IsolatedRead) -> Result<Arc<Self>, ReplicaError> {
+        let IsolatedRead { read, isolation, aborted, .. } = result;
+        let batches: Result<Vec<_>, _> = read.batches.into_iter().map(RecordBatch::parse).collect();
+        let batches = batches.map_err(|error| StorageError::Corrupt(error.to_string().into()))?;
+        let offsets = from..batches.last().map_or(from, RecordBatch::next_offset);
+        let bytes = read.size + size_of_val(&batches[..]);
+        Ok(Arc::new(Self { offsets, isolation, batches, aborted, bytes }))
+    }
+
+    /// The first batch of the log that ends at or after `offset`, if this chunk has it.
+    pub fn batch_at(&self, offset: i64) -> Option<&RecordBatch> {
+        let index = self.batches.partition_point(|batch| batch.last_offset() < offset);
+        self.batches.get(index).filter(|_| self.offsets.contains(&offset))
+    }
+
+    /// Whether consumers must not get the batch. Share consumers do not filter aborted records.
+    pub fn hides(&self, batch: &RecordBatch) -> bool {
+        let header = batch.header();
+        let covers = |aborted: &AbortedTransaction| {
+            aborted.producer_id == header.producer_id
+                && (aborted.first_offset..aborted.marker_offset).contains(&header.base_offset)
+        };
+        let is_aborted = header.is_transactional() && self.aborted.iter().any(covers);
+        header.is_control() || (is_aborted && !planted!(DeliverAbortedRecords))
+    }
+}
+
+impl Default for Reader {
+    fn default() -> Self {
+        Self { turn: Semaphore::new(1), cache: Mutex::default() }
+    }
+}
+
+impl Reader {
+    pub async fn turn(&self) -> SemaphorePermit<'_> {
+        self.turn.acquire().await.expect("the semaphore is never closed")
+    }
+
+    pub fn clear_cache(&self) {
+        *self.cache.lock() = Cache::default();
+    }
+}
+
+impl Cache {
+    fn chunk_at(&self, offset: i64, isolation: IsolationLevel) -> Option<Arc<Chunk>> {
+        let mut chunks = self.chunks.iter().map(|(chunk, _)| chunk);
+        chunks.find(|chunk| chunk.isolation == isolation && chunk.offsets.contains(&offset)).cloned()
+    }
+
+    /// The size for a read at `offset`. If it continues an earlier read, that one is dropped.
+    fn plan_read(&mut self, offset: i64) -> usize {
+        self.chunks.retain(|(chunk, _)| chunk.offsets.end != offset);
+        let previous = self.reads.iter().position(|(end, _)| *end == offset).and_then(|index| self.reads.remove(index));
+        previous.map_or(0, |(_, bytes)| bytes.saturating_mul(4)).clamp(READ_BYTES_MIN, READ_BYTES_MAX)
+    }
+}
+
+fn remember<T>(entries: &mut VecDeque<T>, entry: T) {
+    entries.truncate(CACHED - 1);
+    entries.push_front(entry);
+}
+
+impl Slot {
+    /// Reads from `offset` on: at most `max_bytes`, or one batch.
+    pub async fn read(
+        &self,
+        offset: i64,
+        isolation: IsolationLevel,
+        max_bytes: usize,
+    ) -> Result<Arc<Chunk>, ReplicaError> {
+        let cache = &self.reader.cache;
+        if let Some(chunk) = cache.lock().chunk_at(offset, isolation) {
+            return Ok(chunk);
+        }
+        let max_bytes = max_bytes.min(cache.lock().plan_read(offset));
+        let fetch =
+            ConsumerFetch { offset, current_leader_epoch: self.leader_epoch.0, last_fetched_epoch: -1, max_bytes };
+        let limit = ReadLimit { max_bytes, at_least_one: true };
+        if let ReadOutcome::Ready(read) = self.replica.try_consumer_read(&fetch, limit, isolation)? {
+            return Chunk::new(offset, read);
+        }
+        let replica = self.replica.clone();
+        let read = storage::blocking(move || match replica.try_consumer_read(&fetch, limit, isolation)? {
+            ReadOutcome::Ready(read) => Ok(read),
+            ReadOutcome::NeedsDisk(disk) => disk.run(),
+        });
+        let chunk = Chunk::new(offset, read.await.ok_or(ReplicaError::NotLeaderOrFollower)??)?;
+        let mut cache = cache.lock();
+        remember(&mut cache.reads, (chunk.offsets.end, chunk.bytes));
+        if let Some(memory) = self.context.parts.replicas.answer_budget().spare(chunk.bytes) {
+            remember(&mut cache.chunks, (chunk.clone(), memory));
+        }
+        Ok(chunk)
+    }
+
+    /// Decompresses a batch, and reads its keys and headers.
+    pub async fn decode(&self, batch: &RecordBatch) -> Result<Arc<Decoded>, RpcError> {
+        let cache = &self.reader.cache;
+        if let Some((decoded, _)) = cache.lock().decoded.iter().find(|(decoded, _)| decoded.source == *batch.header()) {
+            return Ok(decoded.clone());
+        }
+        let replicas = &self.context.parts.replicas;
+        let decoded = Arc::new(Decoded::new(batch, replicas.unpackers()).await?);
+        if decoded.records.len() > 1
+            && let Some(memory) = replicas.answer_budget().spare(decoded.bytes())
+        {
+            remember(&mut cache.lock().decoded, (decoded.clone(), memory));
+        }
+        Ok(decoded)
+    }
+}

@@ -1,0 +1,232 @@
+//! One share-partition in one leader epoch: its state, and what follows each change of it.
+
+use super::admin::count_records;
+use super::barrier::Barrier;
+use super::context::{Arrival, Context, PolicyCache};
+use super::load::Purpose;
+use super::reader::Reader;
+use super::waiters::Waiters;
+use crate::coordinator::group::share::{FencingToken, SharePartitionKey};
+use crate::replica::{IsolationLevel, Partition, VisibleOffsets};
+use crate::share::partition::{Now, SharePartition, Ticket};
+use crate::share::policy::SharePolicy;
+use crate::share::rpc::RpcError;
+use crate::state_budget::{Growth, StateAccount, StateUsage};
+use parking_lot::Mutex;
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::LeaderEpoch;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+/// The memory of a slot and its task, without records.
+pub(super) const SLOT_BYTES: usize = 6 << 10;
+/// Up to this size a share-partition may use the budget's reserve, so that queues with many waiting
+/// records cannot stop the others.
+const SMALL_BYTES: usize = 256 << 10;
+
+pub(super) struct Slot {
+    pub context: Arc<Context>,
+    pub key: SharePartitionKey,
+    pub replica: Arc<Partition>,
+    pub leader_epoch: LeaderEpoch,
+    /// Of the request that started the load.
+    pub purpose: Purpose,
+    pub state: Mutex<State>,
+    pub reader: Reader,
+    pub signals: Signals,
+    policy: Arc<PolicyCache>,
+}
+
+/// Each wakes one loop of the slot's task.
+#[derive(Default)]
+pub(super) struct Signals {
+    pub write: Notify,
+    pub check: Notify,
+    pub timer: Notify,
+    pub dead_letter: Notify,
+}
+
+pub(super) struct State {
+    pub phase: Phase,
+    pub waiters: Waiters,
+    account: StateAccount,
+}
+
+pub(super) enum Phase {
+    Loading,
+    Active(Box<Active>),
+    Closed(RpcError),
+}
+
+pub(super) struct Active {
+    pub records: SharePartition,
+    pub token: FencingToken,
+    /// As of the last [`Slot::refresh`].
+    pub offsets: VisibleOffsets,
+    pub barrier: Barrier,
+    /// The requests that wait for a commit.
+    pub commits: Vec<(Ticket, oneshot::Sender<()>)>,
+    /// When the write in flight began.
+    pub writing_since: Option<Instant>,
+    /// When the task next runs the timers.
+    pub timer_at: Instant,
+    pub used_at: Instant,
+    pub dead_letter_error: Option<String>,
+    pub read_error: Option<String>,
+}
+
+impl Phase {
+    pub fn active(&mut self) -> Result<&mut Active, RpcError> {
+        match self {
+            Self::Loading => Err(ErrorCode::CoordinatorLoadInProgress.into()),
+            Self::Active(active) => Ok(active),
+            Self::Closed(error) => Err(error.clone()),
+        }
+    }
+}
+
+impl Active {
+    /// `loaded` is the start of the load request.
+    pub fn new(records: SharePartition, token: FencingToken, loaded: Arrival) -> Self {
+        let now = Instant::now();
+        Self {
+            records,
+            token,
+            offsets: VisibleOffsets::default(),
+            barrier: Barrier::new(loaded),
+            commits: Vec::new(),
+            writing_since: None,
+            timer_at: now,
+            used_at: now,
+            dead_letter_error: None,
+            read_error: None,
+        }
+    }
+
+    /// An upper bound of the number of records that a fetch could acquire.
+    pub fn backlog(&self) -> usize {
+        let offsets = self.records.next_offset().map_or(0, |next| self.offsets.upper_bound - next);
+        usize::try_from(offsets).unwrap_or(0)
+    }
+}
+
+pub(super) fn isolation(policy: &SharePolicy) -> IsolationLevel {
+    if policy.read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
+}
+
+impl Slot {
+    pub fn new(
+        context: Arc<Context>,
+        key: SharePartitionKey,
+        replica: Arc<Partition>,
+        leader_epoch: LeaderEpoch,
+        policy: Arc<PolicyCache>,
+        purpose: Purpose,
+    ) -> Self {
+        let mut account = context.parts.budget.account();
+        account.set(usage(&key, 0));
+        let state = Mutex::new(State { phase: Phase::Loading, waiters: Waiters::default(), account });
+        let reader = Reader::default();
+        Self { context, key, replica, leader_epoch, purpose, state, reader, signals: Signals::default(), policy }
+    }
+
+    pub fn policy(&self) -> Arc<SharePolicy> {
+        self.policy.get(&self.context, &self.key.group_id)
+    }
+
+    pub fn activate(&self, active: Active) {
+        let mut state = self.state.lock();
+        state.account.set_loaded(usage(&self.key, active.records.memory_bytes()));
+        state.phase = Phase::Active(Box::new(active));
+        state.waiters.wake_all();
+    }
+
+    /// Drops the state, which fails every request that waits for a commit. The first cause stays.
+    pub fn close(&self, cause: RpcError) {
+        let mut state = self.state.lock();
+        match &mut state.phase {
+            Phase::Closed(_) => return,
+            Phase::Active(active) => count_records(&mut active.records),
+            Phase::Loading => {}
+        }
+        state.phase = Phase::Closed(cause);
+        state.account.set(StateUsage::default());
+        state.waiters.wake_all();
+    }
+
+    pub fn is_closed(&self) -> bool {
+        matches!(self.state.lock().phase, Phase::Closed(_))
+    }
+
+    /// Runs `access` on the state. If it changes records, an [`update`](Self::update) must follow.
+    pub fn with<T>(&self, access: impl FnOnce(&mut Active) -> T) -> Result<T, RpcError> {
+        self.state.lock().phase.active().map(access)
+    }
+
+    /// Runs `change`, and then starts what it has made necessary: a write, a timer or a fetch.
+    pub fn update<T>(&self, change: impl FnOnce(&mut Active, Now) -> T) -> Result<T, RpcError> {
+        let State { phase, waiters, account } = &mut *self.state.lock();
+        let active = phase.active()?;
+        let now = self.context.now();
+        let result = change(active, now);
+        account.set(usage(&self.key, active.records.memory_bytes() + active.barrier.memory_bytes()));
+        self.limit_memory(&mut active.records);
+        if active.writing_since.is_none() {
+            self.signals.write.notify_one();
+        }
+        if let Some(delay) = active.records.next_timer(now) {
+            self.set_timer(active, delay);
+        }
+        if active.backlog() > 0 {
+            waiters.wake_one();
+        }
+        Ok(result)
+    }
+
+    /// Applies the current time, configs and log offsets. Fails while this broker may not act as
+    /// the leader. The task does the same every second, so no update has to follow.
+    pub fn refresh(&self, active: &mut Active, now: Now) -> Result<(), RpcError> {
+        let policy = self.policy();
+        if *active.records.policy() != *policy {
+            active.records.set_policy(SharePolicy::clone(&policy), now);
+        }
+        active.records.tick(now);
+        active.offsets = self.replica.visible_offsets(self.leader_epoch, isolation(&policy))?;
+        active.records.set_log_start(active.offsets.log_start);
+        Ok(())
+    }
+
+    /// Has the task run an update after `delay` at the latest.
+    pub fn set_timer(&self, active: &mut Active, delay: Duration) {
+        if let Some(at) = Instant::now().checked_add(delay).filter(|at| *at < active.timer_at) {
+            active.timer_at = at;
+            self.signals.timer.notify_one();
+        }
+    }
+
+    /// Has the task confirm the fencing token for a request that `arrived`.
+    pub fn request_check(&self, active: &mut Active, arrived: Arrival) {
+        active.barrier.request_check(arrived);
+        self.signals.check.notify_one();
+    }
+
+    /// Has the task commit a write, even an empty one, that begins after a request `arrived`.
+    pub fn request_write(&self, active: &mut Active, arrived: Arrival) {
+        if active.barrier.needs_write(arrived) {
+            active.records.request_write();
+            self.signals.write.notify_one();
+        }
+    }
+
+    pub fn limit_memory(&self, records: &mut SharePartition) {
+        let limit = |growth| records.memory_bytes().saturating_add(self.context.parts.budget.headroom(growth));
+        let limit = limit(Growth::New).max(limit(Growth::Member).min(SMALL_BYTES));
+        records.set_memory_limit(limit);
+    }
+}
+
+fn usage(key: &SharePartitionKey, bytes: usize) -> StateUsage {
+    StateUsage { bytes: SLOT_BYTES + key.group_id.len() + bytes, entries: 1, offsets: 0 }
+}

@@ -1,0 +1,242 @@
+//! The task of one slot: a load, and then five loops, of which the first error closes the slot.
+
+use super::admin::count_records;
+use super::backend::Reply;
+use super::load::load;
+use super::slot::{Active, Slot};
+use crate::coordinator::group::share::{DeadLetterCause, FencingToken, WriteState};
+use crate::planted::planted;
+use crate::share::dead_letter::{DeadLetter, DeadLetters};
+use crate::share::partition::{self, StateWrite};
+use crate::share::rpc::RpcError;
+use rookery_protocol::error::ErrorCode;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The longest time until a slot notices new configs, a new log start or a step of the wall clock.
+const TICK: Duration = Duration::from_secs(1);
+/// How long a slot stays loaded without requests or work.
+pub(super) const IDLE_MAX: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const DEAD_LETTER_BACKOFF_MAX: Duration = Duration::from_secs(2);
+const DEAD_LETTERS_PER_WRITE: usize = 500;
+
+type Ended = Result<Infallible, RpcError>;
+
+pub(super) async fn run(slot: &Slot) {
+    let Err(mut cause) = tokio::select! {
+        biased;
+        ended = follow_log(slot) => ended,
+        ended = serve(slot) => ended,
+    };
+    let (group, partition) = (&slot.key.group_id, slot.key.partition);
+    tracing::debug!(%group, %partition, %cause, "unloading a share-partition");
+    if cause.code == ErrorCode::FencedLeaderEpoch {
+        // This broker's epoch is stale, not the client's.
+        cause = ErrorCode::NotLeaderOrFollower.into();
+    }
+    slot.close(cause);
+}
+
+async fn serve(slot: &Slot) -> Ended {
+    let began = Instant::now();
+    let active = load(slot).await?;
+    metrics::histogram!("rookery_share_load_seconds").record(began.elapsed());
+    let token = active.token;
+    slot.activate(active);
+    tokio::select! {
+        biased;
+        ended = write_state(slot, token) => ended,
+        ended = check_token(slot, token) => ended,
+        ended = run_timers(slot) => ended,
+        ended = write_dead_letters(slot) => ended,
+    }
+}
+
+/// Wakes a fetch when records are committed. Ends with the leader epoch.
+async fn follow_log(slot: &Slot) -> Ended {
+    let mut high_watermark = slot.replica.watch_high_watermark(slot.leader_epoch)?;
+    let mut seen = *high_watermark.borrow();
+    loop {
+        let moved = high_watermark.wait_for(|offset| *offset != seen).await.map(|offset| *offset);
+        seen = moved.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+        // While the slot is loading there is nothing to update.
+        let _ = slot.update(|active, now| slot.refresh(active, now));
+    }
+}
+
+/// Commits the changes. Those that arrive during one write share the next.
+async fn write_state(slot: &Slot, token: FencingToken) -> Ended {
+    let latency = metrics::histogram!("rookery_share_state_write_seconds");
+    let mut sequence = 0;
+    loop {
+        let started = Instant::now();
+        let write = slot.with(|active| {
+            let write = active.records.take_write()?;
+            active.writing_since = Some(started);
+            active.barrier.begin_write(slot.context.arrival());
+            Some(write)
+        })?;
+        let Some(StateWrite { end, changes }) = write else {
+            slot.signals.write.notified().await;
+            continue;
+        };
+        sequence += 1;
+        let request = WriteState { key: slot.key.clone(), token, sequence, end, changes };
+        let written = until_known(|| slot.context.parts.backend.write(request.clone())).await;
+        written.inspect_err(|error| report_refused_write(slot, error))?;
+        latency.record(started.elapsed());
+        let began = slot.update(|active, now| {
+            active.writing_since = None;
+            active.records.write_committed(now);
+            for (_, committed) in active.commits.extract_if(.., |(ticket, _)| active.records.is_committed(*ticket)) {
+                let _ = committed.send(());
+            }
+            if active.records.counts().archiving > 0 {
+                slot.signals.dead_letter.notify_one();
+            }
+            active.barrier.write_committed()
+        })?;
+        slot.state.lock().waiters.wake_confirmed(began);
+    }
+}
+
+fn report_refused_write(slot: &Slot, error: &RpcError) {
+    if !matches!(error.code, ErrorCode::FencedStateEpoch | ErrorCode::FencedLeaderEpoch) {
+        metrics::counter!("rookery_share_state_writes_refused_total").increment(1);
+        tracing::warn!(
+            group = %slot.key.group_id, partition = %slot.key.partition, %error,
+            "the coordinator refused a share-partition's state; unconfirmed records will be delivered again"
+        );
+    }
+}
+
+/// Detects a reset or deletion of the group. Requests that arrive together share one check.
+async fn check_token(slot: &Slot, token: FencingToken) -> Ended {
+    loop {
+        slot.signals.check.notified().await;
+        if slot.with(|active| active.barrier.needs_check())? {
+            let began = slot.context.arrival();
+            until_known(|| slot.context.parts.backend.check(slot.key.clone(), token)).await?;
+            slot.with(|active| active.barrier.check_passed(began))?;
+            slot.state.lock().waiters.wake_confirmed(began);
+        }
+    }
+}
+
+/// Repeats a request for as long as the group has no coordinator. Locks and acknowledgements
+/// therefore survive its failover.
+async fn until_known<'a>(send: impl Fn() -> Reply<'a, ()>) -> Result<(), RpcError> {
+    loop {
+        match send().await {
+            Err(error) if error.code == ErrorCode::CoordinatorNotAvailable => sleep(RETRY_BACKOFF).await,
+            known => return known,
+        }
+    }
+}
+
+/// Expires locks and makes due records available.
+async fn run_timers(slot: &Slot) -> Ended {
+    let mut tick_at = Instant::now() + TICK;
+    loop {
+        let timer_at = slot.with(|active| active.timer_at)?;
+        if timeout_at(timer_at, slot.signals.timer.notified()).await.is_ok() {
+            continue;
+        }
+        if Instant::now() >= tick_at {
+            tick_at = Instant::now() + TICK;
+            tick(slot)?;
+        }
+        let leads = slot.update(|active, now| {
+            active.timer_at = tick_at;
+            slot.refresh(active, now).is_ok()
+        })?;
+        if !leads {
+            slot.state.lock().waiters.wake_all();
+        }
+    }
+}
+
+/// Fails if the slot must be unloaded.
+fn tick(slot: &Slot) -> Result<(), RpcError> {
+    slot.replica.log_as_leader(slot.leader_epoch)?;
+    slot.context.parts.replicas.partition(slot.key.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+    slot.reader.clear_cache();
+    let mut state = slot.state.lock();
+    let has_waiters = !state.waiters.is_empty();
+    let active = state.phase.active()?;
+    count_records(&mut active.records);
+    let counts = active.records.counts();
+    if has_waiters || counts.acquired + counts.archiving > 0 || active.writing_since.is_some() {
+        active.used_at = Instant::now();
+    } else if active.used_at.elapsed() >= IDLE_MAX {
+        return Err(RpcError { code: ErrorCode::FencedStateEpoch, message: "the share-partition is unused".into() });
+    }
+    if active.barrier.is_check_due() {
+        slot.request_check(active, slot.context.arrival());
+    }
+    // The group may have a new dead-letter topic.
+    slot.signals.dead_letter.notify_one();
+    Ok(())
+}
+
+/// Writes the Archiving records to the dead-letter topic, and keeps them for as long as that fails.
+async fn write_dead_letters(slot: &Slot) -> Ended {
+    let mut backoff = RETRY_BACKOFF;
+    loop {
+        let Some(letters) = slot.with(|active| next_dead_letters(slot, active))? else {
+            slot.with(|active| active.dead_letter_error = None)?;
+            slot.signals.dead_letter.notified().await;
+            continue;
+        };
+        let offsets: Vec<i64> = letters.records.iter().map(|letter| letter.offset).collect();
+        let archive = |count: usize| {
+            slot.update(|active, _| {
+                active.dead_letter_error = None;
+                offsets.iter().take(count).for_each(|offset| active.records.dead_lettered(*offset));
+            })
+        };
+        if planted!(ArchiveBeforeDeadLetterWrite) {
+            archive(offsets.len())?;
+        }
+        match slot.context.parts.backend.dead_letter(letters).await {
+            Ok(written) => {
+                archive(written)?;
+                backoff = RETRY_BACKOFF;
+            }
+            Err(error) => {
+                metrics::counter!("rookery_share_dead_letter_failures_total").increment(1);
+                if slot.with(|active| active.dead_letter_error.replace(error.message.clone()))?.is_none() {
+                    tracing::warn!(
+                        group = %slot.key.group_id, partition = %slot.key.partition, %error,
+                        "cannot write to the dead-letter topic; keeping the records and retrying"
+                    );
+                }
+                sleep(backoff).await;
+                backoff = DEAD_LETTER_BACKOFF_MAX.min(backoff * 2);
+            }
+        }
+    }
+}
+
+fn next_dead_letters(slot: &Slot, active: &Active) -> Option<DeadLetters> {
+    let policy = active.records.policy().dead_letter.as_ref()?;
+    let records: Vec<_> = active.records.dead_letters(DEAD_LETTERS_PER_WRITE).into_iter().map(describe).collect();
+    (!records.is_empty()).then(|| DeadLetters {
+        group: slot.key.group_id.clone(),
+        source: slot.key.partition,
+        topic: policy.topic.as_str().into(),
+        copy_record: policy.copy_record,
+        records,
+    })
+}
+
+fn describe(letter: partition::DeadLetter) -> DeadLetter {
+    let cause = match letter.cause {
+        DeadLetterCause::Rejected => "rejected by the consumer",
+        DeadLetterCause::DeliveryLimit => "delivery count limit reached",
+    };
+    let cause = letter.reason.unwrap_or_else(|| cause.to_owned());
+    DeadLetter { offset: letter.offset, delivery_count: letter.delivery_count, cause }
+}
