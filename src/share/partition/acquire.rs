@@ -120,7 +120,7 @@ impl SharePartition {
             next = offset + 1;
             let Some(record) = self.records.get(offset).filter(|_| batch.contains(offset)) else { continue };
             fetch.apply_throttle(self.throttle(record.delivery_count, batch));
-            // As in Kafka, completing a batch may exceed the lock limit. Here the excess is bounded.
+            // As in Kafka, completing a batch may exceed the lock limit. The excess is bounded.
             let max_locks = if fetch.strict { self.policy.max_locks } else { 2 * self.policy.max_locks };
             if self.locks.len() >= max_locks || (fetch.strict && fetch.count >= fetch.max_records) {
                 break;
