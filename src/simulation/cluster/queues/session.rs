@@ -40,7 +40,7 @@ impl<'a> Session<'a> {
         !self.held.is_empty()
     }
 
-    /// Acknowledges the held records in the same request. Both limits vary, and often split a batch.
+    /// Acknowledges the held records in the same request. Its limits are small, and vary.
     pub async fn fetch(&mut self) -> Option<()> {
         let partition = FetchPartition { partition_index: 0, acknowledgement_batches: self.decide() };
         let request = ShareFetchRequest {
