@@ -1,7 +1,8 @@
-//! Carries client requests to the handlers, and delays transaction traffic between brokers.
+//! Carries client requests to the handlers, and delays transaction and share traffic between brokers.
 
 use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
 use crate::peer::{Lane, PeerError};
+use crate::share::rpc;
 use crate::simulation::cluster::kafka::exchange;
 use crate::simulation::cluster::{World, life_of};
 use crate::simulation::network::{Arrival, Sent};
@@ -48,14 +49,14 @@ pub(super) fn delay(rng: &mut StdRng) -> u64 {
     rng.random_range(1..longest)
 }
 
-/// Delays markers and verifications.
+/// Delays markers, verifications and the requests of share groups.
 #[derive(Default)]
 pub(in crate::simulation::cluster) struct PeerDelays {
     pub percent: u32,
-    markers: Vec<LateMarker>,
+    requests: Vec<LateRequest>,
 }
 
-struct LateMarker {
+struct LateRequest {
     arrives: u64,
     /// The incarnation of the broker that has received it, but not yet read it.
     incarnation: u64,
@@ -64,7 +65,7 @@ struct LateMarker {
 
 impl PeerDelays {
     pub(super) fn is_empty(&self) -> bool {
-        self.markers.is_empty()
+        self.requests.is_empty()
     }
 }
 
@@ -101,11 +102,12 @@ impl World {
     }
 
     /// Passes requests between brokers to their services. A delayed verification has a slow
-    /// response. A delayed marker fails as if its connection broke, so that the coordinator sends
-    /// it again, and is served later all the same.
+    /// response. Any other delayed request fails as if its connection broke, so that its sender
+    /// repeats it, and is served later all the same.
     pub(in crate::simulation::cluster) fn serve_peers(&mut self, arrivals: Vec<Arrival>) {
         for request in arrivals {
-            let may_delay = request.lane == Lane::Replication && matches!(request.kind, KIND_MARKER | KIND_VERIFY);
+            let may_delay = request.lane == Lane::Replication
+                && (matches!(request.kind, KIND_MARKER | KIND_VERIFY) || rpc::KINDS.contains(&request.kind));
             let delay = if may_delay && self.chance(self.peer_delays.percent) { delay(&mut self.rng) } else { 0 };
             let target = self.machines.iter().find(|machine| machine.id == request.to);
             let Some(process) = target.and_then(|machine| machine.process.as_ref()) else { continue };
@@ -119,16 +121,16 @@ impl World {
                 call: request.call,
                 result,
             });
-            self.peer_delays.markers.push(LateMarker {
+            self.peer_delays.requests.push(LateRequest {
                 arrives: self.now + delay,
                 incarnation: life_of(process),
                 request,
             });
         }
-        for late in self.peer_delays.markers.extract_if(.., |late| late.arrives <= self.now) {
+        for late in self.peer_delays.requests.extract_if(.., |late| late.arrives <= self.now) {
             let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
             if let Some(process) = processes.find(|process| life_of(process) == late.incarnation) {
-                self.seen.add("late_markers");
+                self.seen.add(if late.request.kind == KIND_MARKER { "late_markers" } else { "late_share_requests" });
                 process.serve(late.request, Duration::ZERO);
             }
         }
