@@ -13,7 +13,7 @@
 //! | rewriting | filters batches from the log start on, in one write | the last mapped batch |
 //! | done | nothing | |
 //!
-//! Dropping a pass cancels it. Only the batches that change are written.
+//! Dropping a pass cancels it. Where little changes, only the changed batches are written.
 //!
 //! | file | job |
 //! |---|---|

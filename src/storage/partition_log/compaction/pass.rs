@@ -43,7 +43,7 @@ pub(crate) struct CleanerStep {
     pub read_bytes: u64,
     pub written_bytes: u64,
     pub removed_records: u64,
-    /// Bytes of the batches that were deleted or replaced, which the store can now reclaim.
+    /// Bytes of the batches that were deleted, replaced or moved, which the store can now reclaim.
     pub garbage_bytes: u64,
 }
 

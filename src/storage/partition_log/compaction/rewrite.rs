@@ -18,9 +18,15 @@ use crate::storage::log_store::{ExtendedOp, StoreOp};
 use crate::storage::partition_meta::Extent;
 use crate::storage::time_index::{OpenChunk, TimeIndexEntry};
 use bytes::Bytes;
-use rookery_protocol::batch::TransactionMarker;
+use rookery_protocol::batch::{RecordBatch, TransactionMarker};
 use rookery_protocol::compression::DecompressionLimits;
 use smallvec::SmallVec;
+
+/// If one byte in this many changes, the step moves the other batches too. Their old file then
+/// holds only garbage. Otherwise the store would read them again later, to copy them out of it.
+const BYTES_PER_CHANGED: u64 = 8;
+/// Smaller batches are usually in the store's index, where they keep no file alive.
+const MOVED_BATCH_MIN: usize = 512;
 
 /// How far a pass has rewritten the log.
 #[derive(Clone)]
@@ -45,15 +51,25 @@ impl Cursor {
     }
 }
 
+struct Survivor {
+    last_offset: i64,
+    batch: Bytes,
+    is_changed: bool,
+}
+
+impl Survivor {
+    fn new(batch: RecordBatch, is_changed: bool) -> Self {
+        Self { last_offset: batch.last_offset(), batch: batch.into_bytes(), is_changed }
+    }
+}
+
 /// What a step changes. Batches are named by their last offsets.
 #[derive(Default)]
 struct Changes {
     deleted: Vec<i64>,
     /// The deleted batches that are abort markers.
     abort_markers: Vec<i64>,
-    replaced: Vec<i64>,
-    /// One for each of `replaced`.
-    survivors: Vec<Bytes>,
+    survivors: Vec<Survivor>,
     entries: Vec<TimeIndexEntry>,
     step: CleanerStep,
 }
@@ -70,9 +86,9 @@ impl CleanerPass {
         let log = &self.log;
         let span = log.read_span(from.offset..self.filter.end, max_bytes)?;
         let mut cursor = from.clone();
-        let changes = self.filter_span(&span, &mut cursor, max_bytes, limits, now_ms)?;
+        let mut changes = self.filter_span(&span, &mut cursor, max_bytes, limits, now_ms)?;
         let shift = log.position_of(cursor.offset)?.wrapping_sub(cursor.chunk.position()).cast_signed();
-        let (mut ops, extended) = self.batch_ops(&changes)?;
+        let (mut ops, extended) = self.batch_ops(&mut changes)?;
         let last_offsets = from.chunk_start..cursor.offset;
         if !last_offsets.is_empty() {
             ops.push(StoreOp::DeleteTimeEntries(last_offsets.clone()));
@@ -141,14 +157,16 @@ impl CleanerPass {
             }
             let kept_records = kept.as_ref().map_or(0, |kept| kept.header().records_count);
             match kept {
-                Some(kept) if kept.header() == batch.header() => continue,
+                Some(kept) if kept.header() == batch.header() => {
+                    changes.survivors.extend((kept.size() >= MOVED_BATCH_MIN).then(|| Survivor::new(kept, false)));
+                    continue;
+                }
                 Some(kept) if kept.size() > batch.size().max(self.policy.batch_bytes_max) => {
                     return Err(CleanerError::Grown { offset: batch.base_offset(), bytes: kept.size() });
                 }
                 Some(kept) => {
                     changes.step.written_bytes += kept.size() as u64;
-                    changes.replaced.push(batch.last_offset());
-                    changes.survivors.push(kept.into_bytes());
+                    changes.survivors.push(Survivor::new(kept, true));
                 }
                 None => {
                     changes.deleted.push(batch.last_offset());
@@ -171,16 +189,24 @@ impl CleanerPass {
     }
 
     /// Stages the survivors, and returns the operations on batches and on the aborted index.
-    fn batch_ops(&self, changes: &Changes) -> Result<(SmallVec<[StoreOp; 4]>, Vec<ExtendedOp>), StorageError> {
+    fn batch_ops(&self, changes: &mut Changes) -> Result<(SmallVec<[StoreOp; 4]>, Vec<ExtendedOp>), StorageError> {
         let extents = self.log.state.lock().extents.clone();
-        let mut staged = self.log.store.stage_batches(self.log.generation, &changes.survivors)?.into_iter();
+        let moves_all = changes.step.garbage_bytes * BYTES_PER_CHANGED >= changes.step.read_bytes;
+        changes.survivors.retain(|survivor| survivor.is_changed || moves_all);
+        let batches: Vec<Bytes> = changes.survivors.iter().map(|survivor| survivor.batch.clone()).collect();
+        let mut staged = self.log.store.stage_batches(self.log.generation, &batches)?.into_iter();
         let mut ops = SmallVec::new();
         let mut extended = Vec::new();
-        for (&last_offset, batch) in changes.replaced.iter().zip(&changes.survivors) {
+        for Survivor { last_offset, batch, is_changed } in changes.survivors.drain(..) {
             let class = class_at(&extents, last_offset);
-            match staged.next() {
-                Some(batch) => extended.push(ExtendedOp::PutStaged { class, last_offset, batch }),
-                None => ops.push(StoreOp::PutBatch { class, last_offset, batch: batch.clone() }),
+            if let Some(staged) = staged.next() {
+                extended.push(ExtendedOp::PutStaged { class, last_offset, batch: staged });
+                if !is_changed {
+                    changes.step.written_bytes += batch.len() as u64;
+                    changes.step.garbage_bytes += batch.len() as u64;
+                }
+            } else if is_changed {
+                ops.push(StoreOp::PutBatch { class, last_offset, batch });
             }
         }
         for &last_offset in &changes.deleted {

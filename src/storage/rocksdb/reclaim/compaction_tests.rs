@@ -144,3 +144,18 @@ fn a_compacted_log_agrees_with_its_history_while_space_is_reclaimed() {
         });
     }
 }
+
+#[test]
+fn unchanged_batches_are_moved_only_if_many_around_them_change() {
+    for (updates, moved_batches) in [(2, 0), (20, 60)] {
+        let temp = tempfile::tempdir().unwrap();
+        let disk = RealDisk(walked(temp.path()));
+        let log = open_log(disk.0.clone(), 0);
+        (0..60).chain(0..updates).for_each(|key| put(&log, &[key], 10_000));
+        clean(&log);
+        disk.0.reclaim().unwrap();
+        assert_eq!(bytes_of(temp.path(), "moved") / 10_000, moved_batches);
+        assert_eq!(bytes_of(temp.path(), "journal") < 200_000, moved_batches > 0);
+        assert_eq!(read_all(&log).iter().map(|batch| batch.header().records_count).sum::<i32>(), 60);
+    }
+}
