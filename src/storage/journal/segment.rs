@@ -89,8 +89,12 @@ impl Segments {
         self.appender(id, File::create_new(self.path(id))?)
     }
 
-    /// The same for the journal behind the newest, out of one that was removed if there is any to spare. Its old content stays behind what is appended (see `record`).
-    pub(super) fn recycle(&self, id: SegmentId) -> io::Result<Appender> {
+    /// The same, but reuses a removed file if the trash has a spare one. Its old content stays
+    /// behind what is appended (see `record`).
+    pub fn recycle(&self, id: SegmentId) -> io::Result<Appender> {
+        if self.path(id).try_exists()? {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
         let Some(spare) = self.trash.take() else { return self.create(id) };
         match fs::rename(spare, self.path(id)) {
             // It was removed by hand.

@@ -2,7 +2,7 @@
 //!
 //! | a file | becomes | when |
 //! |---|---|---|
-//! | spare | the active segment | the writer has filled one, and [takes](Trash::take) the newest |
+//! | spare | a new segment | the writer or the cleaner has filled one, and [takes](Trash::take) the newest |
 //! | spare | doomed | nobody has taken it within [`SPARE_FOR`]; at once if nobody has asked for one for as long, or it is far from a segment's size |
 //! | doomed | gone | a thread has deleted it, a piece at a time (see [`PIECE`]) |
 //!

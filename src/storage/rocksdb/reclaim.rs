@@ -4,7 +4,8 @@
 //!    sealed segments that have none. Logs that are cut at one age need nothing more.
 //! 2. **compacts the index**, which also holds the small batches (`tables`).
 //! 3. **relocates** live batches out of segments that also hold garbage, into files of one
-//!    retention class each. `selection` chooses the segments and `relocation` copies.
+//!    retention class each. `selection` chooses the segments and `relocation` copies. Those that a
+//!    busy log cleaner is emptying anyway are left to it (`draining`).
 //!
 //! With enough free space, a pass tolerates some garbage to avoid copying. While the disk is short
 //! of space ([`SpacePressure`]), it copies much more, in steps that fit the free space.
@@ -28,6 +29,7 @@
 //! bound, and all nodes begin one when a leader cuts its logs, so it [pauses](Pauses) for appends.
 
 mod damaged_block;
+mod draining;
 mod illegible;
 mod moved_files;
 mod relocation;
@@ -46,9 +48,10 @@ use crate::storage::fs::io_error;
 use crate::storage::journal::{Location, SegmentId};
 use ::rocksdb::BoundColumnFamily;
 use bytes::Bytes;
+use draining::Draining;
 use moved_files::MovedFiles;
 use parking_lot::Mutex;
-use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE};
+use selection::{AGE_MIN, FILE_GARBAGE_MIN, File, Files, GARBAGE_MIN, LIVE_PER_GARBAGE, RATE_URGENT};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -97,6 +100,7 @@ struct History {
     retry_at: HashMap<SegmentId, Instant>,
     /// Segments that held garbage when the disk was last short of space.
     backlog: BTreeSet<SegmentId>,
+    draining: Draining,
     /// File numbers of the tables that failed a checksum.
     damaged_tables: BTreeSet<u64>,
     /// For each column family, the inputs of recent purges. An output that equals its input is not
@@ -192,6 +196,8 @@ struct Pass<'a> {
     history: &'a mut History,
     damaged: &'a dyn DamagedTables,
     pressure: SpacePressure,
+    /// See `moved_files`. False while the disk is short of space.
+    is_cleaner_busy: bool,
     pauses: Pauses,
     /// See invariant 4. Walks add to it.
     pinned: BTreeSet<SegmentId>,
@@ -208,7 +214,8 @@ impl<'a> Pass<'a> {
     ) -> Self {
         let engine = &reclaimer.engine;
         let (pauses, pinned) = (Pauses::default(), BTreeSet::new());
-        Self { reclaimer, engine, history, damaged, pressure, pauses, pinned, linked_table_bytes: 0 }
+        let is_cleaner_busy = !pressure.is_short && reclaimer.moved_files.lock().is_busy();
+        Self { reclaimer, engine, history, damaged, pressure, is_cleaner_busy, pauses, pinned, linked_table_bytes: 0 }
     }
 
     /// Returns how soon there is more to do.
@@ -239,7 +246,15 @@ impl<'a> Pass<'a> {
         let deferred = files.set_aside(|file| self.history.retry_at.contains_key(&file.id));
         // Another link keeps the file's blocks allocated, so a copy would only add to them.
         let linked = files.set_aside(|file| file.is_linked) + self.linked_table_bytes;
-        if let Some(portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
+        self.history.draining.update(&files.sealed, Instant::now());
+        if self.is_cleaner_busy {
+            files.set_aside(|file| self.history.draining.contains(file.id));
+        }
+        if let Some(mut portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
+            // The files that the cleaner empties meanwhile stay until the next pass.
+            if self.is_cleaner_busy {
+                portion.rate = portion.rate.max(RATE_URGENT);
+            }
             return Ok(Some(if self.relocate(portion)? { Duration::ZERO } else { AGE_MIN }));
         }
         let is_blocked = self.pressure.is_short && pinned + deferred + linked >= FILE_GARBAGE_MIN;
@@ -254,18 +269,27 @@ impl<'a> Pass<'a> {
         if walked > Duration::from_secs(1) && next != Some(Duration::ZERO) {
             self.history.next_walk = Some(begin + walked * REST_PER_WALK);
         }
-        let is_waiting = files.has_too_much(Duration::ZERO) || !self.history.retry_at.is_empty();
+        let is_waiting =
+            self.is_cleaner_busy || files.has_too_much(Duration::ZERO) || !self.history.retry_at.is_empty();
         Ok(next.or((has_shrunk || is_waiting || is_blocked).then_some(AGE_MIN)))
     }
 
-    /// Seals the active segment if it is large enough to matter. Returns the active one.
+    /// Seals the cleaner's segment, and the active one if it is large enough to matter. Returns the
+    /// active one.
     fn seal(&self, stored: u64) -> Result<SegmentId, StorageError> {
+        // Only full segments are reused.
+        if self.is_cleaner_busy {
+            return self.reclaimer.queue.run(|writer| Ok(writer.end().segment));
+        }
         let most = if self.pressure.is_short { FILE_GARBAGE_MIN } else { u64::MAX };
         let above = most.min(stored / SEALED_PER_ACTIVE);
         let seal = move |writer: &mut Writer| Ok((writer.seal_above(above)?, writer.end().segment));
         let (sealed, active) = self.reclaimer.queue.run(seal)?;
-        if let Some(Err(error)) = sealed.map(|end| self.engine.segments.trim(end.segment, end.offset)) {
-            tracing::warn!(%error, "failed to trim the unused end of a segment");
+        let moved = self.reclaimer.moved_files.lock().seal();
+        for (id, end) in sealed.map(|end| (end.segment, end.offset)).into_iter().chain(moved) {
+            if let Err(error) = self.engine.segments.trim(id, end) {
+                tracing::warn!(%error, "failed to trim the unused end of a segment");
+            }
         }
         Ok(active)
     }
@@ -275,7 +299,7 @@ impl<'a> Pass<'a> {
         let mut sealed = self.engine.segments.list().map_err(io_error)?;
         let newest_moved = sealed.iter().map(|segment| segment.id).rfind(|id| !id.is_journal());
         // After the listing, so that no listed segment can get a lease later.
-        let leased = self.reclaimer.moved_files.lock().seal();
+        let leased = self.reclaimer.moved_files.lock().leased();
         sealed.retain(
             |segment| if segment.id.is_journal() { segment.id < active } else { !leased.contains(&segment.id) },
         );

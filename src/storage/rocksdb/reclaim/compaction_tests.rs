@@ -5,6 +5,7 @@ use super::super::tests::{EVERYTHING, RealDisk, copy, files_ending, open, stored
 use super::tests::tables;
 use super::*;
 use crate::storage::compaction_model::{self, EAGER, LIMITS, as_leader, open_log, read_all};
+use crate::storage::journal::SEGMENT_BYTES;
 use crate::storage::{CleanerBounds, LogStore, PartitionLog, StoreHealth};
 use rookery_protocol::batch::RecordBatchBuilder;
 use std::os::unix::fs::FileExt;
@@ -158,4 +159,27 @@ fn unchanged_batches_are_moved_only_if_many_around_them_change() {
         assert_eq!(bytes_of(temp.path(), "journal") < 200_000, moved_batches > 0);
         assert_eq!(read_all(&log).iter().map(|batch| batch.header().records_count).sum::<i32>(), 60);
     }
+}
+
+#[test]
+fn a_busy_cleaner_fills_whole_segments_and_a_shortage_seals_them_at_once() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = walked(temp.path());
+    let mebibyte = Bytes::from(vec![1; MIB as usize]);
+    let stage = |count| store.stage_batches(store.generation(), &vec![mebibyte.clone(); count]).unwrap();
+    let full = (SEGMENT_BYTES / MIB) as usize;
+    stage(full);
+    let started = Instant::now();
+    stage(1);
+    store.reclaim().unwrap();
+    assert_eq!(bytes_of(temp.path(), "moved"), MIB, "the full segment is garbage, and the other stays open");
+    stage(full - 1);
+    let _leased = stage(1);
+    // The trash keeps no spare file for long, or on a nearly full disk.
+    if started.elapsed() < AGE_MIN / 2 && FileSystemSpace::of(temp.path()).unwrap().available > 5 << 30 {
+        assert_eq!(bytes_of(temp.path(), "moved"), 2 * SEGMENT_BYTES, "the first file is reused");
+    }
+    store.set_space_pressure(super::tests::SHORT);
+    store.reclaim().unwrap();
+    assert_eq!(bytes_of(temp.path(), "moved"), MIB, "a reused file loses its old content");
 }

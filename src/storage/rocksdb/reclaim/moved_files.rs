@@ -5,13 +5,18 @@
 //! garbage. So each staged batch holds a **lease** on its segment, and a reclaim pass leaves out
 //! the segments that had a lease before its walk. Staged batches that are never committed, after an
 //! error or a crash, are ordinary garbage.
+//!
+//! The cleaner is **busy** for a while after it has filled a segment. It then frees files about as
+//! fast as it fills them, so it writes over those in the trash instead of allocating more space.
 
+use super::selection::AGE_MIN;
 use crate::storage::journal::{Appender, Location, SEGMENT_BYTES, SegmentId, Segments};
 use crate::storage::log_store::{Durability, StagedBatch};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 /// The segment that takes survivors.
 struct OpenFile {
@@ -27,6 +32,8 @@ pub(super) struct MovedFiles {
     taken: Option<BTreeSet<SegmentId>>,
     newest: Option<SegmentId>,
     open: Option<OpenFile>,
+    /// When survivors last filled a segment.
+    filled_at: Option<Instant>,
     leases: BTreeMap<SegmentId, Weak<()>>,
 }
 
@@ -37,14 +44,18 @@ impl MovedFiles {
         self.taken = Some(taken.filter(|id| !id.is_journal()).collect());
     }
 
-    /// Creates a segment, durably. **Blocks.**
-    pub fn create(&mut self, segments: &Segments) -> io::Result<(SegmentId, Appender)> {
+    pub fn is_busy(&self) -> bool {
+        self.filled_at.is_some_and(|at| at.elapsed() < AGE_MIN)
+    }
+
+    /// Creates a segment by calling `create` with an unused number. **Blocks.**
+    pub fn create(&mut self, create: impl Fn(SegmentId) -> io::Result<Appender>) -> io::Result<(SegmentId, Appender)> {
         loop {
             let id = *self.newest.insert(self.newest.map_or(SegmentId::FIRST_MOVED, SegmentId::next));
             if self.taken.as_ref().is_some_and(|taken| taken.contains(&id)) {
                 continue;
             }
-            match segments.create(id) {
+            match create(id) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 created => return created.map(|file| (id, file)),
             }
@@ -57,10 +68,11 @@ impl MovedFiles {
             return Ok(Vec::new());
         }
         // It is put back only on success: after a failed write or sync, the file takes no more.
-        let mut open = match self.open.take().filter(|open| open.file.len() < SEGMENT_BYTES) {
+        let mut open = match self.open.take() {
             Some(open) => open,
             None => {
-                let (id, file) = self.create(segments)?;
+                let is_busy = self.is_busy();
+                let (id, file) = self.create(|id| if is_busy { segments.recycle(id) } else { segments.create(id) })?;
                 let lease = Arc::new(());
                 self.leases.insert(id, Arc::downgrade(&lease));
                 OpenFile { id, file, lease }
@@ -78,13 +90,21 @@ impl MovedFiles {
             });
             offset += batch.len() as u64;
         }
-        self.open = Some(open);
+        if open.file.len() < SEGMENT_BYTES {
+            self.open = Some(open);
+        } else {
+            self.filled_at = Some(Instant::now());
+        }
         Ok(staged)
     }
 
-    /// Closes the open segment. Returns those that the index may still get new locations in.
-    pub fn seal(&mut self) -> Vec<SegmentId> {
-        self.open = None;
+    /// Closes the open segment, and returns it with the number of bytes in use.
+    pub fn seal(&mut self) -> Option<(SegmentId, u64)> {
+        self.open.take().map(|open| (open.id, open.file.len()))
+    }
+
+    /// The segments that the index may still get new locations in.
+    pub fn leased(&mut self) -> Vec<SegmentId> {
         self.leases.retain(|_, lease| lease.strong_count() > 0);
         self.leases.keys().copied().collect()
     }

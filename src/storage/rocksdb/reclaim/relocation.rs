@@ -87,7 +87,9 @@ impl Pass<'_> {
     /// Into one new segment, which is on disk afterwards; notes where.
     fn copy(&mut self, moves: &mut [Move], portion: &Portion) -> Result<(), StorageError> {
         let segments = &self.engine.segments;
-        let (id, file) = self.reclaimer.moved_files.lock().create(segments).map_err(io_error)?;
+        let fills_segment = moves.iter().map(|one| u64::from(one.from.length)).sum::<u64>() >= SEGMENT_BYTES;
+        let create = |id| if fills_segment { segments.recycle(id) } else { segments.create(id) };
+        let (id, file) = self.reclaimer.moved_files.lock().create(create).map_err(io_error)?;
         self.fill(id, file, moves, portion).inspect_err(|_| {
             // It may hold the last free blocks; if it stays, the next pass finds it.
             let _ = segments.remove(id);

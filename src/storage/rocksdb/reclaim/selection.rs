@@ -37,8 +37,8 @@ pub(super) const FILE_GARBAGE_MIN: u64 = 128 << 10;
 pub(super) const AGE_MIN: Duration = Duration::from_secs(20);
 /// Bytes relocated per second with just too much garbage. It grows with the square of the garbage.
 pub(super) const RATE_MIN: f64 = 16.0 * MIB as f64;
-/// Bytes relocated per second, at least, while the disk is short of space.
-const RATE_WHEN_SHORT: f64 = 64.0 * MIB as f64;
+/// Bytes relocated per second, at least, while the disk is short of space or the cleaner is busy.
+pub(super) const RATE_URGENT: f64 = 64.0 * MIB as f64;
 /// The free space divided by this is the budget of a relocation.
 const FREE_PER_BUDGET: u64 = 4;
 /// In and after a shortage, at most this many bytes are copied for each one freed.
@@ -130,7 +130,7 @@ impl Files {
             let can_end_shortage = (1..=with_garbage.map(File::garbage).sum()).contains(&missing);
             let portion = self.emptiest(|file| backlog.contains(&file.id), budget);
             let portion = portion.or_else(|| self.emptiest(|file| can_end_shortage && has_garbage(file), budget))?;
-            return Some(Portion { rate: portion.rate.max(RATE_WHEN_SHORT), ..portion });
+            return Some(Portion { rate: portion.rate.max(RATE_URGENT), ..portion });
         }
         if self.has_too_much(AGE_MIN) {
             let is_wasteful = |file: &File| file.age >= AGE_MIN && file.garbage() * LIVE_PER_GARBAGE > file.live;
