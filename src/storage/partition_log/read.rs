@@ -249,7 +249,7 @@ impl PartitionLog {
     }
 
     /// One read from the start of `rest`, which moves past the batches or the gap that it finds.
-    fn next_batches(&self, rest: &mut Range<i64>, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
+    pub(super) fn next_batches(&self, rest: &mut Range<i64>, max_bytes: usize) -> Result<Vec<DiskBatch>, StorageError> {
         let state = self.state.lock();
         state.check_online()?;
         if rest.start >= state.tail.start_offset() {

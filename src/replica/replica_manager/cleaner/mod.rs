@@ -176,8 +176,11 @@ impl Cleaner {
             if self.context.disk_space() == DiskSpace::Reserve {
                 return Err(PassError::DiskFull);
             }
-            // If the write fails, so does the next step.
-            let _written = partition.log().when_written().await;
+            let log = partition.log();
+            if log.has_step_in_flight() {
+                // If the write fails, so does the next step.
+                let _written = log.when_written().await;
+            }
             let permit = self.steps.acquire().await.ok();
             let now_ms = self.context.clock.wall_ms();
             let pass = pass.clone();

@@ -407,3 +407,16 @@ async fn a_step_waits_while_other_steps_hold_half_of_the_decompression_seats() {
     clean.await;
     assert_eq!(broker.offsets(), [1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pass_waits_for_no_commit_before_its_first_rewrite() {
+    let broker = Broker::new(&alone("t", TOPIC));
+    broker.produce(P, "aa");
+    let pass = tokio::spawn(broker.cleaner.clone().clean(broker.partition(), broker.cleaner.settings()));
+    // The paused clock advances only once the pass is waiting.
+    sleep(Duration::from_secs(1)).await;
+    assert!(broker.partition().log().has_step_in_flight());
+    broker.store.commit();
+    pass.await.unwrap();
+    assert_eq!(broker.offsets(), [1]);
+}

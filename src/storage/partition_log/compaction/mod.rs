@@ -148,6 +148,11 @@ impl PartitionLog {
         self.submit_cleaner_write(&mut state, meta, SmallVec::new(), Vec::new())
     }
 
+    /// Whether the next step of a pass has to wait for the write of the previous one.
+    pub(crate) fn has_step_in_flight(&self) -> bool {
+        self.state.lock().step_in_flight().is_some()
+    }
+
     /// Changes when a step that rewrites batches is queued, and again when it is on disk.
     pub(crate) fn cleaner_rewrites(&self) -> u64 {
         let state = self.state.lock();

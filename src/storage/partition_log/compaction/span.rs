@@ -42,8 +42,13 @@ impl PartitionLog {
     /// batch is noted for repair and fails the read. The caller holds `removal`. **Blocks.**
     pub(super) fn read_span(&self, last_offsets: Range<i64>, max_bytes: usize) -> Result<Span, StorageError> {
         let mut span = Span::default();
-        for stored in self.batches(last_offsets.clone(), READ_BYTES.min(max_bytes)).take(BATCHES_MAX) {
-            let stored = self.noted(stored)?;
+        let mut rest = last_offsets.clone();
+        let mut read = Vec::new().into_iter();
+        while span.batches.len() < BATCHES_MAX && (read.len() > 0 || !rest.is_empty()) {
+            let Some(stored) = read.next() else {
+                read = self.noted(self.next_batches(&mut rest, READ_BYTES.min(max_bytes - span.bytes)))?.into_iter();
+                continue;
+            };
             if let Err(what) = stored.header {
                 let is_new = self.state.lock().note(stored.last_offset, &what);
                 if is_new {
