@@ -5,6 +5,7 @@ use crate::planted::planted;
 use crate::storage::producer_state::ProducerState;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 use rookery_protocol::compression::DecompressionLimits;
+use std::ops::ControlFlow;
 
 /// The rules of one pass. They do not change once its mapping has ended.
 pub(super) struct Filter {
@@ -27,6 +28,8 @@ pub(super) struct Seen {
     pub leader_epoch: Option<i32>,
     /// The first tombstone or marker that stayed only because it has not expired.
     pub first_expirable: Option<i64>,
+    /// The last offset of the newest malformed batch. See invariant 10.
+    pub last_malformed: Option<i64>,
 }
 
 impl Filter {
@@ -40,26 +43,53 @@ impl Filter {
     ) -> Result<Option<RecordBatch>, BatchError> {
         let header = batch.header();
         let is_needed = self.is_needed_by_copies(header, seen);
-        let mut is_unexpired = |offset: i64| {
-            if offset >= self.expiry_end {
-                seen.first_expirable.get_or_insert(offset);
-            }
-            offset >= self.expiry_end
-        };
         if header.is_control() {
-            return Ok((is_needed || is_unexpired(header.last_offset())).then(|| batch.clone()));
+            return Ok((is_needed || self.is_unexpired(header.last_offset(), seen)).then(|| batch.clone()));
         }
         let filtered = if is_aborted && !planted!(KeepAbortedRecords) {
             batch.without_records()
         } else {
-            batch.retain_records(limits, &self.map.hasher(), |record| {
-                // A record without a key predates the topic's `compact` policy. Kafka drops it too.
-                let is_newest = record.key.is_some_and(|key| !self.map.supersedes(&key, record.offset));
-                is_newest && (!record.is_tombstone || is_unexpired(record.offset))
-            })?
+            self.without_superseded(batch, limits, seen)?
         };
         let kept = (is_needed || filtered.header().records_count > 0).then_some(filtered);
         Ok(if planted!(KeepTransactionalFlag) { kept } else { kept.map(RecordBatch::without_transaction) })
+    }
+
+    /// Whether the records are invalid although the checksum is right, so on every replica.
+    pub fn is_malformed(&self, batch: &RecordBatch, limits: DecompressionLimits) -> Result<bool, BatchError> {
+        match batch.scan_keys(limits, &self.map.hasher(), |_| ControlFlow::Continue(())) {
+            Err(error) if error.is_beyond_limit() => Err(error),
+            scanned => Ok(scanned.is_err()),
+        }
+    }
+
+    fn without_superseded(
+        &self,
+        batch: &RecordBatch,
+        limits: DecompressionLimits,
+        seen: &mut Seen,
+    ) -> Result<RecordBatch, BatchError> {
+        let before = *seen;
+        let keeps_tombstones = seen.last_malformed.is_some();
+        let filtered = batch.retain_records(limits, &self.map.hasher(), |record| {
+            // A record without a key predates the topic's `compact` policy. Kafka drops it too.
+            let is_newest = record.key.is_some_and(|key| !self.map.supersedes(&key, record.offset));
+            is_newest && (!record.is_tombstone || keeps_tombstones || self.is_unexpired(record.offset, seen))
+        });
+        match filtered {
+            Err(error) if !error.is_beyond_limit() && self.is_malformed(batch, limits)? => {
+                *seen = Seen { last_malformed: Some(batch.last_offset()), ..before };
+                Ok(batch.clone())
+            }
+            other => other,
+        }
+    }
+
+    fn is_unexpired(&self, offset: i64, seen: &mut Seen) -> bool {
+        if offset >= self.expiry_end {
+            seen.first_expirable.get_or_insert(offset);
+        }
+        offset >= self.expiry_end
     }
 
     /// See invariant 4.

@@ -43,6 +43,8 @@
 //! 8. **Every write leaves a consistent log**: batches, time index and sizes change together.
 //! 9. **A write revives nothing.** A step holds `removal` from its read until its write is queued,
 //!    and does not start while the previous write is in flight.
+//! 10. **A malformed batch stays whole and supersedes nothing.** Release 0.1.0 could store one.
+//!     Some clients may read values from it, so as an exception to 6 and 7, later tombstones stay.
 
 mod backlog;
 mod filter;

@@ -34,6 +34,11 @@ impl OffsetMap {
         self.hasher
     }
 
+    pub fn clear(&mut self) {
+        self.free += self.slots.iter().filter(|slot| slot[2] != 0).count();
+        self.slots.fill([0; 3]);
+    }
+
     /// Returns `false` if the key is new and the map is full.
     pub fn put(&mut self, key: &SipHasher13, offset: i64) -> bool {
         let (high, low) = key.finish128().as_u64();

@@ -62,6 +62,9 @@ pub(crate) struct CleanerPass {
     /// The log's counters when the pass began.
     pub(super) truncations: u64,
     number: u64,
+    dirty_start: i64,
+    /// Set by the first malformed batch. From then on each batch is checked before it is mapped.
+    checks_batches: bool,
 }
 
 impl PartitionLog {
@@ -118,6 +121,8 @@ impl PartitionLog {
             policy: *policy,
             truncations,
             number,
+            dirty_start: start,
+            checks_batches: false,
         }))
     }
 }
@@ -164,18 +169,32 @@ impl CleanerPass {
         let filter = &mut self.filter;
         let from = filter.mapped_end.max(log_start.offset);
         let span = self.log.read_span(from..cleanable_end, max_bytes)?;
+        let step = CleanerStep { read_bytes: span.bytes as u64, ..CleanerStep::default() };
         let mut refused = None;
         for batch in &span.batches {
             let is_aborted = span.is_aborted(batch.header()) && !planted!(MapAbortedRecords);
-            if !batch.header().is_control() && !is_aborted {
+            let unreadable = |source| CleanerError::Records { offset: batch.base_offset(), source };
+            let is_skipped = batch.header().is_control()
+                || is_aborted
+                || (self.checks_batches && filter.is_malformed(batch, limits).map_err(unreadable)?);
+            if !is_skipped {
+                // The scan goes on when the map is full, because a later record may be malformed.
                 let scanned = batch.scan_keys(limits, &filter.map.hasher(), |record| {
-                    if record.offset < from || record.key.is_none_or(|key| filter.map.put(&key, record.offset)) {
-                        return ControlFlow::Continue(());
+                    let is_due = refused.is_none() && record.offset >= from;
+                    if is_due && record.key.is_some_and(|key| !filter.map.put(&key, record.offset)) {
+                        refused = Some(record.offset);
                     }
-                    refused = Some(record.offset);
-                    ControlFlow::Break(())
+                    ControlFlow::Continue(())
                 });
-                scanned.map_err(|source| CleanerError::Records { offset: batch.base_offset(), source })?;
+                if !self.checks_batches && scanned.as_ref().is_err_and(|error| !error.is_beyond_limit()) {
+                    // The map may hold keys of this batch, so mapping starts again.
+                    self.checks_batches = true;
+                    filter.map.clear();
+                    filter.mapped_end = self.dirty_start;
+                    filter.end = self.dirty_start;
+                    return Ok(step);
+                }
+                scanned.map_err(unreadable)?;
             }
             filter.end = batch.next_offset();
             filter.mapped_end = refused.filter(|_| !planted!(SkipUnmappedKeys)).unwrap_or(filter.end);
@@ -186,6 +205,6 @@ impl CleanerPass {
         if refused.is_some() || span.end().is_none_or(|end| end == cleanable_end) {
             self.phase = Phase::Rewriting(log_start);
         }
-        Ok(CleanerStep { read_bytes: span.bytes as u64, ..CleanerStep::default() })
+        Ok(step)
     }
 }

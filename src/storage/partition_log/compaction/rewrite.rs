@@ -131,6 +131,11 @@ impl CleanerPass {
         state.cleaner.writes += 1;
         state.cleaner.last_write =
             Some(StepWrite { ticket, previous_clean_offset, last_offsets, entries: changes.entries });
+        drop(state);
+        if let Some(last_offset) = cursor.seen.last_malformed.filter(|_| is_last) {
+            let partition = log.partition;
+            tracing::warn!(%partition, last_offset, "compaction keeps a malformed batch and all later tombstones");
+        }
         self.phase = if is_last { Phase::Done } else { Phase::Rewriting(cursor) };
         Ok(changes.step)
     }

@@ -1,7 +1,6 @@
 //! The policy, and the failures that `storage::compaction_model` does not inject.
 
 use super::*;
-use crate::storage::batch_header::testing::TestBatch;
 use crate::storage::compaction_model::{
     EAGER, LIMITS, PARTITION, as_leader, memory_store, open_log, read_all, records_of,
 };
@@ -76,9 +75,14 @@ impl Fixture {
 
     /// Runs the passes that are due, and returns the offsets of the records that are left.
     fn clean(&self) -> Vec<i64> {
+        self.run_due_passes();
+        read_all(&self.log).iter().flat_map(records_of).map(|record| record.offset).collect()
+    }
+
+    fn run_due_passes(&self) {
         for _ in 0..20 {
             if !self.backlog().is_due {
-                return read_all(&self.log).iter().flat_map(records_of).map(|record| record.offset).collect();
+                return;
             }
             self.finish(&mut self.begin()).unwrap();
         }
@@ -183,13 +187,31 @@ fn a_damaged_batch_stops_the_pass_and_is_noted_for_repair() {
 }
 
 #[test]
-fn malformed_records_stop_the_pass_before_it_removes_anything() {
-    let f = Fixture::new(EAGER);
-    f.put("aa");
-    f.log.append_as_leader(TestBatch::default().build(), as_leader(0, f.now_ms)).unwrap();
-    f.store.commit();
-    assert!(matches!(f.finish(&mut f.begin()), Err(CleanerError::Records { offset: 2, .. })));
-    assert_eq!(f.log.cleaner_rewrites(), 0);
+fn a_malformed_batch_supersedes_nothing_and_keeps_later_tombstones_until_it_is_deleted() {
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(1, Some(b"a"), None, &[]).push(1, Some(b"b"), Some(b"value"), &[]);
+    let batch = builder.build().unwrap();
+    let mut malformed = [&batch.bytes()[..], b"trailing"].concat();
+    let mut header = *batch.header();
+    header.seal(&mut malformed).unwrap();
+    // The small map fills up inside the malformed batch.
+    for map_bytes in [1 << 20, 72] {
+        let mut f = Fixture { map_bytes, ..Fixture::new(EAGER) };
+        f.put("aaZ");
+        f.log.append_as_leader(malformed.clone().into(), as_leader(0, f.now_ms)).unwrap();
+        f.put("bBcc");
+        f.run_due_passes();
+        f.now_ms += EAGER.delete_retention_ms;
+        f.log.update_compaction_state(|state, _| state.horizon = 9).unwrap();
+        f.run_due_passes();
+        let mut batches = read_all(&f.log);
+        assert_eq!(batches.remove(1).header().crc, header.crc);
+        assert_eq!(Vec::from_iter(batches.iter().flat_map(records_of).map(|record| record.offset)), [1, 6, 8]);
+
+        f.log.advance_log_start(5).unwrap();
+        f.put("c");
+        assert_eq!(f.clean(), [9]);
+    }
 }
 
 #[test]
