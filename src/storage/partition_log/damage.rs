@@ -244,6 +244,8 @@ impl PartitionLog {
             return Ok(step);
         }
         let found = self.noted(self.read_disk(&pass, max_bytes))?;
+        let is_marker = |stored: &&DiskBatch| stored.header.as_ref().is_ok_and(RecordBatchHeader::is_control);
+        let markers: Vec<i64> = found.iter().filter(is_marker).map(|stored| stored.last_offset).collect();
         let mut told = Vec::new();
         let mut state = self.state.lock();
         state.check_online()?;
@@ -263,6 +265,10 @@ impl PartitionLog {
         }
         drop(state);
         told.iter().for_each(|what| self.tell_damage(what));
+        // Reading the markers' entries in the aborted-transaction index verifies their blocks.
+        if let Some((&first, &last)) = markers.first().zip(markers.last()) {
+            self.noted(self.store.aborted_transactions(self.id, first..last + 1, usize::MAX))?;
+        }
         Ok(step)
     }
 

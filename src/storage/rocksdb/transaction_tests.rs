@@ -65,8 +65,8 @@ fn index_entries_survive_a_kill_and_leave_with_their_markers() {
     assert_eq!(logs(&store).logs()[0].last_stable_offset(8), 6);
 }
 
-#[test]
-fn a_damaged_index_block_fails_read_committed_and_marks_the_log_unreadable() {
+/// Checks that `find` reports a damaged block of the index, and marks the log unreadable.
+fn assert_finds_index_damage<T>(find: impl FnOnce(&PartitionLog) -> Result<T, StorageError>) {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path());
     append_aborted(&logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 3000);
@@ -79,9 +79,20 @@ fn a_damaged_index_block_fails_read_committed_and_marks_the_log_unreadable() {
     let file = std::fs::File::options().write(true).open(path).unwrap();
     file.write_all_at(b"damage", table.size as u64 / 3).unwrap();
 
-    let read = log.read(0, i64::MAX, EVERYTHING).unwrap();
-    assert_eq!(read.next_offset, 6000);
-    let aborted = log.aborted_in(0, &read, log.aborted_index_version(), true);
-    assert!(matches!(aborted, Err(StorageError::Corrupt(_))));
+    assert!(matches!(find(&log), Err(StorageError::Corrupt(_))));
     assert!(log.unreadable().is_some());
+}
+
+#[test]
+fn a_damaged_index_block_fails_read_committed_and_marks_the_log_unreadable() {
+    assert_finds_index_damage(|log| {
+        let read = log.read(0, i64::MAX, EVERYTHING).unwrap();
+        assert_eq!(read.next_offset, 6000);
+        log.aborted_in(0, &read, log.aborted_index_version(), true)
+    });
+}
+
+#[test]
+fn the_scrub_finds_a_damaged_index_block() {
+    assert_finds_index_damage(|log| log.scrub(0, usize::MAX));
 }
