@@ -7,6 +7,9 @@ use super::{ConfigError, Settings, Source, host};
 use rookery_raft::image::config_def::{MESSAGE_BYTES_MAX, address_counts};
 use std::ops::RangeInclusive;
 
+const MIN_LAG: &str = "log.cleaner.min.compaction.lag.ms";
+const MAX_LAG: &str = "log.cleaner.max.compaction.lag.ms";
+
 const USABLE: &[(&str, RangeInclusive<i64>)] = &[
     ("broker.session.timeout.ms", 100..=i64::MAX),
     ("log.retention.check.interval.ms", 100..=i64::MAX),
@@ -36,9 +39,20 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     }
     resolve_connection_overrides(s)?;
     super::group_protocols::adjust(s)?;
+    check_compaction_lags(s);
     // A session must survive two lost heartbeats.
     let session: i64 = s.number("broker.session.timeout.ms")?;
     clamp(s, "broker.heartbeat.interval.ms", &(10..=session / 3))
+}
+
+/// Only warns, because release 0.1.0 started with such values. Neither is replaced, because a topic
+/// may override the other one.
+fn check_compaction_lags(s: &mut Settings) {
+    if let (Ok(min), Ok(max)) = (s.number::<i64>(MIN_LAG), s.number::<i64>(MAX_LAG))
+        && min > max
+    {
+        s.warn(format!("{MIN_LAG} ({min}) exceeds {MAX_LAG} ({max}); the minimum takes precedence"));
+    }
 }
 
 /// Replaces host names by their addresses. Kafka also resolves them once.
@@ -66,4 +80,20 @@ fn clamp(s: &mut Settings, name: &str, range: &RangeInclusive<i64>) -> Result<()
     }
     s.replace(name, &used.to_string());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minimum_compaction_lag_above_the_maximum_is_kept_with_a_warning() {
+        for (min, warnings) in [("1000", 0), ("1001", 1)] {
+            let mut settings = Settings::default();
+            settings.set(MIN_LAG, min, Source::Flag("--set".to_owned())).unwrap();
+            settings.set(MAX_LAG, "1000", Source::Flag("--set".to_owned())).unwrap();
+            apply(&mut settings).unwrap();
+            assert_eq!((settings.text(MIN_LAG), settings.warnings().len()), (min, warnings));
+        }
+    }
 }

@@ -271,3 +271,13 @@ fn a_batch_never_grows_too_large_to_replicate() {
     f.store.commit();
     assert_eq!((read_all(&f.log), f.log.compaction_state().clean_offset), (before, 2));
 }
+
+#[test]
+fn the_minimum_lag_takes_precedence_over_a_lower_maximum() {
+    let mut f = Fixture::new(CleanerPolicy { min_lag_ms: 10_000, max_lag_ms: 1, ..EAGER });
+    f.put("aa");
+    f.now_ms += 9999;
+    assert_eq!(f.clean(), [0, 1]);
+    f.now_ms += 1;
+    assert_eq!(f.clean(), [1]);
+}
