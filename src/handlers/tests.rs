@@ -9,6 +9,8 @@ mod dispatch_tests;
 mod produce_tests;
 #[path = "produce_transaction_tests.rs"]
 mod produce_transaction_tests;
+#[path = "share_delivery_tests.rs"]
+mod share_delivery_tests;
 #[path = "share_group_tests.rs"]
 mod share_group_tests;
 #[path = "streams_group_tests.rs"]
@@ -1088,6 +1090,8 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
     }
     let consumer_groups = consumer_group_tests::every_version().await;
     f.answered.lock().extend(consumer_groups);
+    let share_delivery = share_delivery_tests::every_version().await;
+    f.answered.lock().extend(share_delivery);
     let share_groups = share_group_tests::every_version().await;
     f.answered.lock().extend(share_groups);
     let streams_groups = streams_group_tests::every_version().await;

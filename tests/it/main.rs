@@ -16,6 +16,7 @@
 //! | `listeners` | several named listeners, and what they advertise |
 //! | `service` | systemd notifications, SIGHUP, readiness for rolling restarts |
 //! | `settings` | settings of nodes that are defaults of topics' configs, and changes of configs while the cluster runs |
+//! | `share_groups` | queues by raw requests: delivery, dead letters, bad input, failover |
 //! | `shutdown` | SIGTERM hands over what the node leads; a rolling restart |
 //! | `refusals` | starts that are refused in one line, and change nothing |
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
@@ -114,6 +115,8 @@ mod scrub;
 mod service;
 #[cfg(feature = "rocksdb")]
 mod settings;
+#[cfg(feature = "rocksdb")]
+mod share_groups;
 #[cfg(feature = "rocksdb")]
 mod shutdown;
 #[cfg(feature = "rocksdb")]

@@ -1,6 +1,8 @@
 //! A transactional producer and group members made of single requests, for a cluster of one node.
 //! Unlike a client library, they leave transactions open and members in place.
 
+pub mod share;
+
 use crate::harness::{Cluster, ask};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -16,7 +18,7 @@ const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 
 /// Sends a request until it succeeds, and fails on an error that is not retriable.
-fn send<R: Request>(cluster: &Cluster, version: i16, request: &R, error: fn(&R::Response) -> i16) -> R::Response {
+pub fn send<R: Request>(cluster: &Cluster, version: i16, request: &R, error: fn(&R::Response) -> i16) -> R::Response {
     cluster.until(R::KEY.name(), || {
         let response = ask(cluster.nodes[0].kafka, version, request);
         match ErrorCode::from_code(error(&response)).unwrap() {

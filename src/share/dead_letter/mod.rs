@@ -66,9 +66,9 @@ impl ShareRouter {
     /// names the topic and the remedy.
     pub async fn write_dead_letters(&self, letters: DeadLetters) -> Result<usize, RpcError> {
         let topic = letters.topic.clone();
-        self.copy_and_append(letters).await.map_err(|error| {
-            RpcError::new(error.code, format!("cannot write to the dead-letter topic `{topic:.249}`: {error}"))
-        })
+        self.copy_and_append(letters)
+            .await
+            .map_err(|error| RpcError::new(error.code, format!("`{topic:.249}`: {error}")))
     }
 
     async fn copy_and_append(&self, letters: DeadLetters) -> Result<usize, RpcError> {

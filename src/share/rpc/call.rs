@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 /// The request kinds of share groups on the replication lane.
 pub(crate) const KINDS: RangeInclusive<u16> = 0x200..=0x2ff;
 
-pub(in crate::share) mod kind {
+pub(crate) mod kind {
     pub const LOAD_STATE: u16 = 0x200;
     pub const WRITE_STATE: u16 = 0x201;
     pub const CHECK_STATE: u16 = 0x202;

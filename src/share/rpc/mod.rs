@@ -14,7 +14,7 @@
 //! # Invariants
 //!
 //! 1. Each class of [`Traffic`] has its own connections, in-flight limit and memory, and no call
-//!    waits for another of its class. So long polls and records never delay a state write.
+//!    waits for another of its class. Long polls and records thus never delay a state write.
 //! 2. A call is abandoned as soon as the metadata shows that its target has moved. It is repeated
 //!    only if a duplicate is harmless.
 //! 3. A receive acquires at one leader at a time, and returns all that it acquired.
@@ -32,8 +32,8 @@ mod state;
 mod watch;
 
 pub(crate) use acknowledge::Disposition;
-pub(crate) use call::KINDS;
-pub(super) use call::{Blob, Call, LocalBroker, Traffic, kind};
+pub(super) use call::{Blob, Call, LocalBroker, Traffic};
+pub(crate) use call::{KINDS, kind};
 pub(crate) use error::RpcError;
 pub(crate) use receipt::Receipt;
 pub(crate) use receive::{OwnedRecord, Receive, Received};

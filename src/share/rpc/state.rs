@@ -33,7 +33,7 @@ impl ShareRouter {
         self.call_coordinator(&request.key.group_id, &request).await
     }
 
-    /// Checks that `token` is not fenced, without a write.
+    /// Checks that `token` is not fenced. Changes no state.
     pub async fn check_state(&self, key: SharePartitionKey, token: FencingToken) -> Result<(), RpcError> {
         let request = CheckState { key, token };
         self.call_coordinator(&request.key.group_id, &request).await
@@ -55,7 +55,13 @@ impl Call for LoadState {
     type Response = LoadedState;
 
     async fn serve(self, local: &LocalBroker) -> Result<LoadedState, RpcError> {
-        Ok(local.groups.load_share_state(self).await?)
+        local.groups.load_share_state(self).await.map_err(|code| match code {
+            ErrorCode::GroupIdNotFound => {
+                RpcError::new(code, "the group is not a share group, or has not consumed this partition")
+            }
+            ErrorCode::GroupMaxSizeReached => RpcError::new(code, "the coordinator has reached group.state.max.bytes"),
+            _ => code.into(),
+        })
     }
 }
 
