@@ -122,6 +122,19 @@ class Peer(Cluster):
             args = (NODES,)
         return [self.script, verb, *map(str, args), self.folder], {}
 
+    def clean(self) -> None:
+        """Kills the nodes first: Kafka's last node would wait for a quorum to shut down."""
+        for line in self.run("pids").splitlines():
+            self.run("signal", line.split()[0], "KILL")
+        super().clean()
+
+
+class RabbitMQ(Peer):
+    """Its bootstrap string lists AMQP addresses."""
+
+    def __init__(self, folder: str, column: str) -> None:
+        super().__init__("scripts/benchmark/rabbitmq", folder, {column: []})
+
 
 class Running(Cluster):
     """One that somebody else has started on this machine, and will stop. Of its data nothing is known: the loads delete their topics."""

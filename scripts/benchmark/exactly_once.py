@@ -6,7 +6,7 @@ import os
 import statistics
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from loads import Loads
 from retention import most_mb
@@ -43,20 +43,35 @@ def run(load: Loads, name: str, **flags: object) -> dict[str, float]:
     return figures
 
 
+def rate_figures(name: str, found: dict[str, float]) -> Iterator[Figure]:
+    """A ratio well above 1 shows that the broker was still warming up."""
+    yield name, found["per_second"], "1/s"
+    if earlier := found.get("warm_up_per_second"):
+        yield f"{name}, against the end of the warm-up", found["per_second"] / earlier, ""
+
+
+def failovers(load: Loads, name: str, kills: int, flags: Callable[[], dict[str, object]]) -> Iterator[float]:
+    """Repeats a load that kills a node, and yields its seconds. The last victim stays down."""
+    for remaining in reversed(range(kills)):
+        found = run(load, name, **flags(), kill=load.cluster.shell("signal", "KILL"))
+        yield found["seconds"]
+        if remaining:
+            load.cluster.run("up", int(found["node"]))
+            time.sleep(5)  # for the node to rejoin its ISRs
+
+
 def transactions(load: Loads, seconds: int, warm_up: int, rate: int, kills: int) -> Iterator[Figure]:
-    shared = {"partitions": 4, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
-    # The usual warm-up does not make a JVM compile its transaction code.
-    run(load, "transactions", topic=create(load, 4), clients=16, **shared)
-    for count, name in PRODUCERS.items():
-        yield name, run(load, "transactions", topic=create(load, 4), clients=count, **shared)["per_second"], "1/s"
-    latencies = run(load, "transform", topic=create(load, 4), output=create(load, 4), rate=rate, **shared)
+    """The first load warms up all three brokers. The others run mostly the same code."""
+    first = {"partitions": 4, "duration": f"{seconds}s", "warm_up": f"{warm_up}s"}
+    later = {**first, "warm_up": f"{-(-warm_up // 4)}s"}
+    for count, flags in (16, first), (1, later):
+        found = run(load, "transactions", topic=create(load, 4), clients=count, **flags)
+        yield from rate_figures(PRODUCERS[count], found)
+    latencies = run(load, "transform", topic=create(load, 4), output=create(load, 4), rate=rate, **later)
     for percentile, latency in latencies.items():
         yield f"{TRANSFORM}, {percentile}", latency, "ms"
-    for _ in range(kills):
-        found = run(load, "failover", topic=create(load, 4), partitions=4, kill=load.cluster.shell("signal", "KILL"))
-        yield FAILOVER, found["seconds"], "s"
-        load.cluster.run("up", int(found["node"]))
-        time.sleep(5)  # for the node to rejoin its ISRs
+    for gap in failovers(load, "failover", kills, lambda: {"topic": create(load, 4), "partitions": 4}):
+        yield FAILOVER, gap, "s"
 
 
 def groups(load: Loads, warm_up: int) -> Iterator[Figure]:

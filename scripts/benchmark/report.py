@@ -3,6 +3,7 @@
 import statistics
 
 import exactly_once
+import queues
 from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
 from retention import LIVE_MAX, MIXED
 
@@ -90,6 +91,13 @@ def goals(sizes, partitions, codecs):
     yield exactly_once.JOIN, "peer", AT_MOST, 0.5
     yield exactly_once.COMPACTION_P99, None, AT_MOST, 1.5
     yield f"{exactly_once.COMPACTION_DISK}, maximum", None, AT_MOST, 2.0
+    yield queues.THROUGHPUT, "peer", AT_LEAST, 1.5
+    yield queues.THROUGHPUT, "rabbitmq", AT_LEAST, 3.0
+    for kind in "peer", "rabbitmq":
+        yield f"{queues.LATENCY}, p99", kind, AT_MOST, 0.5
+    yield queues.FAILOVER, None, AT_MOST, 1.0
+    yield queues.WAITING_MEMORY, None, AT_MOST, 200.0
+    yield queues.WAITING_THROUGHPUT, None, AT_LEAST, 0.8
     yield "node ready after start", None, AT_MOST, 1.0
     yield "cluster ready after start", None, AT_MOST, 3.0
     yield "memory of an idle node", None, AT_MOST, 60.0

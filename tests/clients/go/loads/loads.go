@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
-	"os/exec"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,13 +42,10 @@ func transactions() figures {
 			}
 		})
 	}
-	time.Sleep(*warmUp)
-	commits.Store(0)
-	time.Sleep(*duration)
-	measured := commits.Load()
+	measured := measureRate(&commits)
 	done.Store(true)
 	producers.Wait()
-	return figures{"per_second": float64(measured) / duration.Seconds()}
+	return measured
 }
 
 // transform copies records with one transaction per poll, and measures their time from the input
@@ -105,16 +100,31 @@ func failover() figures {
 	coordinator := kadm.NewClient(client).FindTxnCoordinators(ctx, *topic)[*topic]
 	check(coordinator.Err)
 	start := time.Now()
-	check(exec.Command("sh", "-c", strings.ReplaceAll(*killNode, "{}", fmt.Sprint(coordinator.NodeID))).Run())
+	kill(coordinator.NodeID)
 	commit(client)
 	return figures{"seconds": time.Since(start).Seconds(), "node": float64(coordinator.NodeID)}
 }
 
-// join starts the members of a KIP-848 group at once, and times until each has its share.
+// join times how long a KIP-848 group takes to form. The warm-up forms and deletes the same group,
+// so that it exercises the same coordinator.
 func join() figures {
-	// Create and load __consumer_offsets first.
-	_, _ = kadm.NewClient(newClient()).FetchOffsets(ctx, *topic)
-	time.Sleep(*warmUp)
+	admin := kadm.NewClient(newClient())
+	// Load __consumer_offsets, and wait until every partition has its leader.
+	_, _ = admin.FetchOffsets(ctx, *topic)
+	for must(admin.ListEndOffsets(ctx, *topic)).Error() != nil {
+		time.Sleep(100 * time.Millisecond)
+	}
+	for start := time.Now(); time.Since(start) < *warmUp; {
+		log.Printf("warm-up: the group formed in %.2f s", formGroup().Seconds())
+		must(admin.DeleteGroup(ctx, *topic))
+	}
+	return figures{"seconds": formGroup().Seconds()}
+}
+
+// formGroup starts all members at once, and returns the time until each has its share. The
+// members then leave.
+func formGroup() time.Duration {
+	var members []*kgo.Client
 	var mutex sync.Mutex
 	owned := make([]int, *clients)
 	balanced := make(chan struct{})
@@ -131,11 +141,18 @@ func join() figures {
 				}
 			}
 		}
-		newClient(kgo.ConsumerGroup(*topic), kgo.ConsumeTopics(*topic), kgo.ServerSideBalancer(),
+		client := newClient(kgo.ConsumerGroup(*topic), kgo.ConsumeTopics(*topic), kgo.ServerSideBalancer(),
 			kgo.OnPartitionsAssigned(count(1)), kgo.OnPartitionsRevoked(count(-1)), kgo.OnPartitionsLost(count(-1)))
+		members = append(members, client)
 	}
 	<-balanced
-	return figures{"seconds": time.Since(start).Seconds()}
+	elapsed := time.Since(start)
+	var leaving sync.WaitGroup
+	for _, client := range members {
+		leaving.Go(client.Close)
+	}
+	leaving.Wait()
+	return elapsed
 }
 
 // updates writes every key once and then random keys, and measures the time to acknowledgement.

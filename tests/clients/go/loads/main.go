@@ -1,16 +1,20 @@
-// Loads for `make bench` that need a full Kafka client: transactions, group members and keyed
-// updates. scripts/benchmark/exactly_once.py creates the topics. Each load prints a JSON object.
+// Loads for `make bench` that need a full Kafka client: transactions, group members, keyed updates
+// and queues. The suites in scripts/benchmark create the topics. Each load prints a JSON object.
 package main
 
 import (
 	"context"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"log"
+	"maps"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -32,17 +36,28 @@ var (
 	ctx        = context.Background()
 )
 
+// The flags of the queue loads.
+var (
+	useAMQP     = flag.Bool("amqp", false, "the brokers are RabbitMQ nodes")
+	delayHeader = flag.Bool("delay-header", false, "enable the delay header for the group")
+	waiting     = flag.Int("waiting", 0, "number of delayed records to write first")
+	pids        = flag.String("pids", "", "process ids of the brokers, comma-separated")
+)
+
 type figures map[string]float64
 
 func main() {
 	flag.Parse()
-	load, found := map[string]func() figures{
+	loads := map[string]func() figures{
 		"transactions": transactions, "transform": transform, "failover": failover, "join": join, "updates": updates,
-	}[flag.Arg(0)]
-	if !found {
-		log.Fatal("expected transactions, transform, failover, join or updates after the flags")
+		"queue-throughput": queueThroughput, "queue-latency": queueLatency, "queue-failover": queueFailover,
+		"queue-memory": queueMemory,
 	}
-	time.AfterFunc(*warmUp+*duration+2*time.Minute, func() { log.Fatal("the load did not finish") })
+	load, found := loads[flag.Arg(0)]
+	if !found {
+		log.Fatalf("expected one of %v after the flags", slices.Sorted(maps.Keys(loads)))
+	}
+	time.AfterFunc(*warmUp+*duration+3*time.Minute, func() { log.Fatal("the load did not finish") })
 	check(json.NewEncoder(os.Stdout).Encode(load()))
 }
 
@@ -77,6 +92,26 @@ func newClient(more ...kgo.Opt) *kgo.Client {
 
 func newRecord(number int) *kgo.Record {
 	return &kgo.Record{Value: make([]byte, recordBytes), Partition: int32(number % *partitions)}
+}
+
+func kill(node int32) {
+	check(exec.Command("sh", "-c", strings.ReplaceAll(*killNode, "{}", fmt.Sprint(node))).Run())
+}
+
+// measureRate returns a counter's rate after the warm-up, and in the warm-up's last third.
+func measureRate(counter *atomic.Int64) figures {
+	rateOver := func(period time.Duration) float64 {
+		before, start := counter.Load(), time.Now()
+		time.Sleep(period)
+		return float64(counter.Load()-before) / time.Since(start).Seconds()
+	}
+	result := figures{}
+	if *warmUp > 0 {
+		time.Sleep(*warmUp * 2 / 3)
+		result["warm_up_per_second"] = rateOver(*warmUp / 3)
+	}
+	result["per_second"] = rateOver(*duration)
+	return result
 }
 
 // An openLoop sends records on a fixed schedule, and measures latency from the scheduled time.
