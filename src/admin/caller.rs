@@ -12,6 +12,7 @@ use super::kafka::Kafka;
 use super::producers::{ProducerLease, Producers};
 use super::{NodeActions, NodeView, Problem};
 use crate::principal::Principal;
+use crate::share::rpc::ShareRouter;
 use crate::telemetry::{self, TelemetryError};
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::StatusCode;
@@ -36,6 +37,7 @@ pub async fn identify(State(callers): State<Arc<Callers>>, mut request: Request)
 pub struct Caller {
     view: Arc<dyn NodeView>,
     actions: Arc<dyn NodeActions>,
+    share_router: Option<Arc<ShareRouter>>,
     clients: Clients,
 }
 
@@ -70,6 +72,12 @@ impl Caller {
         &self.clients.kafka
     }
 
+    /// Reaches the delivery state of share groups on the partition leaders.
+    pub fn share_router(&self) -> Result<&Arc<ShareRouter>, Problem> {
+        let missing = || Problem::new(StatusCode::NOT_IMPLEMENTED, "this HTTP API was started without share groups");
+        self.share_router.as_ref().ok_or_else(missing)
+    }
+
     /// Leases an idempotent producer of the caller's principal.
     pub fn producer(&self) -> ProducerLease {
         self.clients.producers.lease()
@@ -98,13 +106,19 @@ pub struct Callers {
     node: NodeId,
     view: Arc<dyn NodeView>,
     actions: Arc<dyn NodeActions>,
+    share_router: Option<Arc<ShareRouter>>,
     /// Most recently used first. Evicted clients stay open until their last request ends.
     recent: Mutex<VecDeque<Clients>>,
 }
 
 impl Callers {
-    pub fn new(node: NodeId, view: Arc<dyn NodeView>, actions: Arc<dyn NodeActions>) -> Self {
-        Self { node, view, actions, recent: Mutex::default() }
+    pub fn new(
+        node: NodeId,
+        view: Arc<dyn NodeView>,
+        actions: Arc<dyn NodeActions>,
+        share_router: Option<Arc<ShareRouter>>,
+    ) -> Self {
+        Self { node, view, actions, share_router, recent: Mutex::default() }
     }
 
     fn caller(&self, principal: Principal) -> Caller {
@@ -116,7 +130,12 @@ impl Callers {
         });
         recent.push_front(clients.clone());
         recent.truncate(PRINCIPALS_MAX);
-        Caller { view: self.view.clone(), actions: self.actions.clone(), clients }
+        Caller {
+            view: self.view.clone(),
+            actions: self.actions.clone(),
+            share_router: self.share_router.clone(),
+            clients,
+        }
     }
 }
 
@@ -157,7 +176,7 @@ mod tests {
 
     fn callers(image: Arc<MetadataImage>) -> Arc<Callers> {
         let node = Arc::new(Fake { image, ..Fake::default() });
-        Arc::new(Callers::new(NodeId(1), node.clone(), node))
+        Arc::new(Callers::new(NodeId(1), node.clone(), node, None))
     }
 
     #[tokio::test]

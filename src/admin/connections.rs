@@ -104,7 +104,7 @@ mod tests {
         scenario.create("orders", &[1]);
         let topic = format!("/v3/clusters/{}/topics/orders", scenario.image.cluster.cluster_id().unwrap());
         let fake = Arc::new(Fake { image: scenario.image, ..Fake::default() });
-        let (app, stop) = (router(config(1), bounds, fake.clone(), fake), CancellationToken::new());
+        let (app, stop) = (router(config(1), bounds, fake.clone(), fake, None), CancellationToken::new());
         tokio::spawn(serve(TcpListener::from_std(listener).unwrap(), app, bounds, stop.clone()));
         (address, topic, stop.drop_guard())
     }

@@ -7,6 +7,7 @@
 
 use super::NodeView;
 use crate::client::group_description::{GroupDescription, GroupType};
+use crate::client::share_groups::{self, ShareOffsets};
 use crate::client::{ClientConfig, ClientError, Connections, address, check};
 use crate::coordinator::group::partition_of;
 use crate::principal::Principal;
@@ -152,6 +153,31 @@ impl Kafka {
             assigned.retain(|id| image.topics.by_name(&id.topic).is_some_and(|t| t.partition(id.partition).is_some()));
         }
         Ok(groups)
+    }
+
+    /// The offsets of a share group, in a `version` of [`share_groups`]; empty if it is unknown.
+    pub async fn share_offsets(&self, group: &str, version: i16) -> Result<ShareOffsets, ClientError> {
+        if self.image().topics.by_name(GROUP_METADATA_TOPIC).is_none() {
+            return Ok(ShareOffsets::new());
+        }
+        self.ask_coordinator(group, &share_groups::describe_offsets(group), version, share_groups::described).await
+    }
+
+    /// Sends an idempotent request to a group's coordinator, and retries while that moves or loads.
+    pub async fn ask_coordinator<R: Request, T>(
+        &self,
+        group: &str,
+        request: &R,
+        version_max: i16,
+        content: fn(R::Response) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let partitions = self.image().topics.by_name(GROUP_METADATA_TOPIC).map(|topic| topic.partitions.len());
+        let partitions = partitions.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?;
+        let partition = partition_of(group, i32::try_from(partitions).expect("partition numbers are i32"));
+        self.ask_leader(GROUP_METADATA_TOPIC, partition, |leader| async move {
+            content(leader.ask(request, version_max).await?)
+        })
+        .await
     }
 
     /// Runs `attempt` on the leader of a partition, and after a retriable error again on the

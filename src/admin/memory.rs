@@ -1,7 +1,9 @@
 //! The HTTP API's part of `memory.budget`: large bodies while they are worked on, and large answers until they are read.
 //!
-//! Nobody waits for it, since a slow client could keep everybody waiting: what finds no room is refused with 503, before it has changed anything (a stream of
-//! records ends there). What is small takes none of it, so probes and an operator's commands always pass, and so do the node's own metrics; there are only so many connections.
+//! A request that finds no free memory gets 503 before it has changed anything (a stream of records
+//! ends there), because a slow client could keep it waiting. Only a receive that has locked records
+//! waits. Small bodies are not counted, since connections are bounded, so probes, an operator's
+//! commands and the node's own metrics always pass.
 
 use super::Problem;
 use crate::memory::{self, Pool};
@@ -38,9 +40,21 @@ impl Memory {
         let mut held = self.hold();
         held.grow_to(bytes).map(|()| held)
     }
+
+    /// Waits until `bytes` are free.
+    pub async fn wait_for(&self, bytes: usize) -> Held {
+        Held(self.0.take(bytes).await)
+    }
 }
 
 impl Held {
+    /// Keeps the memory for `bytes` until the client has read them.
+    pub fn into_body(mut self, mut bytes: Vec<u8>) -> Body {
+        bytes.shrink_to_fit();
+        self.0.keep(bytes.len());
+        Body::from(self.0.attach(bytes.into()))
+    }
+
     /// Gives everything back.
     pub fn release(&mut self) {
         self.0.keep(0);

@@ -7,6 +7,7 @@
 //! | routes | module | subject |
 //! |---|---|---|
 //! | `/v3` | `v3` | topics, configs, groups and records, as in Confluent's REST API |
+//! | `/v3/…/share-groups` | `v3`, `queues` | receive, acknowledge, inspect and redrive |
 //! | `/health`, `/metrics`, `/admin/v1` | `v1` | this node, [`why`], [`events`], voter changes |
 //! | `/admin/v1/quorum` | `quorum` | each node's position in the metadata log |
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
@@ -25,7 +26,8 @@
 //! 3. `bounds` and `memory` limit what one client can take from the others.
 //! 4. The route acts through its `Caller`. It reads what it can from the node's metadata, and sends
 //!    Kafka requests for the rest (`kafka`, `producers`). So any node serves any request, and
-//!    validation exists once, in the Kafka handlers.
+//!    validation exists once, in the Kafka handlers. Only the delivery state of share groups, for
+//!    which Kafka has no sessionless API, is reached by peer requests.
 
 mod backlog;
 mod bounds;
@@ -45,7 +47,9 @@ mod pages;
 mod positions;
 mod problem;
 mod producers;
+mod queues;
 mod quorum;
+mod record_reader;
 mod segment;
 mod storage;
 mod time;
@@ -63,6 +67,8 @@ pub use guard::HostNames;
 #[cfg(feature = "rocksdb")]
 pub(crate) use health::compaction::warnings as compaction_warnings;
 #[cfg(feature = "rocksdb")]
+pub(crate) use health::queues::warning as queue_warning;
+#[cfg(feature = "rocksdb")]
 pub(crate) use health::{ClusterHealth, HealthCheck, HealthStatus};
 #[cfg(feature = "rocksdb")]
 pub(crate) use moves::PartitionToMove;
@@ -76,6 +82,7 @@ use crate::broker::VoterChange;
 use crate::replica::Unpackers;
 #[cfg(test)]
 use crate::scenario;
+use crate::share::rpc::ShareRouter;
 use crate::storage::open_files::ListenerShares;
 use axum::http::StatusCode;
 use axum::{Router, middleware};
@@ -88,7 +95,7 @@ use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use why::Scene;
 
@@ -157,6 +164,10 @@ pub struct AdminConfig {
 struct Api {
     /// Places for streams of records that are written.
     streams: Arc<Semaphore>,
+    /// Permits for receives that wait.
+    long_polls: Arc<Semaphore>,
+    /// Held for each step of a redrive, so that a retried request does not overlap the first.
+    redrive: Arc<Mutex<()>>,
     bounds: Bounds,
     memory: Memory,
     unpackers: Unpackers,
@@ -173,18 +184,38 @@ pub async fn serve(
     actions: Arc<dyn NodeActions>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
+    serve_with_share_groups(listener, config, view, actions, None, stop).await
+}
+
+/// [`serve`], with the router that the share group routes need.
+pub(crate) async fn serve_with_share_groups(
+    listener: TcpListener,
+    config: AdminConfig,
+    view: Arc<dyn NodeView>,
+    actions: Arc<dyn NodeActions>,
+    share_router: Option<Arc<ShareRouter>>,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
     let shares = ListenerShares::current();
     let bounds = Bounds::default().within(shares);
-    connections::serve(listener, router(config, bounds, view, actions), bounds, stop).await;
+    connections::serve(listener, router(config, bounds, view, actions, share_router), bounds, stop).await;
     Ok(())
 }
 
 /// The routes.
-fn router(config: AdminConfig, bounds: Bounds, view: Arc<dyn NodeView>, actions: Arc<dyn NodeActions>) -> Router {
+fn router(
+    config: AdminConfig,
+    bounds: Bounds,
+    view: Arc<dyn NodeView>,
+    actions: Arc<dyn NodeActions>,
+    share_router: Option<Arc<ShareRouter>>,
+) -> Router {
     let memory = Memory::new(config.memory_bytes);
-    let callers = Arc::new(Callers::new(config.node_id, view, actions));
+    let callers = Arc::new(Callers::new(config.node_id, view, actions, share_router));
     let api = Api {
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+        long_polls: Arc::new(Semaphore::new(bounds.long_polls())),
+        redrive: Arc::default(),
         memory: memory.clone(),
         unpackers: config.unpackers,
         bounds,

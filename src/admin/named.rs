@@ -1,6 +1,7 @@
 //! What a request names, found in the metadata or refused by name: topics, partitions; numbers in paths, and how long a list may be.
 
 use super::Problem;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::{MetadataImage, PartitionRegistration, TopicImage};
 use std::sync::Arc;
 
@@ -11,6 +12,15 @@ const LIMIT_MAX: usize = 10_000;
 /// A number that stands in a path.
 pub fn number(what: &str, text: &str) -> Result<i32, Problem> {
     text.parse().map_err(|_| Problem::bad_request(format!("{what} must be a number, not `{text}`")))
+}
+
+/// A group id that fits Kafka's strings.
+pub fn group_id(id: &str) -> Result<&str, Problem> {
+    if id.is_empty() || i16::try_from(id.len()).is_err() {
+        let detail = format!("a group id must have from 1 to {} bytes", i16::MAX);
+        return Err(Problem::bad_request(detail).kafka(ErrorCode::InvalidGroupId));
+    }
+    Ok(id)
 }
 
 /// The topic with that name.

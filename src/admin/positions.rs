@@ -1,6 +1,7 @@
 //! How far a consumer group is: the offsets it has committed, as its coordinator has them, and where those partitions end, as their leaders say.
 
 use super::kafka::Kafka;
+use crate::client::share_groups::{ShareProgress, WITH_LAG};
 use crate::client::{ClientError, IsolationLevel, LATEST, check, groups};
 use futures_util::future::try_join_all;
 use rookery_protocol::error::ErrorCode;
@@ -38,6 +39,24 @@ pub async fn positions(kafka: &Kafka, coordinator: NodeId, group: &str) -> Resul
         Some((id, Position { committed, end }))
     };
     Ok(committed.into_iter().filter_map(position).collect())
+}
+
+/// The start offset, the high watermark and the lag of each partition of a share group.
+pub async fn share_positions(
+    kafka: &Kafka,
+    group: &str,
+) -> Result<BTreeMap<TopicPartition, (Position, i64)>, ClientError> {
+    let offsets = kafka.share_offsets(group, WITH_LAG).await?;
+    let mut ends = list_offsets(kafka, offsets.keys(), LATEST, IsolationLevel::ReadUncommitted).await?;
+    let mut positions = BTreeMap::new();
+    for (id, progress) in offsets {
+        let ShareProgress { start_offset, lag } = progress?;
+        if let Some((committed, end)) = start_offset.zip(ends.remove(&id)) {
+            let lag = lag.ok_or_else(|| refused(ErrorCode::LeaderNotAvailable, &id.topic, id.partition))?;
+            positions.insert(id, (Position { committed, end: end? }, lag));
+        }
+    }
+    Ok(positions)
 }
 
 /// The offsets of these partitions at a ListOffsets timestamp; deleted partitions are left out.

@@ -5,6 +5,7 @@
 
 use crate::client::ClientError;
 use crate::encoding::WideEncoding;
+use crate::share::rpc::RpcError;
 use axum::extract::Request;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -63,6 +64,11 @@ impl Problem {
         self
     }
 
+    /// Whether the problem carries this Kafka error.
+    pub(super) fn is(&self, error: ErrorCode) -> bool {
+        self.kafka_error_code == Some(error.code())
+    }
+
     /// 400: what was sent cannot be meant; the detail names the field.
     pub fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, detail)
@@ -96,6 +102,7 @@ fn meaning(error: ErrorCode) -> (StatusCode, u32) {
     match error {
         E::UnknownTopicOrPartition | E::UnknownTopicId => (StatusCode::NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION),
         E::GroupIdNotFound => (StatusCode::NOT_FOUND, 404),
+        E::InvalidRecordState | E::NonEmptyGroup => (StatusCode::CONFLICT, 409),
         E::MessageTooLarge | E::RecordListTooLarge => (StatusCode::PAYLOAD_TOO_LARGE, 413),
         E::SaslAuthenticationFailed => (StatusCode::UNAUTHORIZED, KAFKA_AUTHENTICATION),
         E::TopicAuthorizationFailed | E::GroupAuthorizationFailed | E::ClusterAuthorizationFailed => {
@@ -121,6 +128,12 @@ impl From<ClientError> for Problem {
             Some(kafka) => problem.kafka(kafka),
             None => problem,
         }
+    }
+}
+
+impl From<RpcError> for Problem {
+    fn from(error: RpcError) -> Self {
+        ClientError::Refused { code: error.code.code(), message: Some(error.message.into()) }.into()
     }
 }
 

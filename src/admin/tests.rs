@@ -171,7 +171,7 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
 fn every_route_is_documented_and_every_documented_path_is_routed() {
     let fake = Arc::new(Fake::default());
     // The only place where a router tells its routes.
-    let told = format!("{:?}", router(config(7), Bounds::default(), fake.clone(), fake));
+    let told = format!("{:?}", router(config(7), Bounds::default(), fake.clone(), fake, None));
     let (told, _fallbacks) = told.split_once("fallback_router").unwrap();
     let routed: BTreeSet<&str> = told.split('"').filter(|text| text.starts_with('/')).collect();
     let mut document = openapi::document();

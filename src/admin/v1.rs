@@ -13,11 +13,11 @@ use super::{
 };
 use crate::broker::VoterChange;
 use crate::client::ClientError;
-use crate::client::group_description::GroupDescription;
+use crate::client::group_description::{GroupDescription, GroupType};
 use crate::telemetry::TelemetryError;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{Path, Query};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId, TopicPartition};
@@ -207,15 +207,22 @@ async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> 
     why::broker(&caller.view().scene().await, id).map(Json)
 }
 
-/// Explain the state of a consumer group
+/// Explain the state of a consumer group or a share group
 #[utoipa::path(get, path = "/admin/v1/why/groups/{group}", responses((status = 200, body = Why)))]
-async fn why_group(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
+async fn why_group(
+    State(api): State<Api>,
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<Why>, Problem> {
     let Path(id) = id?;
     let (scene, described) = tokio::join!(caller.view().scene(), soon(caller.kafka().describe_group(&id)));
     let (coordinator, group) = match described {
         Ok(described) => described,
         Err(error) => return why::group(&scene, &id, Err(error)).map(Json),
     };
+    if group.group_type == GroupType::Share {
+        return why::share_group(&api, &caller, &scene, &group).await.map(Json);
+    }
     let (state, backlog) = group_state(&caller, coordinator, &group).await;
     let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
     partitions.extend(state.positions.iter().flatten().map(|(id, _)| id.clone()));

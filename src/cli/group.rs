@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-/// List, describe and delete consumer groups, and reset their offsets
+/// List, describe and delete consumer and share groups, and reset their offsets
 #[derive(Args)]
 #[command(after_help = "\
 `list` and `describe` use the admin API, which they find through --bootstrap unless --http is given.
@@ -22,7 +22,7 @@ pub struct GroupArguments {
 
 #[derive(Subcommand)]
 enum GroupCommand {
-    /// List all consumer groups
+    /// List all consumer and share groups
     List {
         #[command(flatten)]
         output: OutputArgument,
@@ -62,7 +62,10 @@ pub async fn run(arguments: GroupArguments) -> Result<()> {
             let mut found = address.resource(&path)?;
             found["consumers"] = address.list(&format!("{path}/consumers"))?;
             found["lags"] = address.list(&format!("{path}/lags"))?;
-            add_unread(&address, &path, &mut found)?;
+            // The members of a share group have the same partitions.
+            if found["type"] != "SHARE" {
+                add_unread(&address, &path, &mut found)?;
+            }
             output.show(&found, || described(&found))
         }
         GroupCommand::Delete(arguments) => group_offsets::delete(arguments).await,

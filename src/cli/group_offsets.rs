@@ -5,7 +5,8 @@ use super::confirm::{Confirm, abridged};
 use super::output::{OutputArgument, counted, say, table};
 use super::tries::NotThere;
 use crate::admin::parse_rfc3339;
-use crate::client::{ClientError, EARLIEST, LATEST, groups};
+use crate::client::group_description::GroupType;
+use crate::client::{ClientError, EARLIEST, LATEST, groups, share_groups};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rookery_protocol::codec::SmolStr;
@@ -81,9 +82,13 @@ impl FromStr for Place {
 
 /// A group as its coordinator reports it.
 #[derive(Default)]
-struct GroupSnapshot {
-    exists: bool,
-    members: usize,
+pub struct GroupSnapshot {
+    pub exists: bool,
+    pub members: usize,
+    /// The topics of a share group.
+    pub topics: Vec<String>,
+    is_share: bool,
+    /// Committed offsets, or the start offsets of a share group.
     offsets: BTreeMap<TopicPartition, i64>,
 }
 
@@ -121,10 +126,13 @@ pub async fn delete(arguments: DeleteArguments) -> Result<()> {
         _ => ErrorCode::None,
     };
     check(refusal.code(), None).with_context(|| format!("group {group}"))?;
-    say(format_args!(
-        "deleting group {group} removes {}; its consumers then start according to auto.offset.reset",
-        counted(before.offsets.len(), "committed offset")
-    ));
+    let (state, reset) = match before.is_share {
+        true => {
+            (format!("its delivery state in {}", counted(before.offsets.len(), "partition")), "share.auto.offset.reset")
+        }
+        false => (counted(before.offsets.len(), "committed offset"), "auto.offset.reset"),
+    };
+    say(format_args!("deleting group {group} removes {state}; its consumers then start according to {reset}"));
     let offsets = before.offsets.iter().map(|(partition, offset)| format!("{partition}: offset {offset}"));
     confirm.ask(abridged(offsets), &format!("Delete group {group}?"))?;
     let request = DeleteGroupsRequest { groups_names: vec![SmolStr::new(&group)] };
@@ -151,6 +159,9 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
     if !before.exists {
         say(format_args!("group {group} does not exist; a reset creates it"));
     }
+    if before.is_share {
+        say("a reset of a share group discards its acknowledgements, delivery counts and receipts");
+    }
     if before.members > 0 {
         let active =
             format!("group {group} has {}: stop its consumers first", counted(before.members, "active member"));
@@ -162,7 +173,11 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
         let lines =
             changed.map(|c| format!("{topic}-{}: offset {} -> {} ({})", c.partition, c.old(), c.offset, c.effect()));
         confirm.ask(abridged(lines), &format!("Reset the offsets of group {group}?"))?;
-        client.patiently(async |client| commit(client, &group, &topic, &offsets).await).await?;
+        if before.is_share {
+            client.patiently(async |client| set_start_offsets(client, &group, &topic, &offsets).await).await?;
+        } else {
+            client.patiently(async |client| commit(client, &group, &topic, &offsets).await).await?;
+        }
     }
     let result = json!({
         "group": group,
@@ -204,13 +219,41 @@ async fn snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot
     let cluster = client.cluster();
     let described = cluster.connections().describe_groups(cluster.address_of(coordinator)?, vec![group.into()]).await?;
     let members = described.first().map(|group| group.common.members.len());
+    if described.iter().any(|group| group.group_type == GroupType::Share) {
+        let request = share_groups::describe_offsets(group);
+        let offsets =
+            share_groups::described(cluster.ask_node(coordinator, &request, share_groups::WITHOUT_LAG).await?)?;
+        let topics = share_groups::topics(&offsets);
+        let offsets = share_groups::start_offsets(offsets)?;
+        return Ok(GroupSnapshot { exists: true, members: members.unwrap_or(0), topics, is_share: true, offsets });
+    }
     let request = groups::fetch_offsets(group);
     let offsets = groups::committed(cluster.ask_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?)?;
-    Ok(GroupSnapshot { exists: members.is_some() || !offsets.is_empty(), members: members.unwrap_or(0), offsets })
+    let exists = members.is_some() || !offsets.is_empty();
+    Ok(GroupSnapshot { exists, members: members.unwrap_or(0), offsets, ..Default::default() })
+}
+
+/// Fails if the group exists and is not a share group.
+pub async fn share_snapshot(client: &mut KafkaClient, group: &str) -> Result<GroupSnapshot> {
+    let found = client.patiently(async |client| snapshot(client, group).await).await?;
+    ensure!(found.is_share || !found.exists, "group `{group}` exists and is not a share group: choose another name");
+    Ok(found)
+}
+
+/// Resets a share group, or creates it.
+pub async fn set_start_offsets(
+    client: &mut KafkaClient,
+    group: &str,
+    topic: &str,
+    offsets: &[(i32, i64)],
+) -> Result<()> {
+    let coordinator = find_coordinator(client, group).await?;
+    let request = share_groups::alter_offsets(group, topic, offsets);
+    Ok(share_groups::altered(&client.cluster().ask_node(coordinator, &request, i16::MAX).await?)?)
 }
 
 /// The offset that a place means in each partition.
-async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to: Place) -> Result<Vec<(i32, i64)>> {
+pub async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to: Place) -> Result<Vec<(i32, i64)>> {
     let found = client.patiently(async |client| client.topic_with_leaders(topic).await).await?;
     let mut partitions: Vec<_> = found.partitions.iter().map(|p| (p.partition_index, p.leader_id)).collect();
     partitions.sort_unstable();

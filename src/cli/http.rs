@@ -20,6 +20,8 @@ pub use crate::admin::segment;
 /// A node that hangs still accepts connections.
 pub const ANSWER_MAX: Duration = Duration::from_secs(10);
 const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// A response may hold a record of 100 MiB as JSON.
+const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
 /// Several steps in the cluster, one after the other.
 pub const CHANGE_MAX: Duration = Duration::from_secs(60);
@@ -140,8 +142,13 @@ impl HttpAddress {
 
     /// All resources of a list of the cluster, over all its pages.
     pub fn list(&self, path: &str) -> Result<Value> {
+        self.list_first(path, usize::MAX).map(Value::from)
+    }
+
+    /// The first `count` resources of a list of the cluster.
+    pub fn list_first(&self, path: &str, count: usize) -> Result<Vec<Value>> {
         let (mut all, mut next) = (Vec::new(), Some(format!("{}/{path}", self.cluster()?)));
-        while let Some(path) = next {
+        while let Some(path) = next.filter(|_| all.len() < count) {
             let (status, mut page) = self.answer(|agent| agent.get(format!("{self}{path}")).call(), ANSWER_MAX)?;
             // Confluent's API says so of a list without anything in it.
             if status == StatusCode::NOT_FOUND {
@@ -154,10 +161,12 @@ impl HttpAddress {
                 all.extend(data);
             }
         }
-        Ok(all.into())
+        all.truncate(count);
+        Ok(all)
     }
 
-    fn cluster(&self) -> Result<String> {
+    /// The path of the cluster, `/v3/clusters/ID`.
+    pub fn cluster(&self) -> Result<String> {
         let clusters = self.get("/v3/clusters")?;
         Ok(format!("/v3/clusters/{}", text(&clusters["data"][0]["cluster_id"])))
     }
@@ -210,7 +219,7 @@ impl HttpAddress {
         if status == StatusCode::NO_CONTENT {
             return Ok((status, Value::Null));
         }
-        let body = answer.body_mut().read_json();
+        let body = answer.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_json();
         Ok((status, body.with_context(|| format!("{self} (--http) is not a Rookery admin API"))?))
     }
 }

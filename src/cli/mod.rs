@@ -27,6 +27,7 @@ mod member;
 mod output;
 mod produce;
 mod producer;
+mod queue;
 mod quorum_rebuild;
 mod reassign;
 mod record_encoding;
@@ -57,6 +58,7 @@ Run `rookery help COMMAND` for details and examples. Use --output json for machi
   rookery topic create orders --partitions 12
   rookery produce orders < lines.txt
   rookery consume orders --from-beginning
+  rookery queue create jobs                  a work queue with retries and a dead-letter topic
   rookery cluster                            show cluster status; `rookery why` explains problems";
 
 /// A Kafka-compatible broker: one binary, no ZooKeeper, no JVM.
@@ -75,6 +77,7 @@ enum Command {
     Topic(topic::TopicArguments),
     Produce(produce::ProduceArguments),
     Consume(consume::ConsumeArguments),
+    Queue(Box<queue::QueueArguments>),
     #[command(after_help = "\
 Needs only --bootstrap. A run fails if records are missing, duplicated or corrupt.
 
@@ -137,6 +140,7 @@ fn execute() -> u8 {
         Command::Topic(arguments) => block_on(topic::run(arguments)),
         Command::Produce(arguments) => block_on(produce::run(arguments)),
         Command::Consume(arguments) => block_on(consume::run(arguments)),
+        Command::Queue(arguments) => queue::run(*arguments),
         Command::Bench(arguments) => bench::run(*arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Broker(arguments) => broker::run(&arguments),

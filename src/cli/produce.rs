@@ -13,7 +13,7 @@ use rookery_protocol::compression::Compression;
 use serde_json::json;
 use std::io::IsTerminal;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Write one record for each line of standard input
 #[derive(Args)]
@@ -50,6 +50,13 @@ pub struct ProduceArguments {
     cluster: super::ClusterAddress,
 }
 
+impl ProduceArguments {
+    /// The arguments of a command that has no flags for the delivery.
+    pub fn new(topic: String, records: RecordFlags, output: OutputArgument, cluster: super::ClusterAddress) -> Self {
+        Self { topic, records, line_separator: None, acks: None, compression: None, output, cluster }
+    }
+}
+
 const READ_BYTES: usize = 256 << 10;
 /// Bounds the memory of one line, unless the topic accepts more.
 const LINE_BYTES_MAX: usize = 100 << 20;
@@ -60,6 +67,16 @@ const LINGER: Duration = Duration::from_millis(20);
 
 /// Sends all lines and reports how many were written.
 pub async fn run(arguments: ProduceArguments) -> Result<()> {
+    send(arguments, tokio::io::stdin(), std::io::stdin().is_terminal()).await
+}
+
+/// Like [`run`], with command-line arguments for lines. Those never contain a zero byte.
+pub async fn values(arguments: ProduceArguments, values: &[String]) -> Result<()> {
+    let input = values.join("\0") + "\0";
+    send(ProduceArguments { line_separator: Some(Separator(vec![0])), ..arguments }, input.as_bytes(), false).await
+}
+
+async fn send(arguments: ProduceArguments, input: impl AsyncRead + Unpin, is_terminal: bool) -> Result<()> {
     check_separators(&arguments)?;
     let delivery = delivery(&arguments)?;
     let ProduceArguments { topic, records, line_separator, output, cluster, .. } = arguments;
@@ -68,11 +85,11 @@ pub async fn run(arguments: ProduceArguments) -> Result<()> {
     if let Some(partition) = parser.partition() {
         producer.check_partition(partition)?;
     }
-    if std::io::stdin().is_terminal() {
+    if is_terminal {
         say(format_args!("each line becomes a record of topic {topic}; end with Ctrl-D"));
     }
     let lines = Lines::new(line_separator, producer.topic_limit().unwrap_or(0).max(LINE_BYTES_MAX));
-    let done = send_lines(&mut producer, lines, &mut parser).await;
+    let done = send_lines(&mut producer, input, lines, &mut parser).await;
     parser.summarize_warnings();
     let records = producer.acknowledged();
     if let Err(error) = done {
@@ -131,8 +148,12 @@ fn progress(records: u64, prefix: u64, later: u64) -> String {
     format!("stopped with {} written{which}", counted(records, "record"))
 }
 
-async fn send_lines(producer: &mut Producer, mut lines: Lines, parser: &mut RecordParser) -> Result<()> {
-    let mut input = tokio::io::stdin();
+async fn send_lines(
+    producer: &mut Producer,
+    mut input: impl AsyncRead + Unpin,
+    mut lines: Lines,
+    parser: &mut RecordParser,
+) -> Result<()> {
     let mut piece = vec![0; READ_BYTES];
     let read = 'input: loop {
         let length = tokio::select! {

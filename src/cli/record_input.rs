@@ -53,6 +53,14 @@ pub struct RecordFlags {
     encodings: Encodings,
 }
 
+impl RecordFlags {
+    /// Adds a header with a plain value, whichever encoding `--header` uses.
+    pub fn add_header(&mut self, name: &str, value: &str) {
+        let encoded = self.encodings.header().encode(&value.to_owned().into());
+        self.header.push(format!("{name}={}", String::from_utf8_lossy(&encoded)));
+    }
+}
+
 /// Parses lines as the flags describe them.
 pub struct RecordParser {
     flags: RecordFlags,

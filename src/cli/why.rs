@@ -17,7 +17,8 @@ If the subject is healthy, the output says so and shows its most recent event.
 
   rookery why partition orders 3
   rookery why broker 2
-  rookery why group billing")]
+  rookery why group billing
+  rookery why queue jobs")]
 pub struct WhyArguments {
     #[command(subcommand)]
     subject: Subject,
@@ -41,7 +42,8 @@ enum Subject {
         /// Node id
         id: i32,
     },
-    /// Explain why a consumer group is not making progress
+    /// Explain why a consumer group or a queue is not making progress
+    #[command(visible_alias = "queue")]
     Group {
         /// Group id
         id: String,

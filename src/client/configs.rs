@@ -41,6 +41,11 @@ impl Change {
     }
 }
 
+/// The resource that holds the configs of a group.
+pub(crate) fn of_group(id: &str) -> ConfigResource {
+    ConfigResource { kind: ConfigResourceType::Group, name: id.to_owned() }
+}
+
 /// The broker that has to be asked, where the configs are those of a single one.
 pub fn broker_of(resource: &ConfigResource) -> Option<NodeId> {
     let is_brokers = resource.kind == ConfigResourceType::Broker;

@@ -8,8 +8,8 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::data::ConsumerProtocolAssignment;
 use rookery_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use rookery_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, StreamsGroupDescribeRequest, consumer_group_describe,
-    streams_group_describe,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
+    consumer_group_describe, share_group_describe, streams_group_describe,
 };
 use rookery_raft::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const CONSUMER_PROTOCOL: &str = "consumer";
 /// The protocol type of streams groups.
 pub const STREAMS_PROTOCOL: &str = "streams";
+/// The protocol type of share groups.
+pub const SHARE_PROTOCOL: &str = "share";
 /// `MemberType` of a classic member in ConsumerGroupDescribe.
 const CLASSIC_MEMBER: i8 = 0;
 
@@ -30,6 +32,8 @@ pub enum GroupType {
     Consumer,
     /// KIP-1071.
     Streams,
+    /// KIP-932.
+    Share,
 }
 
 /// A group as its coordinator describes it.
@@ -54,7 +58,7 @@ impl Connections {
         mut ids: Vec<SmolStr>,
     ) -> Result<Vec<GroupDescription>, ClientError> {
         let mut found = Vec::new();
-        for group_type in [GroupType::Classic, GroupType::Consumer, GroupType::Streams] {
+        for group_type in [GroupType::Classic, GroupType::Consumer, GroupType::Streams, GroupType::Share] {
             if ids.is_empty() {
                 break;
             }
@@ -97,6 +101,10 @@ impl Connections {
                 let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
                 self.ask(coordinator, &request, i16::MAX).await?.groups.into_iter().map(streams).collect()
             }
+            GroupType::Share => {
+                let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
+                self.ask(coordinator, &request, i16::MAX).await?.groups.into_iter().map(share).collect()
+            }
         })
     }
 }
@@ -115,14 +123,14 @@ fn classic(common: DescribedGroup) -> GroupDescription {
     GroupDescription { assignments: assignments.collect(), common, ..Default::default() }
 }
 
-/// Copies the fields that have the same names in ConsumerGroupDescribe and StreamsGroupDescribe.
+/// Copies the fields that have the same names in the responses for all types but classic.
 macro_rules! shared_fields {
-    ($group:ident, $protocol_type:expr, $assignor:expr) => {{
+    ($group:ident, $protocol_type:expr, $assignor:expr $(, $instance_id:ident)?) => {{
         let behind = $group.members.iter().filter(|member| member.member_epoch != $group.assignment_epoch);
         let members_behind = behind.map(|member| member.member_id.clone()).collect();
         let members = $group.members.into_iter().map(|member| DescribedGroupMember {
             member_id: member.member_id,
-            group_instance_id: member.instance_id,
+            $(group_instance_id: member.$instance_id,)?
             client_id: member.client_id,
             client_host: member.client_host,
             ..Default::default()
@@ -150,7 +158,19 @@ fn consumer(group: consumer_group_describe::DescribedGroup) -> GroupDescription 
         group_type: GroupType::Consumer,
         assignments: assignments.collect(),
         has_classic_members: group.members.iter().any(|member| member.member_type == CLASSIC_MEMBER),
-        ..shared_fields!(group, CONSUMER_PROTOCOL, group.assignor_name)
+        ..shared_fields!(group, CONSUMER_PROTOCOL, group.assignor_name, instance_id)
+    }
+}
+
+fn share(group: share_group_describe::DescribedGroup) -> GroupDescription {
+    let assignments = group.members.iter().map(|member| {
+        let topics = member.assignment.topic_partitions.iter();
+        (member.member_id.clone(), topics.flat_map(|t| partitions(&t.topic_name, &t.partitions)).collect())
+    });
+    GroupDescription {
+        group_type: GroupType::Share,
+        assignments: assignments.collect(),
+        ..shared_fields!(group, SHARE_PROTOCOL, group.assignor_name)
     }
 }
 
@@ -171,6 +191,6 @@ fn streams(group: streams_group_describe::DescribedGroup) -> GroupDescription {
     GroupDescription {
         group_type: GroupType::Streams,
         assignments: assignments.collect(),
-        ..shared_fields!(group, STREAMS_PROTOCOL, group.assignor_name.unwrap_or_default())
+        ..shared_fields!(group, STREAMS_PROTOCOL, group.assignor_name.unwrap_or_default(), instance_id)
     }
 }

@@ -11,6 +11,7 @@
 //! | [`Connections`] | a pool of connections by broker address |
 //! | [`Cluster`] | requests to a cluster that is known by its bootstrap addresses |
 //! | [`configs`], `groups`, `group_description`, `partition` | common requests and responses |
+//! | `share_groups` | the start offsets and the lag of a share group |
 //! | `isolation` | hides markers and aborted transactions |
 //! | `partitioner`, `assignor` | Kafka's mapping of keys to partitions and of partitions to members |
 //!
@@ -30,6 +31,7 @@ mod isolation;
 pub(crate) mod mock;
 mod partition;
 mod partitioner;
+pub(crate) mod share_groups;
 mod stream;
 
 #[cfg(feature = "rocksdb")]
@@ -39,8 +41,8 @@ pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
 pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
 pub(crate) use isolation::{IsolationLevel, skip_invisible};
-pub(crate) use partition::unpack_fetched;
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, now_ms, unpack};
+pub(crate) use partition::{size_in_memory, unpack_fetched};
 pub use partitioner::partition_of_key;
 pub(crate) use stream::Stream;
 

@@ -157,7 +157,7 @@ pub(crate) fn unpack_fetched(
     Ok(unpacked)
 }
 
-fn size_in_memory(record: &Record) -> usize {
+pub(crate) fn size_in_memory(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let headers = record.headers.iter().map(|h| size_of::<RecordHeader>() + h.key.len() + length(&h.value));
     size_of::<Record>() + length(&record.key) + length(&record.value) + headers.sum::<usize>()

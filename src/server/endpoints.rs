@@ -69,7 +69,15 @@ impl HttpApi {
             unpackers: node.unpackers.clone(),
         };
         let stop = CancellationToken::new();
-        let serving = crate::admin::serve(listener, admin, view.clone(), view.clone(), stop.clone());
+        let share_router = Some(node.share_router.clone());
+        let serving = crate::admin::serve_with_share_groups(
+            listener,
+            admin,
+            view.clone(),
+            view.clone(),
+            share_router,
+            stop.clone(),
+        );
         let task = tokio::spawn(node.tasks.vital.task("the HTTP admin API", async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the HTTP admin API failed");

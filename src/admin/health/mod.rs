@@ -2,10 +2,11 @@
 //!
 //! From a [`Scene`], [`availability`] reports what has failed, and [`tolerance`] what would not
 //! survive the loss of one node. [`transactions`] reports what holds back `read_committed`
-//! consumers. No check needs a controller.
+//! consumers, and [`queues`] stalled share groups. No check needs a controller.
 
 mod availability;
 pub(super) mod compaction;
+pub(super) mod queues;
 mod tolerance;
 mod transactions;
 
@@ -47,7 +48,7 @@ pub enum HealthStatus {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
-    /// `min ISR` or `transactions`.
+    /// `min ISR`, `transactions` or `queues`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,
@@ -110,9 +111,11 @@ impl ClusterHealth {
 /// Get the health of the cluster: what has failed, and what would not survive a failure
 #[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
 async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
-    let (scene, blocking) = tokio::join!(caller.view().scene(), BlockingTransactions::in_cluster(caller.kafka()));
+    let (scene, blocking, queues) =
+        tokio::join!(caller.view().scene(), BlockingTransactions::in_cluster(caller.kafka()), queues::check(&caller));
     let node = availability::node(scene.node, &caller.view().not_ready(), &caller.view().warnings());
-    Json(ClusterHealth::of(&scene, node, &caller.view().lagging_voters()).with(transactions::check(&blocking)))
+    let health = ClusterHealth::of(&scene, node, &caller.view().lagging_voters()).with(transactions::check(&blocking));
+    Json(queues.into_iter().fold(health, ClusterHealth::with))
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

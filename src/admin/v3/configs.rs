@@ -1,9 +1,9 @@
-//! Configs of topics, of single brokers, and those that all brokers share: three places with the same five operations. Those of all topics, and of
-//! all brokers, are in [`all`].
+//! Configs of a topic, a group, a broker or the cluster, each with the same five operations.
+//! [`all`] lists those of all topics and of all brokers.
 
 pub mod all;
 
-use super::super::Problem;
+use super::super::{Problem, named, segment};
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
 use crate::client::{ClientError, configs};
@@ -26,6 +26,9 @@ struct ConfigData {
     /// The topic name, for a topic config.
     #[serde(skip_serializing_if = "Option::is_none")]
     topic_name: Option<String>,
+    /// The group id, for a group config.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_id: Option<String>,
     /// The broker id, for a per-broker config.
     #[serde(skip_serializing_if = "Option::is_none")]
     broker_id: Option<i32>,
@@ -88,7 +91,7 @@ enum ConfigOperation {
 
 /// Whose configs a request is about.
 struct Owner {
-    /// In kinds of resources: `Topic`, `Broker` or `Cluster`.
+    /// In kinds of resources: `Topic`, `Group`, `Broker` or `Cluster`.
     family: &'static str,
     resource: ConfigResource,
     /// Of the list.
@@ -101,6 +104,8 @@ impl Owner {
     fn of(scope: &Scope) -> Result<Owner, Problem> {
         Ok(if scope.has("topic_name") {
             Owner::topic(&scope.topic()?.name)
+        } else if scope.has("group_id") {
+            Owner::group(named::group_id(scope.text("group_id"))?)
         } else if scope.has("broker_id") {
             Owner::broker(scope.broker()?.id())
         } else {
@@ -119,6 +124,15 @@ impl Owner {
             resource: ConfigResource::topic(name),
             path: format!("topics/{name}/configs"),
             place: format!("topic={name}/config"),
+        }
+    }
+
+    fn group(id: &str) -> Owner {
+        Owner {
+            family: "Group",
+            resource: configs::of_group(id),
+            path: format!("groups/{}/configs", segment(id)),
+            place: format!("group={id}/config"),
         }
     }
 
@@ -161,6 +175,7 @@ impl Owner {
             metadata: scope.metadata(format_args!("{path}/{name}"), format_args!("{place}={name}")),
             cluster_id: scope.cluster.clone(),
             topic_name: (self.family == "Topic").then(|| self.resource.name.clone()),
+            group_id: (self.family == "Group").then(|| self.resource.name.clone()),
             broker_id: configs::broker_of(&self.resource).map(|id| id.0),
             config_type: (self.family == "Cluster").then_some("BROKER"),
             name: name.to_string(),
@@ -185,6 +200,7 @@ fn source(number: i8) -> &'static str {
         4 => "STATIC_BROKER_CONFIG",
         5 => DEFAULT,
         6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
+        8 => "DYNAMIC_GROUP_CONFIG",
         _ => "UNKNOWN",
     }
 }
@@ -326,6 +342,11 @@ configs_at!(
     /// Configs of a topic.
     topic,
     "/v3/clusters/{cluster_id}/topics/{topic_name}/configs"
+);
+configs_at!(
+    /// Configs of a group of any type, which need not exist yet.
+    group,
+    "/v3/clusters/{cluster_id}/groups/{group_id}/configs"
 );
 configs_at!(
     /// Configs of a single broker.

@@ -5,7 +5,9 @@ use super::super::pages::PartitionKey;
 use super::super::{Api, Problem, segment};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
-use crate::client::group_description::{CONSUMER_PROTOCOL, GroupDescription, GroupType, STREAMS_PROTOCOL};
+use crate::client::group_description::{
+    CONSUMER_PROTOCOL, GroupDescription, GroupType, SHARE_PROTOCOL, STREAMS_PROTOCOL,
+};
 use crate::client::{ClientError, check};
 use axum::Json;
 use futures_util::future::try_join_all;
@@ -31,7 +33,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 }
 
 /// The protocol types of groups that consume. It is empty for a group that only stores offsets.
-const CONSUMING: [&str; 3] = ["", CONSUMER_PROTOCOL, STREAMS_PROTOCOL];
+const CONSUMING: [&str; 4] = ["", CONSUMER_PROTOCOL, STREAMS_PROTOCOL, SHARE_PROTOCOL];
 
 /// A consumer group.
 #[derive(Serialize, ToSchema)]
@@ -46,7 +48,7 @@ struct ConsumerGroupData {
     /// `STABLE`, `EMPTY`, `PREPARING_REBALANCE`, `COMPLETING_REBALANCE`, `ASSIGNING`,
     /// `RECONCILING`, `NOT_READY` or `DEAD`.
     state: String,
-    /// `CLASSIC`, `CONSUMER` (KIP-848) or `STREAMS` (KIP-1071).
+    /// `CLASSIC`, `CONSUMER` (KIP-848), `STREAMS` (KIP-1071) or `SHARE` (KIP-932).
     r#type: &'static str,
     /// Whether a group of type `CONSUMER` has members that use the classic protocol.
     is_mixed_consumer_group: bool,
@@ -85,7 +87,7 @@ struct ConsumerAssignmentData {
 /// A group as its coordinator describes it.
 pub struct Group {
     pub coordinator: NodeId,
-    described: GroupDescription,
+    pub described: GroupDescription,
 }
 
 impl Group {
@@ -134,6 +136,7 @@ impl Group {
                 GroupType::Classic => "CLASSIC",
                 GroupType::Consumer => "CONSUMER",
                 GroupType::Streams => "STREAMS",
+                GroupType::Share => "SHARE",
             },
             is_mixed_consumer_group: self.described.has_classic_members,
             coordinator: scope.link(format_args!("brokers/{}", self.coordinator)),
@@ -178,8 +181,21 @@ impl Group {
     }
 }
 
+/// The ids of all groups that have one of these protocol types.
+pub async fn group_ids(scope: &Scope, protocol_types: &[&str]) -> Result<BTreeSet<String>, ClientError> {
+    let request = ListGroupsRequest::default();
+    let asked = scope.brokers().map(|broker| scope.caller.kafka().ask(broker.id(), &request, i16::MAX));
+    let mut ids = BTreeSet::new();
+    for response in try_join_all(asked).await? {
+        check(response.error_code, None)?;
+        let groups = response.groups.into_iter().filter(|g| protocol_types.contains(&g.protocol_type.as_str()));
+        ids.extend(groups.map(|group| group.group_id.to_string()));
+    }
+    Ok(ids)
+}
+
 /// Those of these groups that exist, in this order.
-async fn describe(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientError> {
+pub async fn describe(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientError> {
     let mut of: BTreeMap<NodeId, Vec<SmolStr>> = BTreeMap::new();
     for id in &ids {
         // Without the topic that holds groups there are none; without its leader nobody can tell.
@@ -196,7 +212,7 @@ async fn describe(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientE
 }
 
 /// `PreparingRebalance` as `PREPARING_REBALANCE`.
-fn screaming(state: &str) -> String {
+pub fn screaming(state: &str) -> String {
     let mut name = String::with_capacity(state.len() + 2);
     for letter in state.chars() {
         if letter.is_ascii_uppercase() && !name.is_empty() {
@@ -215,14 +231,7 @@ fn screaming(state: &str) -> String {
     responses((status = 200, body = List<ConsumerGroupData>))
 )]
 async fn list_groups(scope: Scope, page: Page) -> Result<Json<List<ConsumerGroupData>>, Problem> {
-    let request = ListGroupsRequest::default();
-    let asked = scope.brokers().map(|broker| scope.caller.kafka().ask(broker.id(), &request, i16::MAX));
-    let mut ids = BTreeSet::new();
-    for answer in try_join_all(asked).await? {
-        check(answer.error_code, None)?;
-        let consumers = answer.groups.into_iter().filter(|g| CONSUMING.contains(&g.protocol_type.as_str()));
-        ids.extend(consumers.map(|group| group.group_id.to_string()));
-    }
+    let ids = group_ids(&scope, &CONSUMING).await?;
     let List { kind, metadata, data } =
         page.list(&scope, ("KafkaConsumerGroup", "consumer-groups"), ids, String::clone, |id| id)?;
     let data = describe(&scope, data).await?.iter().map(|group| group.shown(&scope)).collect();

@@ -1,11 +1,12 @@
 //! How far a consumer group is behind the end of what it reads: the offsets it has committed, and those of the last records.
 
 use super::super::pages::PartitionKey;
-use super::super::positions::{Position, positions};
+use super::super::positions::{Position, positions, share_positions};
 use super::super::{Api, Problem, segment};
 use super::groups::Group;
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
+use crate::client::group_description::GroupType;
 use axum::Json;
 use rookery_raft::ids::TopicPartition;
 use serde::Serialize;
@@ -27,9 +28,10 @@ struct ConsumerLagData {
     consumer_group_id: String,
     topic_name: String,
     partition_id: i32,
-    /// The committed offset.
+    /// The committed offset; for a share group, that of the first unfinished record.
     current_offset: i64,
     log_end_offset: i64,
+    /// The number of unread records; for a share group, of unfinished ones.
     lag: i64,
     /// The assigned consumer; empty if the partition is unassigned.
     consumer_id: String,
@@ -59,7 +61,7 @@ struct ConsumerGroupLagSummaryData {
 async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, ConsumerLagData>, Problem> {
     let assigned = group.assigned();
     let id = group.id();
-    let lag = |(TopicPartition { topic, partition }, position): (TopicPartition, Position)| {
+    let lag = |TopicPartition { topic, partition }, position: Position, lag: i64| {
         let key = PartitionKey::new(&topic, partition);
         let path = format_args!("consumer-groups/{}/lags/{topic}/partitions/{partition}", segment(id));
         let reader = assigned.get(&key);
@@ -72,15 +74,20 @@ async fn lags(scope: &Scope, group: &Group) -> Result<BTreeMap<PartitionKey, Con
             partition_id: partition,
             current_offset: position.committed,
             log_end_offset: position.end,
-            lag: position.lag(),
+            lag,
             consumer_id: reader.map_or_else(String::new, |m| m.member_id.to_string()),
             instance_id: reader.and_then(|m| m.group_instance_id.as_ref()).map(ToString::to_string),
             client_id: reader.map_or_else(String::new, |m| m.client_id.to_string()),
         };
         (key, lag)
     };
-    let positions = positions(scope.caller.kafka(), group.coordinator, id).await?;
-    let lags: BTreeMap<_, _> = positions.into_iter().map(lag).collect();
+    let lags: BTreeMap<_, _> = if group.described.group_type == GroupType::Share {
+        let positions = share_positions(scope.caller.kafka(), id).await?;
+        positions.into_iter().map(|(id, (position, unfinished))| lag(id, position, unfinished)).collect()
+    } else {
+        let positions = positions(scope.caller.kafka(), group.coordinator, id).await?;
+        positions.into_iter().map(|(id, position)| lag(id, position, position.lag())).collect()
+    };
     match lags.is_empty() {
         true => Err(Problem::not_found(format!("group `{id}` has committed no offsets"))),
         false => Ok(lags),

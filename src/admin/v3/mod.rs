@@ -5,6 +5,7 @@
 //! | itself, `brokers`, `topics`, `partitions`, `replicas`, `reassignment` ([`clusters`], [`topics`], [`partitions`], [`reassignments`]) | this node's metadata |
 //! | `configs` of a topic or a broker, or of all of them, `broker-configs` ([`configs`]) | brokers |
 //! | `consumer-groups`, `consumers`, `assignments`, `lags`, `lag-summary` ([`groups`], [`lags`]) | the coordinator, leaders |
+//! | `share-groups` ([`share_groups`]), and the `configs` of `groups` | the coordinator, leaders |
 //! | `records`: written ([`produce`], [`produce_batch`]) and, unlike in Confluent's API, read ([`records`]) | leaders |
 //! | `acls` ([`acls`]) | nobody: there are none, and it is said why |
 //!
@@ -25,6 +26,7 @@ mod reassignments;
 mod records;
 mod resource;
 mod scope;
+mod share_groups;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -51,9 +53,11 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(configs::topic::routes())
         .merge(configs::broker::routes())
         .merge(configs::cluster::routes())
+        .merge(configs::group::routes())
         .merge(configs::all::routes())
         .merge(groups::routes())
         .merge(lags::routes())
+        .merge(share_groups::routes())
         .merge(produce::routes())
         .merge(produce_batch::routes())
         .merge(records::routes())

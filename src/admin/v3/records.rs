@@ -1,22 +1,19 @@
 //! Reading records. Confluent's v3 has no such thing: this is Rookery's own, in its style.
 
+use super::super::record_reader::{FETCH_BYTES, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch};
 use super::super::time::rfc3339;
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
 use super::scope::Scope;
-use crate::client::{ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, unpack_fetched};
+use crate::client::{IsolationLevel, Unpacked, unpack_fetched};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
-use rookery_protocol::batch::{BatchError, Record};
-use rookery_protocol::codec::SmolStr;
-use rookery_protocol::messages::FetchRequest;
-use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use rookery_protocol::batch::{BatchError, Record, RecordHeader};
+use rookery_raft::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -28,12 +25,6 @@ pub fn routes() -> OpenApiRouter<Api> {
 
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
-/// As they are stored: a batch that is larger comes nevertheless, alone.
-const FETCH_BYTES: i32 = 1 << 20;
-/// Unpacked, of one answer.
-const RECORD_BYTES_MAX: usize = 16 << 20;
-/// Records are in memory unpacked, as text, and as JSON, in which one byte may become six: so many times what other work on them takes.
-const SHOWN_COST: usize = 4;
 
 /// Selects the records to read.
 #[derive(Deserialize, IntoParams)]
@@ -66,15 +57,25 @@ struct RecordData {
 
 /// A header of a record.
 #[derive(Serialize, ToSchema)]
-struct RecordHeaderData {
+pub struct RecordHeaderData {
     name: String,
     /// The header value in base64.
     value: Option<String>,
 }
 
+impl RecordHeaderData {
+    pub fn of(header: &RecordHeader) -> Self {
+        Self::new(&header.key, header.value.as_deref())
+    }
+
+    pub fn new(name: &str, value: Option<&[u8]>) -> Self {
+        Self { name: name.to_owned(), value: value.map(|value| BASE64.encode(value)) }
+    }
+}
+
 /// A key or value, in a form that the produce routes accept.
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
-struct Data {
+pub struct Data {
     /// `STRING` if the bytes are valid UTF-8, otherwise `BINARY`.
     r#type: &'static str,
     /// Text for `STRING`, base64 for `BINARY`.
@@ -82,7 +83,7 @@ struct Data {
 }
 
 impl Data {
-    fn of(bytes: &Bytes) -> Self {
+    pub fn of(bytes: &[u8]) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self { r#type: "STRING", data: text.to_owned() },
             Err(_) => Self { r#type: "BINARY", data: BASE64.encode(bytes) },
@@ -116,7 +117,9 @@ async fn list_records(
     let (topic, number, _) = scope.partition()?;
     let topic = topic.name.clone();
     let _fetched = api.memory.take(FETCH_BYTES as usize)?;
-    let (offset, fetched) = fetch(&scope, &topic, number, offset).await?;
+    let id = TopicPartition { topic: topic.clone(), partition: number };
+    let (offset, fetched) =
+        fetch(scope.caller.kafka(), &id, offset, FETCH_BYTES, IsolationLevel::ReadCommitted).await?;
     let end = fetched.last_stable_offset;
     let show = move |plain_bytes: usize| {
         let Unpacked { records, next_offset } =
@@ -129,49 +132,12 @@ async fn list_records(
         let metadata = ListMetadata { this, next };
         Ok(Json(List { kind: "RookeryRecordList".to_owned(), metadata, data: data.collect() }).into_response())
     };
-    let shown = api.unpackers.run(show, BatchError::is_beyond_limit).await;
-    shown.ok_or_else(|| Problem::unavailable("this node is shutting down: use another node"))?.map_err(|error| {
-        let detail = format!("cannot decode the batch at offset {offset}: {error}; try a Kafka client");
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
-    })
-}
-
-/// What there is from an offset on, without waiting for more; and which offset that is.
-async fn fetch(
-    scope: &Scope,
-    topic: &str,
-    partition: i32,
-    offset: Option<i64>,
-) -> Result<(i64, PartitionData), ClientError> {
-    let fetched = scope.caller.kafka().ask_leader(topic, partition, |leader| async move {
-        let fetch_offset = match offset {
-            Some(offset) => offset,
-            None => leader.list_offset(EARLIEST).await?,
-        };
-        let wanted = FetchPartition { partition, fetch_offset, partition_max_bytes: FETCH_BYTES, ..Default::default() };
-        let request = FetchRequest {
-            max_bytes: FETCH_BYTES,
-            isolation_level: IsolationLevel::ReadCommitted as i8,
-            topics: vec![FetchTopic { topic: SmolStr::new(topic), partitions: vec![wanted], ..Default::default() }],
-            ..Default::default()
-        };
-        let answer = leader.ask(&request, NAMED_TOPICS_VERSION_MAX).await?;
-        check(answer.error_code, None)?;
-        let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let found = found.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
-        check(found.error_code, None)?;
-        Ok((fetch_offset, found))
-    });
-    fetched.await
+    decoded(api.unpackers.run(show, BatchError::is_beyond_limit).await, offset)
 }
 
 fn shown(scope: &Scope, topic: &str, partition: i32, path: &str, record: Record) -> RecordData {
     let offset = record.offset;
     let name = format_args!("topic={topic}/partition={partition}/record={offset}");
-    let header = |header: rookery_protocol::batch::RecordHeader| RecordHeaderData {
-        name: header.key.to_string(),
-        value: header.value.map(|value| BASE64.encode(value)),
-    };
     RecordData {
         kind: "RookeryRecord",
         metadata: scope.metadata(format_args!("{path}?offset={offset}&limit=1"), name),
@@ -180,8 +146,8 @@ fn shown(scope: &Scope, topic: &str, partition: i32, path: &str, record: Record)
         partition_id: partition,
         offset,
         timestamp: (record.timestamp >= 0).then(|| rfc3339(record.timestamp)),
-        headers: record.headers.into_iter().map(header).collect(),
-        key: record.key.as_ref().map(Data::of),
-        value: record.value.as_ref().map(Data::of),
+        headers: record.headers.iter().map(RecordHeaderData::of).collect(),
+        key: record.key.as_deref().map(Data::of),
+        value: record.value.as_deref().map(Data::of),
     }
 }

@@ -86,10 +86,21 @@ impl Page {
     ) -> Result<List<R>, Problem> {
         let size = self.size();
         let (page, last) = pages::cut(items, key, self.after()?.as_ref(), size);
-        let data = page.into_iter().map(shown).collect();
+        Ok(self.with_token(scope, (kind, path), page.into_iter().map(shown).collect(), last))
+    }
+
+    /// A page that the caller has cut, with the token of the next one.
+    pub fn with_token<R>(
+        &self,
+        scope: &Scope,
+        (kind, path): (&str, &str),
+        data: Vec<R>,
+        token: Option<impl fmt::Display>,
+    ) -> List<R> {
+        let size = self.size();
         let this = scope.url(path);
-        let next = last.map(|last| format!("{this}?page_size={size}&page_token={}", segment(&last.to_string())));
-        Ok(List { kind: format!("{kind}List"), metadata: ListMetadata { this, next }, data })
+        let next = token.map(|token| format!("{this}?page_size={size}&page_token={}", segment(&token.to_string())));
+        List { kind: format!("{kind}List"), metadata: ListMetadata { this, next }, data }
     }
 }
 

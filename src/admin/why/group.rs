@@ -191,6 +191,7 @@ pub fn group_protocol(group: &GroupDescription) -> impl Iterator<Item = super::R
         }
         GroupType::Consumer => Some("the group uses the consumer protocol (KIP-848)"),
         GroupType::Streams => Some("the group uses the streams protocol (KIP-1071)"),
+        GroupType::Share => Some("the group is a share group (KIP-932)"),
     };
     let behind = group.members_behind.iter().take(MEMBERS_SAID);
     let behind =

@@ -9,11 +9,13 @@ mod broker;
 mod chain;
 mod group;
 mod partition;
+mod share_group;
 
 pub use broker::{broker, broker_troubles};
 pub use group::{GroupState, group};
 pub(super) use group::{group_protocol, group_with_backlog};
 pub use partition::partition;
+pub(super) use share_group::share_group;
 
 use super::events::{EventView, set};
 use crate::broker::VoterState;

@@ -1,0 +1,77 @@
+//! Collects the delivery state of a share group from the partition leaders.
+
+use super::record_reader::RecordReader;
+use super::{Caller, Problem, named};
+use crate::client::configs;
+use crate::client::share_groups::DEAD_LETTER_TOPIC;
+use crate::share::manager::{PartitionReport, RecordQuery};
+use crate::share::partition::{Holder, ORDERING_KEY_HEADER, Stall};
+use crate::text::escape_bytes;
+use futures_util::{StreamExt, stream};
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::{TopicIdPartition, TopicPartition};
+use rookery_raft::image::MetadataImage;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Concurrent requests to leaders for one HTTP request.
+pub const CONCURRENCY: usize = 16;
+/// A leader that hangs must not hide the other partitions.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bytes of a key in a sentence.
+const KEY_BYTES_MAX: usize = 64;
+
+/// The state of one share-partition; `None` if the group has not started to consume it.
+pub type Report = Result<Option<PartitionReport>, Problem>;
+
+pub async fn report(caller: &Caller, group: &str, id: &TopicPartition, query: RecordQuery) -> Report {
+    let topic_id = named::topic(&caller.image(), &id.topic)?.id;
+    match caller.share_router()?.inspect(group, TopicIdPartition { topic_id, partition: id.partition }, query).await {
+        Err(error) if error.code == ErrorCode::GroupIdNotFound => Ok(None),
+        report => Ok(Some(report?)),
+    }
+}
+
+/// The reports of `partitions`, in their order, without lists of records.
+pub async fn reports(caller: &Caller, group: &str, partitions: Vec<TopicPartition>) -> Vec<(TopicPartition, Report)> {
+    let deadline = Instant::now() + REPORTS_TIMEOUT;
+    let reports = stream::iter(partitions).map(|id| async move {
+        let query = RecordQuery { from: 0, limit: 0, state: None };
+        let report = timeout_at(deadline, report(caller, group, &id, query)).await;
+        (id, report.unwrap_or_else(|_| Err(Problem::unavailable("its leader did not respond in time"))))
+    });
+    reports.buffered(CONCURRENCY).collect().await
+}
+
+/// The number of offsets that the leader has not read for the group yet.
+pub fn unread(report: &PartitionReport) -> i64 {
+    (report.log_end - report.inspection.end_offset).max(0)
+}
+
+pub fn dead_letter_topic<'i>(image: &'i MetadataImage, group: &str) -> Option<&'i str> {
+    let name = image.configs.of(&configs::of_group(group))?.get(DEAD_LETTER_TOPIC)?.trim();
+    (!name.is_empty()).then_some(name)
+}
+
+/// A member id, or the name that an HTTP receiver gave.
+pub fn holder_name(holder: &Holder) -> &str {
+    let (Holder::Member(name) | Holder::Receiver(name)) = holder;
+    name
+}
+
+pub fn describe_stall(stall: Stall) -> &'static str {
+    match stall {
+        Stall::LockLimit => "its consumers hold all locks (share.partition.max.record.locks)",
+        Stall::WaitingLimit => "too many records are waiting (rookery.share.max.waiting.records)",
+        Stall::Memory => "its leader's memory for waiting records is used up (memory.budget)",
+        Stall::GroupDelay => "the next records are not due yet (rookery.share.delivery.delay.ms)",
+    }
+}
+
+/// The key that orders a record, shortened and escaped; `None` if there is none or it is unreadable.
+pub async fn ordering_key(reader: &mut RecordReader<'_>, id: &TopicPartition, offset: i64) -> Option<String> {
+    let record = reader.record(id, offset).await.ok()??;
+    let header = record.headers.iter().rfind(|header| header.key == ORDERING_KEY_HEADER);
+    let key = header.and_then(|header| header.value.as_ref()).or(record.key.as_ref())?;
+    Some(if key.len() > KEY_BYTES_MAX { escape_bytes(&key[..KEY_BYTES_MAX]) + "…" } else { escape_bytes(key) })
+}

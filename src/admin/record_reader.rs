@@ -1,0 +1,115 @@
+//! Reads records from partition leaders, within the HTTP API's memory.
+
+use super::kafka::Kafka;
+use super::memory::Held;
+use super::{Api, Problem};
+use crate::client::{
+    ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory, unpack_fetched,
+};
+use axum::http::StatusCode;
+use rookery_protocol::batch::{BatchError, Record};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::FetchRequest;
+use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use rookery_raft::ids::TopicPartition;
+use std::ops::Range;
+
+/// Stored bytes per fetch. A larger batch is returned alone.
+pub const FETCH_BYTES: i32 = 1 << 20;
+/// Decompressed bytes per fetch.
+pub const RECORD_BYTES_MAX: usize = 16 << 20;
+/// A record is in memory as bytes, as text and as JSON, which takes this multiple of its size.
+pub const SHOWN_COST: usize = 4;
+/// Stored bytes per fetch of a [`RecordReader`], whose callers often want a single record.
+const READER_FETCH_BYTES: i32 = 128 << 10;
+
+/// Fetches from `offset`, or from the log start, without waiting. Also returns that offset.
+pub async fn fetch(
+    kafka: &Kafka,
+    id: &TopicPartition,
+    offset: Option<i64>,
+    max_bytes: i32,
+    isolation: IsolationLevel,
+) -> Result<(i64, PartitionData), ClientError> {
+    let partition = id.partition;
+    let fetched = kafka.ask_leader(&id.topic, partition, |leader| async move {
+        let fetch_offset = match offset {
+            Some(offset) => offset,
+            None => leader.list_offset(EARLIEST).await?,
+        };
+        let wanted = FetchPartition { partition, fetch_offset, partition_max_bytes: max_bytes, ..Default::default() };
+        let request = FetchRequest {
+            max_bytes,
+            isolation_level: isolation as i8,
+            topics: vec![FetchTopic { topic: (*id.topic).into(), partitions: vec![wanted], ..Default::default() }],
+            ..Default::default()
+        };
+        let response = leader.ask(&request, NAMED_TOPICS_VERSION_MAX).await?;
+        check(response.error_code, None)?;
+        let found = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let found = found.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
+        check(found.error_code, None)?;
+        Ok((fetch_offset, found))
+    });
+    fetched.await
+}
+
+/// The result of decompressing the batches from `offset` on.
+pub fn decoded<T>(result: Option<Result<T, BatchError>>, offset: i64) -> Result<T, Problem> {
+    result.ok_or_else(|| Problem::unavailable("this node is shutting down: use another node"))?.map_err(|error| {
+        let detail = format!("cannot decode the batch at offset {offset}: {error}; try a Kafka client");
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+    })
+}
+
+/// The records in a range of offsets.
+pub struct RecordPage {
+    /// Never empty.
+    pub offsets: Range<i64>,
+    pub records: Vec<Record>,
+    /// Covers the records and their JSON.
+    _memory: Held,
+}
+
+/// Reads records below the high watermark, as `read_uncommitted`.
+pub struct RecordReader<'a> {
+    api: &'a Api,
+    kafka: &'a Kafka,
+    cached: Option<(TopicPartition, RecordPage)>,
+}
+
+impl<'a> RecordReader<'a> {
+    pub fn new(api: &'a Api, kafka: &'a Kafka) -> Self {
+        Self { api, kafka, cached: None }
+    }
+
+    /// The records from `offset` on that one fetch returns.
+    pub async fn page(&self, id: &TopicPartition, offset: i64) -> Result<RecordPage, Problem> {
+        let mut memory = self.api.memory.take(READER_FETCH_BYTES as usize)?;
+        let (_, fetched) =
+            fetch(self.kafka, id, Some(offset), READER_FETCH_BYTES, IsolationLevel::ReadUncommitted).await?;
+        let decompress =
+            move |bytes: usize| unpack_fetched(fetched, offset, usize::MAX, RECORD_BYTES_MAX.min(bytes / SHOWN_COST));
+        let decompressed = self.api.unpackers.run(decompress, BatchError::is_beyond_limit).await;
+        let Unpacked { records, next_offset } = decoded(decompressed, offset)?;
+        if next_offset <= offset {
+            // The high watermark of a new leader lags, so this does not show that a record is gone.
+            return Err(Problem::unavailable(format!("the leader of {id} does not serve offset {offset} yet: retry")));
+        }
+        memory.grow_to(records.iter().map(size_in_memory).sum::<usize>() * SHOWN_COST)?;
+        Ok(RecordPage { offsets: offset..next_offset, records, _memory: memory })
+    }
+
+    /// The record at `offset`, unless it was deleted. Neighbouring offsets share one fetch.
+    pub async fn record(&mut self, id: &TopicPartition, offset: i64) -> Result<Option<&Record>, Problem> {
+        self.cached.take_if(|(cached, page)| *cached != *id || !page.offsets.contains(&offset));
+        if self.cached.is_none() {
+            match self.page(id, offset).await {
+                Err(problem) if problem.is(ErrorCode::OffsetOutOfRange) => {}
+                page => self.cached = Some((id.clone(), page?)),
+            }
+        }
+        let records = self.cached.as_ref().map_or(&[][..], |(_, page)| &page.records);
+        Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index]))
+    }
+}

@@ -1,0 +1,130 @@
+//! `POST …/acknowledge`. A malformed request changes nothing. Otherwise each receipt succeeds or
+//! fails by itself, and the status is 200 only if all succeed.
+
+use super::{LOCK_MS, RECORDS_MAX, Scope, duration, group_id, in_range};
+use crate::admin::Problem;
+use crate::share::partition::REASON_BYTES_MAX;
+use crate::share::rpc::{Disposition, Receipt};
+use axum::Json;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use utoipa::ToSchema;
+
+/// The outcomes of deliveries.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AcknowledgeRequest {
+    /// From 1 to 500, with different receipts.
+    acknowledgements: Vec<Acknowledgement>,
+}
+
+/// The outcome of one delivery.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Acknowledgement {
+    receipt: String,
+    /// The action (default `accept`).
+    action: Option<AcknowledgeAction>,
+    /// With `release`: the wait before the next delivery (default: the group's backoff).
+    delay_ms: Option<u32>,
+    /// With `reject`: a note for the dead letter, of up to 256 bytes.
+    reason: Option<String>,
+    /// With `renew`: the new lock duration (default: the group's).
+    lock_ms: Option<u32>,
+}
+
+/// `accept` finishes a record, `release` retries it, `reject` dead-letters it, and `renew` restarts
+/// its lock.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum AcknowledgeAction {
+    Accept,
+    Release,
+    Reject,
+    Renew,
+}
+
+/// One result for each acknowledgement, in the order of the request.
+#[derive(Serialize, ToSchema)]
+pub struct AcknowledgeResponse {
+    results: Vec<AcknowledgeResult>,
+}
+
+/// The result of one acknowledgement.
+#[derive(Serialize, ToSchema)]
+struct AcknowledgeResult {
+    receipt: String,
+    /// Null if confirmed. Status 409: the receipt is stale. Status 503: the outcome is unknown.
+    error: Option<Problem>,
+}
+
+impl Acknowledgement {
+    fn parse(&self) -> Result<(Receipt, Disposition), Problem> {
+        use AcknowledgeAction::{Accept, Reject, Release, Renew};
+        let receipt = self.receipt.parse::<Receipt>().map_err(|error| Problem::bad_request(error.to_string()))?;
+        in_range("the length of reason", self.reason.as_ref().map_or(0, String::len), 0..=REASON_BYTES_MAX)?;
+        let delay = self.delay_ms.map(|ms| Duration::from_millis(ms.into()));
+        let lock = duration("lock_ms", self.lock_ms, LOCK_MS)?;
+        let disposition = match (&self.action, delay, self.reason.clone(), lock) {
+            (None | Some(Accept), None, None, None) => Disposition::Accept,
+            (Some(Release), delay, None, None) => Disposition::Release { delay },
+            (Some(Reject), None, reason, None) => Disposition::Reject { reason },
+            (Some(Renew), None, None, lock) => Disposition::Renew { lock },
+            _ => {
+                return Err(Problem::bad_request(
+                    "delay_ms is only for release, reason for reject, and lock_ms for renew",
+                ));
+            }
+        };
+        Ok((receipt, disposition))
+    }
+}
+
+/// Accept, release, reject or renew received records
+///
+/// Responds once the changes are durable. If every acknowledgement fails for the same reason, the
+/// response is that problem.
+#[utoipa::path(
+    post,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/acknowledge",
+    request_body = AcknowledgeRequest,
+    responses(
+        (status = 200, body = AcknowledgeResponse, description = "All are confirmed"),
+        (status = 207, body = AcknowledgeResponse, description = "The results differ")
+    )
+)]
+pub async fn acknowledge(
+    scope: Scope,
+    body: Result<Json<AcknowledgeRequest>, JsonRejection>,
+) -> Result<(StatusCode, Json<AcknowledgeResponse>), Problem> {
+    let Json(AcknowledgeRequest { acknowledgements }) = body?;
+    let group = group_id(&scope)?;
+    let parsed = parse_all(&acknowledgements)?;
+    let outcomes = scope.caller.share_router()?.acknowledge(group, parsed).await;
+    if let Some(Err(first)) = outcomes.first()
+        && outcomes.iter().all(|outcome| outcome.as_ref().is_err_and(|error| error.code == first.code))
+    {
+        return Err(first.clone().into());
+    }
+    let status = if outcomes.iter().all(Result::is_ok) { StatusCode::OK } else { StatusCode::MULTI_STATUS };
+    let results = acknowledgements.into_iter().zip(outcomes);
+    let results = results
+        .map(|(sent, outcome)| AcknowledgeResult { receipt: sent.receipt, error: outcome.err().map(Problem::from) });
+    Ok((status, Json(AcknowledgeResponse { results: results.collect() })))
+}
+
+fn parse_all(acknowledgements: &[Acknowledgement]) -> Result<Vec<(Receipt, Disposition)>, Problem> {
+    in_range("the number of acknowledgements", acknowledgements.len(), 1..=RECORDS_MAX)?;
+    let mut seen = BTreeSet::new();
+    let parsed = acknowledgements.iter().enumerate().map(|(index, acknowledgement)| {
+        let invalid = |why: &str| Problem::bad_request(format!("acknowledgements[{index}]: {why}"));
+        if !seen.insert(&acknowledgement.receipt) {
+            return Err(invalid("the receipt occurs twice"));
+        }
+        acknowledgement.parse().map_err(|problem| invalid(&problem.detail))
+    });
+    parsed.collect()
+}

@@ -1,0 +1,190 @@
+//! The dead letters of one group that were not redriven yet.
+//!
+//! Each group has its own cursor in each partition of its dead-letter topic, and ignores the dead
+//! letters of other groups. The cursors are the start offsets of the share group `__redrive.GROUP`,
+//! which nothing consumes. Unlike committed offsets, those do not expire.
+
+use super::{List, Page, RECORDS_MAX, Scope, existing_group, group_path};
+use crate::admin::kafka::Kafka;
+use crate::admin::positions::list_offsets;
+use crate::admin::queues::dead_letter_topic;
+use crate::admin::record_reader::RecordReader;
+use crate::admin::time::rfc3339;
+use crate::admin::v3::records::{Data, RecordHeaderData};
+use crate::admin::{Api, Problem};
+use crate::client::share_groups::{self, WITHOUT_LAG};
+use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
+use crate::share::dead_letter::Origin;
+use axum::Json;
+use axum::extract::State;
+use bytes::Bytes;
+use rookery_protocol::batch::Record;
+use rookery_raft::ids::TopicPartition;
+use rookery_raft::image::TopicImage;
+use serde::Serialize;
+use std::fmt;
+use std::ops::Range;
+use std::str::FromStr;
+use utoipa::ToSchema;
+
+/// Starts the id of the group that stores another group's cursors.
+pub const CURSOR_PREFIX: &str = "__redrive.";
+/// Fetches for one page, which may find only the dead letters of other groups.
+const FETCHES_MAX: usize = 16;
+
+/// The offsets from a group's cursor to the end of one partition of the dead-letter topic.
+pub struct Pending {
+    pub id: TopicPartition,
+    pub offsets: Range<i64>,
+}
+
+/// A record of the dead-letter topic.
+pub struct Letter {
+    /// Without the headers that describe the origin.
+    pub record: Record,
+    pub origin: Origin,
+}
+
+impl Letter {
+    /// `None` if the record is not a dead letter of `group`.
+    pub fn parse(mut record: Record, group: &str) -> Option<Self> {
+        let headers = record.headers.iter().map(|header| (Bytes::from(header.key.to_string()), header.value.clone()));
+        let origin = Origin::parse(&headers.collect::<Vec<_>>()).ok().filter(|origin| origin.group == group)?;
+        record.headers.truncate(origin.own_headers);
+        Some(Self { record, origin })
+    }
+}
+
+/// One entry for each partition of `topic`, in order.
+pub async fn pending(kafka: &Kafka, group: &str, topic: &TopicImage) -> Result<Vec<Pending>, ClientError> {
+    let ids: Vec<_> =
+        topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }).collect();
+    let cursors =
+        share_groups::start_offsets(kafka.share_offsets(&format!("{CURSOR_PREFIX}{group}"), WITHOUT_LAG).await?)?;
+    let mut starts = list_offsets(kafka, ids.iter(), EARLIEST, IsolationLevel::ReadUncommitted).await?;
+    let mut ends = list_offsets(kafka, ids.iter(), LATEST, IsolationLevel::ReadUncommitted).await?;
+    let pending = ids.into_iter().map(|id| {
+        let (start, end) = starts.remove(&id).zip(ends.remove(&id)).ok_or_else(|| ClientError::nothing_said_of(&id))?;
+        Ok(Pending { offsets: start?.max(cursors.get(&id).copied().unwrap_or(0))..end?, id })
+    });
+    pending.collect()
+}
+
+/// Stores the start of `pending` as the group's cursor.
+pub async fn store_cursor(kafka: &Kafka, group: &str, pending: &Pending) -> Result<(), ClientError> {
+    let owner = format!("{CURSOR_PREFIX}{group}");
+    let request =
+        share_groups::alter_offsets(&owner, &pending.id.topic, &[(pending.id.partition, pending.offsets.start)]);
+    kafka.ask_coordinator(&owner, &request, i16::MAX, |response| share_groups::altered(&response)).await
+}
+
+/// A record that a share group has rejected or failed to process.
+#[derive(Serialize, ToSchema)]
+pub struct DeadLetterData {
+    /// The dead-letter topic.
+    topic_name: String,
+    partition_id: i32,
+    offset: i64,
+    /// When the dead letter was written (RFC 3339, UTC).
+    timestamp: Option<String>,
+    source: DeadLetterSource,
+    delivery_count: i16,
+    cause: String,
+    /// Whether the headers, key and value are those of the source record.
+    is_copy: bool,
+    headers: Vec<RecordHeaderData>,
+    key: Option<Data>,
+    value: Option<Data>,
+}
+
+/// The position of the record that was dead-lettered.
+#[derive(Serialize, ToSchema)]
+struct DeadLetterSource {
+    topic_name: String,
+    partition_id: i32,
+    offset: i64,
+}
+
+/// Where a page starts.
+#[derive(Default)]
+struct PageStart {
+    partition: i32,
+    offset: i64,
+}
+
+impl fmt::Display for PageStart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.partition, self.offset)
+    }
+}
+
+impl FromStr for PageStart {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (partition, offset) = text.split_once(':').ok_or(())?;
+        Ok(Self { partition: partition.parse().map_err(drop)?, offset: offset.parse().map_err(drop)? })
+    }
+}
+
+/// List a share group's dead letters that were not redriven
+///
+/// A page has at most 500 records, and may be empty: continue until `metadata.next` is null.
+#[utoipa::path(
+    get,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/dead-letters",
+    params(Page),
+    responses((status = 200, body = List<DeadLetterData>))
+)]
+pub async fn list_dead_letters(
+    State(api): State<Api>,
+    scope: Scope,
+    page: Page,
+) -> Result<Json<List<DeadLetterData>>, Problem> {
+    let from: PageStart = page.after()?.unwrap_or_default();
+    let group = existing_group(&scope).await?;
+    let kafka = scope.caller.kafka();
+    let mut partitions =
+        match dead_letter_topic(&scope.image, group.id()).and_then(|name| scope.image.topics.by_name(name)) {
+            Some(topic) => pending(kafka, group.id(), topic).await?,
+            None => Vec::new(),
+        };
+    partitions.retain(|pending| pending.id.partition >= from.partition);
+    if let Some(first) = partitions.first_mut() {
+        first.offsets.start = first.offsets.start.max(from.offset);
+    }
+    let size = page.size().min(RECORDS_MAX);
+    let mut data = Vec::new();
+    for _ in 0..FETCHES_MAX {
+        let Some(Pending { id, offsets }) = partitions.iter_mut().find(|pending| !pending.offsets.is_empty()) else {
+            break;
+        };
+        let read = RecordReader::new(&api, kafka).page(id, offsets.start).await?;
+        let letters = read.records.into_iter().filter_map(|record| Letter::parse(record, group.id()));
+        data.extend(letters.take(size).map(|letter| shown(id, letter)));
+        offsets.start = data.get(size - 1).map_or(read.offsets.end, |last| last.offset + 1);
+        if !data.is_empty() {
+            break;
+        }
+    }
+    let next = partitions.iter().find(|pending| !pending.offsets.is_empty());
+    let next = next.map(|pending| PageStart { partition: pending.id.partition, offset: pending.offsets.start });
+    let path = format!("{}/dead-letters", group_path(group.id()));
+    Ok(Json(page.with_token(&scope, ("RookeryDeadLetter", &path), data, next)))
+}
+
+fn shown(id: &TopicPartition, Letter { record, origin }: Letter) -> DeadLetterData {
+    DeadLetterData {
+        topic_name: id.topic.to_string(),
+        partition_id: id.partition,
+        offset: record.offset,
+        timestamp: (record.timestamp >= 0).then(|| rfc3339(record.timestamp)),
+        source: DeadLetterSource { topic_name: origin.topic, partition_id: origin.partition, offset: origin.offset },
+        delivery_count: origin.delivery_count,
+        cause: origin.cause,
+        is_copy: origin.is_copy,
+        headers: record.headers.iter().map(RecordHeaderData::of).collect(),
+        key: record.key.as_deref().map(Data::of),
+        value: record.value.as_deref().map(Data::of),
+    }
+}

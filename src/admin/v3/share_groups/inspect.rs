@@ -1,0 +1,263 @@
+//! The unfinished records of a share group: counted by partition, and listed. Nothing is locked.
+
+use super::{Link, List, Page, RECORDS_MAX, Scope, existing_group, group_path};
+use crate::admin::pages::PartitionKey;
+use crate::admin::queues::{self, Report, describe_stall, holder_name, unread};
+use crate::admin::record_reader::{RecordReader, SHOWN_COST};
+use crate::admin::time::rfc3339;
+use crate::admin::v3::records::Data;
+use crate::admin::{Api, Problem};
+use crate::client::share_groups::WITHOUT_LAG;
+use crate::share::manager::{PartitionReport, RecordQuery};
+use crate::share::partition::{Counts, RecordState, RecordSummary};
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use rookery_protocol::batch::Record;
+use rookery_raft::ids::TopicPartition;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+/// Bytes of a key or value in a list.
+const PREVIEW_BYTES: usize = 1024;
+
+/// One partition as a share group consumes it.
+#[derive(Serialize, ToSchema)]
+pub struct SharePartitionData {
+    topic_name: String,
+    partition_id: i32,
+    /// The first unfinished offset; null if the group has not started here, or with `error`.
+    start_offset: Option<i64>,
+    /// The high watermark or, under `read_committed`, the last stable offset.
+    log_end_offset: Option<i64>,
+    counts: Option<UnfinishedCounts>,
+    /// Why no unread record is delivered.
+    stall: Option<&'static str>,
+    /// Why dead letters cannot be written.
+    dead_letter_error: Option<String>,
+    /// Why the state is unknown.
+    error: Option<Problem>,
+    records: Link,
+}
+
+/// The number of unfinished records in each state.
+#[derive(Serialize, ToSchema)]
+struct UnfinishedCounts {
+    /// Offsets that no receive has reached. They may include markers and aborted records.
+    unread: i64,
+    available: usize,
+    locked: usize,
+    delayed: usize,
+    backing_off: usize,
+    /// Waiting for an earlier record of the same key.
+    blocked: usize,
+    /// Waiting to be written to the dead-letter topic.
+    dead_lettering: usize,
+}
+
+/// The state of an unfinished record.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum UnfinishedState {
+    Unread,
+    Available,
+    Locked,
+    Delayed,
+    BackingOff,
+    Blocked,
+    DeadLettering,
+}
+
+/// The leader's name for each state. It does not track unread records.
+const STATES: [(UnfinishedState, RecordState); 6] = [
+    (UnfinishedState::Available, RecordState::Available),
+    (UnfinishedState::Locked, RecordState::Acquired),
+    (UnfinishedState::Delayed, RecordState::Delayed),
+    (UnfinishedState::BackingOff, RecordState::BackingOff),
+    (UnfinishedState::Blocked, RecordState::Blocked),
+    (UnfinishedState::DeadLettering, RecordState::Archiving),
+];
+
+/// Selects unfinished records.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct StateFilter {
+    /// Only records in this state.
+    state: Option<UnfinishedState>,
+}
+
+/// A record that is neither accepted nor dead-lettered.
+#[derive(Serialize, ToSchema)]
+pub struct UnfinishedRecord {
+    topic_name: String,
+    partition_id: i32,
+    offset: i64,
+    state: UnfinishedState,
+    delivery_count: i16,
+    /// The holder of the lock: a member id, or the name of an HTTP receiver.
+    consumer: Option<String>,
+    /// The time since the record was locked, including renewals.
+    locked_for_ms: Option<i64>,
+    /// The time until the lock expires, or until the record is due.
+    remaining_ms: Option<i64>,
+    /// The offset of the first unfinished record with the same key.
+    blocked_by: Option<i64>,
+    /// The timestamp (RFC 3339, UTC); null if the record has none or was deleted.
+    timestamp: Option<String>,
+    /// The first 1024 bytes of the key.
+    key: Option<Data>,
+    /// The first 1024 bytes of the value.
+    value: Option<Data>,
+    /// The whole record.
+    record: Link,
+}
+
+/// List a share group's partitions, with their unfinished records counted by state
+#[utoipa::path(
+    get,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/partitions",
+    params(Page),
+    responses((status = 200, body = List<SharePartitionData>))
+)]
+pub async fn list_share_partitions(scope: Scope, page: Page) -> Result<Json<List<SharePartitionData>>, Problem> {
+    let group = existing_group(&scope).await?;
+    let ids = scope.caller.kafka().share_offsets(group.id(), WITHOUT_LAG).await?.into_keys();
+    let path = format!("{}/partitions", group_path(group.id()));
+    let key = |id: &TopicPartition| PartitionKey::new(&id.topic, id.partition);
+    let List { kind, metadata, data } = page.list(&scope, ("RookerySharePartition", &path), ids, key, |id| id)?;
+    let reports = queues::reports(&scope.caller, group.id(), data).await;
+    let data = reports.into_iter().map(|(id, report)| shown_partition(&scope, group.id(), &id, report)).collect();
+    Ok(Json(List { kind, metadata, data }))
+}
+
+fn records_path(group: &str, id: &TopicPartition) -> String {
+    format!("{}/topics/{}/partitions/{}/records", group_path(group), id.topic, id.partition)
+}
+
+fn shown_partition(scope: &Scope, group: &str, id: &TopicPartition, result: Report) -> SharePartitionData {
+    let report = result.as_ref().ok().and_then(Option::as_ref);
+    SharePartitionData {
+        topic_name: id.topic.to_string(),
+        partition_id: id.partition,
+        start_offset: report.map(|report| report.inspection.start_offset),
+        log_end_offset: report.map(|report| report.log_end),
+        counts: report.map(counts),
+        stall: report.and_then(|report| report.inspection.stall).map(describe_stall),
+        dead_letter_error: report.and_then(|report| report.dead_letter_error.clone()),
+        error: result.err(),
+        records: scope.link(records_path(group, id)),
+    }
+}
+
+fn counts(report: &PartitionReport) -> UnfinishedCounts {
+    let Counts { available, acquired: locked, delayed, backing_off, blocked, archiving } = report.inspection.counts;
+    UnfinishedCounts {
+        unread: unread(report),
+        available,
+        locked,
+        delayed,
+        backing_off,
+        blocked,
+        dead_lettering: archiving,
+    }
+}
+
+/// List a share group's unfinished records in one partition, by offset
+///
+/// A page has at most 500 records, and may be empty: continue until `metadata.next` is null.
+#[utoipa::path(
+    get,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/topics/{topic_name}/partitions/{partition_id}/records",
+    params(Page, StateFilter),
+    responses((status = 200, body = List<UnfinishedRecord>))
+)]
+pub async fn list_unfinished_records(
+    State(api): State<Api>,
+    scope: Scope,
+    page: Page,
+    filter: Result<Query<StateFilter>, QueryRejection>,
+) -> Result<Json<List<UnfinishedRecord>>, Problem> {
+    let Query(StateFilter { state }) = filter?;
+    let from = page.after::<i64>()?.unwrap_or(0).max(0);
+    let (topic, partition, _) = scope.partition()?;
+    let id = TopicPartition { topic: topic.name.clone(), partition };
+    let group = existing_group(&scope).await?;
+    let size = page.size().min(RECORDS_MAX);
+    let query = RecordQuery {
+        from,
+        limit: if state == Some(UnfinishedState::Unread) { 0 } else { size },
+        state: STATES.iter().find(|(shown, _)| Some(*shown) == state).map(|(_, tracked)| *tracked),
+    };
+    let with_unread = query.state.is_none();
+    let report = queues::report(&scope.caller, group.id(), &id, query).await?;
+    let report = report.ok_or_else(|| Problem::not_found(format!("group `{}` has not started in {id}", group.id())))?;
+
+    let _memory = api.memory.take(size * PREVIEW_BYTES * SHOWN_COST)?;
+    let mut reader = RecordReader::new(&api, scope.caller.kafka());
+    let mut data = Vec::new();
+    for summary in &report.records {
+        let record = reader.record(&id, summary.offset).await?;
+        data.push(shown_record(&scope, &id, summary.offset, Some(summary), record));
+    }
+    let mut next = if with_unread { from.max(report.inspection.end_offset) } else { report.log_end };
+    if data.len() < size && next < report.log_end {
+        let unread = reader.page(&id, next).await?;
+        let records = unread.records.iter().take(size - data.len()).filter(|record| record.offset < report.log_end);
+        data.extend(records.map(|record| shown_record(&scope, &id, record.offset, None, Some(record))));
+        next = unread.offsets.end;
+    }
+    let next = data.get(size - 1).map_or(next, |last| last.offset + 1);
+    let token = (next < report.log_end).then_some(next);
+    let mut list = page.with_token(&scope, ("RookeryUnfinishedRecord", &records_path(group.id(), &id)), data, token);
+    if let (Some(url), Some(state)) = (&mut list.metadata.next, serde_json::json!(state).as_str()) {
+        url.extend(["&state=", state]);
+    }
+    Ok(Json(list))
+}
+
+/// An unread record has no `summary`, and a deleted one no `record`.
+fn shown_record(
+    scope: &Scope,
+    id: &TopicPartition,
+    offset: i64,
+    summary: Option<&RecordSummary>,
+    record: Option<&Record>,
+) -> UnfinishedRecord {
+    let state = summary.and_then(|summary| STATES.iter().find(|(_, tracked)| *tracked == summary.state));
+    UnfinishedRecord {
+        topic_name: id.topic.to_string(),
+        partition_id: id.partition,
+        offset,
+        state: state.map_or(UnfinishedState::Unread, |(shown, _)| *shown),
+        delivery_count: summary.map_or(0, |summary| summary.delivery_count),
+        consumer: summary.and_then(|summary| summary.holder.as_ref()).map(|holder| holder_name(holder).to_owned()),
+        locked_for_ms: summary.and_then(|summary| summary.held_ms),
+        remaining_ms: summary.and_then(|summary| summary.remaining_ms),
+        blocked_by: summary.and_then(|summary| summary.blocked_by),
+        timestamp: record.filter(|record| record.timestamp >= 0).map(|record| rfc3339(record.timestamp)),
+        key: record.and_then(|record| record.key.as_deref()).map(preview),
+        value: record.and_then(|record| record.value.as_deref()).map(preview),
+        record: scope
+            .link(format_args!("topics/{}/partitions/{}/records?offset={offset}&limit=1", id.topic, id.partition)),
+    }
+}
+
+fn preview(bytes: &[u8]) -> Data {
+    let Some(start) = bytes.get(..PREVIEW_BYTES) else { return Data::of(bytes) };
+    match std::str::from_utf8(start) {
+        // The cut went through a character.
+        Err(error) if error.error_len().is_none() => Data::of(&start[..error.valid_up_to()]),
+        _ => Data::of(start),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shortened_text_stays_text() {
+        assert_eq!(preview("€".repeat(500).as_bytes()), Data::of("€".repeat(341).as_bytes()));
+        assert_eq!(preview(&[0xff; 2000]), Data::of(&[0xff; PREVIEW_BYTES]));
+    }
+}

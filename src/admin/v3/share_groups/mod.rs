@@ -1,0 +1,180 @@
+//! Share groups as queues. Confluent's API has no such routes; these follow its style.
+//!
+//! | below `share-groups/{id}` | file | job |
+//! |---|---|---|
+//! | itself | this one | list, describe and delete groups |
+//! | `receive`, `acknowledge` | [`receive`], [`acknowledge`] | consume without a Kafka client |
+//! | `partitions`, `topics/…/records` | [`inspect`] | show unfinished records without locking them |
+//! | `dead-letters`, `redrive` | [`dead_letters`], [`redrive`] | show and redeliver dead letters |
+//!
+//! The routes keep no state between requests, so any node serves any of them.
+
+mod acknowledge;
+mod dead_letters;
+mod inspect;
+mod receive;
+mod redrive;
+
+use super::groups::{Group, describe, group_ids, screaming};
+use super::resource::{Link, List, Metadata, Page};
+use super::scope::Scope;
+use crate::admin::queues::{CONCURRENCY, dead_letter_topic};
+use crate::admin::{Api, Problem, named, segment};
+use crate::client::group_description::{GroupType, SHARE_PROTOCOL};
+use crate::client::share_groups::{WITH_LAG, topics};
+use crate::client::{ClientError, check};
+use axum::Json;
+use axum::http::StatusCode;
+use dead_letters::CURSOR_PREFIX;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::DeleteGroupsRequest;
+use rookery_raft::record::FeatureLevel;
+use serde::Serialize;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The most records that one request receives, acknowledges, lists or redrives.
+const RECORDS_MAX: usize = 500;
+/// Kafka's range of lock durations. The leader also applies its own maximum.
+const LOCK_MS: RangeInclusive<u32> = 1_000..=3_600_000;
+
+pub fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(list_share_groups))
+        .routes(routes!(get_share_group, delete_share_group))
+        .routes(routes!(receive::receive))
+        .routes(routes!(acknowledge::acknowledge))
+        .routes(routes!(inspect::list_share_partitions))
+        .routes(routes!(inspect::list_unfinished_records))
+        .routes(routes!(dead_letters::list_dead_letters))
+        .routes(routes!(redrive::redrive))
+}
+
+/// A share group.
+#[derive(Serialize, ToSchema)]
+struct ShareGroupData {
+    kind: &'static str,
+    metadata: Metadata,
+    cluster_id: String,
+    share_group_id: String,
+    /// `STABLE` if the group has members, otherwise `EMPTY`.
+    state: String,
+    /// The number of members. HTTP receivers are not members.
+    consumer_count: usize,
+    topic_names: Vec<String>,
+    /// The number of unfinished records; null if a partition leader is unavailable.
+    total_lag: Option<i64>,
+    dead_letter_topic: Option<String>,
+    coordinator: Link,
+    consumers: Link,
+    configs: Link,
+    partitions: Link,
+    dead_letters: Link,
+}
+
+/// The group id in the path. Fails before share groups are enabled.
+fn group_id(scope: &Scope) -> Result<&str, Problem> {
+    if !scope.image.features.is_finalized(FeatureLevel::SHARE_1) {
+        let detail = "share groups are not enabled: run `rookery cluster finalize-upgrade`";
+        return Err(Problem::bad_request(detail).kafka(ErrorCode::UnsupportedVersion));
+    }
+    named::group_id(scope.text("share_group_id"))
+}
+
+/// The share group in the path, which must exist.
+async fn existing_group(scope: &Scope) -> Result<Group, Problem> {
+    let id = group_id(scope)?;
+    let detail = match describe(scope, vec![id.to_owned()]).await?.pop() {
+        Some(group) if group.described.group_type == GroupType::Share => return Ok(group),
+        Some(_) => format!("group `{id}` is not a share group"),
+        None => format!("there is no share group `{id}`: create it with `rookery queue create`"),
+    };
+    Err(Problem::not_found(detail).kafka(ErrorCode::GroupIdNotFound))
+}
+
+fn group_path(id: &str) -> String {
+    format!("share-groups/{}", segment(id))
+}
+
+fn in_range<T: PartialOrd + Display>(field: &str, value: T, range: RangeInclusive<T>) -> Result<T, Problem> {
+    if range.contains(&value) {
+        return Ok(value);
+    }
+    Err(Problem::bad_request(format!("{field} must be from {} to {}, not {value}", range.start(), range.end())))
+}
+
+fn duration(field: &str, ms: Option<u32>, range: RangeInclusive<u32>) -> Result<Option<Duration>, Problem> {
+    ms.map(|ms| Ok(Duration::from_millis(in_range(field, ms, range)?.into()))).transpose()
+}
+
+async fn shown(scope: &Scope, group: Group) -> Result<ShareGroupData, Problem> {
+    let id = group.id();
+    let offsets = scope.caller.kafka().share_offsets(id, WITH_LAG).await?;
+    let path = group_path(id);
+    Ok(ShareGroupData {
+        kind: "RookeryShareGroup",
+        metadata: scope.metadata(&path, format_args!("share-group={id}")),
+        cluster_id: scope.cluster.clone(),
+        share_group_id: id.to_string(),
+        state: screaming(&group.described.common.group_state),
+        consumer_count: group.described.common.members.len(),
+        topic_names: topics(&offsets),
+        total_lag: offsets.into_values().map(|progress| progress.ok().map(|progress| progress.lag.unwrap_or(0))).sum(),
+        dead_letter_topic: dead_letter_topic(&scope.image, id).map(str::to_owned),
+        coordinator: scope.link(format_args!("brokers/{}", group.coordinator)),
+        consumers: scope.link(format_args!("consumer-groups/{}/consumers", segment(id))),
+        configs: scope.link(format_args!("groups/{}/configs", segment(id))),
+        partitions: scope.link(format_args!("{path}/partitions")),
+        dead_letters: scope.link(format_args!("{path}/dead-letters")),
+    })
+}
+
+/// List share groups, sorted by id
+#[utoipa::path(
+    get,
+    path = "/v3/clusters/{cluster_id}/share-groups",
+    params(Page),
+    responses((status = 200, body = List<ShareGroupData>))
+)]
+async fn list_share_groups(scope: Scope, page: Page) -> Result<Json<List<ShareGroupData>>, Problem> {
+    let mut ids = group_ids(&scope, &[SHARE_PROTOCOL]).await?;
+    ids.retain(|id| !id.starts_with(CURSOR_PREFIX));
+    let List { kind, metadata, data } =
+        page.list(&scope, ("RookeryShareGroup", "share-groups"), ids, String::clone, |id| id)?;
+    let groups = stream::iter(describe(&scope, data).await?).map(|group| shown(&scope, group));
+    let data = groups.buffered(CONCURRENCY).try_collect().await?;
+    Ok(Json(List { kind, metadata, data }))
+}
+
+/// Get a share group
+#[utoipa::path(
+    get,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}",
+    responses((status = 200, body = ShareGroupData))
+)]
+async fn get_share_group(scope: Scope) -> Result<Json<ShareGroupData>, Problem> {
+    let group = existing_group(&scope).await?;
+    shown(&scope, group).await.map(Json)
+}
+
+/// Delete a share group that has no members
+///
+/// Discards its delivery state. Its topics and configs stay.
+#[utoipa::path(
+    delete,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}",
+    responses((status = 204, description = "The group is deleted"))
+)]
+async fn delete_share_group(scope: Scope) -> Result<StatusCode, Problem> {
+    let group = existing_group(&scope).await?;
+    let request = DeleteGroupsRequest { groups_names: vec![group.id().clone()] };
+    let result = scope.caller.kafka().ask(group.coordinator, &request, i16::MAX).await?.results.pop();
+    let result = result.ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+    check(result.error_code, result.error_message.as_ref())?;
+    Ok(StatusCode::NO_CONTENT)
+}

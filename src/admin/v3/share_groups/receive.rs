@@ -1,0 +1,205 @@
+//! `POST …/receive`: a long poll that locks records.
+//!
+//! Waiting receives hold at most half of the node's HTTP connections, and no memory for records.
+//! Beyond that limit a receive still returns available records, so idle queues starve no other.
+
+use super::dead_letters::CURSOR_PREFIX;
+use super::{LOCK_MS, RECORDS_MAX, Scope, duration, existing_group, group_id, in_range};
+use crate::admin::record_reader::SHOWN_COST;
+use crate::admin::time::rfc3339;
+use crate::admin::v3::records::{Data, RecordHeaderData};
+use crate::admin::{Api, Problem, named, queues};
+use crate::client::share_groups::{self, WITHOUT_LAG};
+use crate::share::rpc::{OwnedRecord, Receive, Received};
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::TopicId;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::timeout;
+use utoipa::ToSchema;
+
+const WAIT_MAX_MS: u32 = 20_000;
+const TOPICS_MAX: usize = 100;
+const CONSUMER_BYTES_MAX: usize = 128;
+/// Bytes of records in one response, unless the first record is larger.
+const BYTES_MAX: usize = 1 << 20;
+/// Bytes of JSON for a record and for a header, besides their content.
+const RECORD_OVERHEAD: usize = 300;
+const HEADER_OVERHEAD: usize = 24;
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Selects the records to receive.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReceiveRequest {
+    /// Up to 100 topics (default: the group's topics or, if it has none, the topic with its name).
+    topics: Option<Vec<String>>,
+    /// The maximum number of records, from 1 to 500 (default 1).
+    max_records: Option<usize>,
+    /// How long to wait for the first record, from 0 to 20000 (default 5000).
+    wait_ms: Option<u32>,
+    /// The lock duration, from 1000 (default: the group's `share.record.lock.duration.ms`).
+    lock_ms: Option<u32>,
+    /// The name that operators see as the holder of the locks; up to 128 bytes.
+    consumer: Option<String>,
+}
+
+/// The records that were locked; none if the wait ended first.
+#[derive(Serialize, ToSchema)]
+struct ReceiveResponse {
+    records: Vec<ReceivedRecord>,
+}
+
+/// One delivery of a record.
+#[derive(Serialize, ToSchema)]
+struct ReceivedRecord {
+    /// Identifies this delivery in an acknowledgement, on any node.
+    receipt: String,
+    topic_name: String,
+    partition_id: i32,
+    offset: i64,
+    /// 1 for the first delivery.
+    delivery_count: i16,
+    /// The duration of the lock.
+    lock_ms: u64,
+    /// The timestamp (RFC 3339, UTC); null if the record has none.
+    timestamp: Option<String>,
+    headers: Vec<RecordHeaderData>,
+    key: Option<Data>,
+    value: Option<Data>,
+}
+
+/// Receive and lock records
+///
+/// A record is delivered again unless it is acknowledged before its lock expires. The first receive
+/// creates the group, which starts at the earliest record unless it sets `share.auto.offset.reset`.
+#[utoipa::path(
+    post,
+    path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/receive",
+    request_body = ReceiveRequest,
+    responses((status = 200, body = ReceiveResponse))
+)]
+pub async fn receive(
+    State(api): State<Api>,
+    scope: Scope,
+    body: Result<Json<ReceiveRequest>, JsonRejection>,
+) -> Result<Response, Problem> {
+    let mut request = validate(&scope, body?.0).await?;
+    // Refuse while nothing is locked, if slow clients hold the memory for responses.
+    api.memory.take(BYTES_MAX / SHOWN_COST)?;
+    let permit = (!request.wait.is_zero()).then(|| api.long_polls.try_acquire());
+    let is_crowded = matches!(permit, Some(Err(_)));
+    if is_crowded {
+        request.wait = Duration::ZERO;
+    }
+    let received = match scope.caller.share_router()?.receive(request).await {
+        Err(error) if error.code == ErrorCode::GroupIdNotFound => {
+            return Err(existing_group(&scope).await.err().unwrap_or_else(|| error.into()));
+        }
+        received => received?,
+    };
+    if is_crowded && received.is_empty() {
+        metrics::counter!("rookery_admin_requests_refused_total").increment(1);
+        let detail = format!(
+            "no record is available, and this node has reached its limit of {} waiting receives: retry, or use \
+             another node",
+            api.bounds.long_polls()
+        );
+        let headers = [(header::CONNECTION, "close"), (header::RETRY_AFTER, "1")];
+        return Ok((headers, Problem::new(StatusCode::TOO_MANY_REQUESTS, detail)).into_response());
+    }
+    let close = is_crowded.then_some([(header::CONNECTION, "close")]);
+    Ok((close, respond(&api, &scope, received).await?).into_response())
+}
+
+async fn validate(scope: &Scope, request: ReceiveRequest) -> Result<Receive, Problem> {
+    let ReceiveRequest { topics, max_records, wait_ms, lock_ms, consumer } = request;
+    let group = group_id(scope)?;
+    if group.starts_with(CURSOR_PREFIX) {
+        let detail = format!("group ids that start with `{CURSOR_PREFIX}` are reserved");
+        return Err(Problem::bad_request(detail).kafka(ErrorCode::InvalidGroupId));
+    }
+    let consumer = consumer.as_deref().unwrap_or("unnamed");
+    in_range("the length of consumer", consumer.len(), 1..=CONSUMER_BYTES_MAX)?;
+    Ok(Receive {
+        group: group.into(),
+        consumer: consumer.into(),
+        max_records: in_range("max_records", max_records.unwrap_or(1), 1..=RECORDS_MAX)?,
+        max_bytes: BYTES_MAX,
+        wait: duration("wait_ms", wait_ms, 0..=WAIT_MAX_MS)?.unwrap_or(Duration::from_secs(5)),
+        lock: duration("lock_ms", lock_ms, LOCK_MS)?,
+        topics: topic_ids(scope, group, topics).await?,
+    })
+}
+
+async fn topic_ids(scope: &Scope, group: &str, names: Option<Vec<String>>) -> Result<Vec<TopicId>, Problem> {
+    let names = match names {
+        Some(names) => names,
+        None => default_topics(scope, group).await?,
+    };
+    in_range("the number of topics", names.len(), 1..=TOPICS_MAX)?;
+    if let Some(own) = queues::dead_letter_topic(&scope.image, group).filter(|own| names.iter().any(|name| name == own))
+    {
+        return Err(Problem::bad_request(format!(
+            "topics: `{own}` is this group's dead-letter topic: use another group"
+        )));
+    }
+    names.iter().map(|name| Ok(named::topic(&scope.image, name)?.id)).collect()
+}
+
+async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Problem> {
+    let topics = share_groups::topics(&scope.caller.kafka().share_offsets(group, WITHOUT_LAG).await?);
+    if !topics.is_empty() {
+        return Ok(topics);
+    }
+    if scope.image.topics.by_name(group).is_none() {
+        existing_group(scope).await?;
+        return Err(Problem::bad_request(format!("topics: required, because group `{group}` has none yet")));
+    }
+    Ok(vec![group.to_owned()])
+}
+
+/// Waits for memory, because a refusal would cost each record a delivery.
+async fn respond(api: &Api, scope: &Scope, received: Vec<Received>) -> Result<Response, Problem> {
+    let bytes: usize = received.iter().map(|received| size(&received.record)).sum();
+    let memory = timeout(MEMORY_TIMEOUT, api.memory.wait_for(bytes * SHOWN_COST)).await.map_err(|_| {
+        Problem::unavailable(
+            "this node's HTTP memory is used up (memory.budget); the records return when their locks expire",
+        )
+    })?;
+    let records = received.iter().map(|received| shown(scope, received)).collect();
+    let json = serde_json::to_vec(&ReceiveResponse { records }).expect("the response holds only text and numbers");
+    Ok(([(header::CONTENT_TYPE, "application/json")], memory.into_body(json)).into_response())
+}
+
+fn size(record: &OwnedRecord) -> usize {
+    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
+    let headers: usize = record.headers.iter().map(|(name, value)| HEADER_OVERHEAD + name.len() + length(value)).sum();
+    RECORD_OVERHEAD + length(&record.key) + length(&record.value) + headers
+}
+
+fn shown(scope: &Scope, received: &Received) -> ReceivedRecord {
+    let Received { receipt, record, .. } = received;
+    let topic = scope.image.topics.by_id(receipt.partition.topic_id);
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| RecordHeaderData::new(&String::from_utf8_lossy(name), value.as_deref()));
+    ReceivedRecord {
+        receipt: receipt.to_string(),
+        topic_name: topic.map(|topic| topic.name.to_string()).unwrap_or_default(),
+        partition_id: receipt.partition.partition,
+        offset: record.offset,
+        delivery_count: received.delivery_count,
+        lock_ms: received.lock.as_millis() as u64,
+        timestamp: (record.timestamp >= 0).then(|| rfc3339(record.timestamp)),
+        headers: headers.collect(),
+        key: record.key.as_deref().map(Data::of),
+        value: record.value.as_deref().map(Data::of),
+    }
+}

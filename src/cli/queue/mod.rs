@@ -1,0 +1,77 @@
+//! `rookery queue`: a share group, its topic and its dead-letter topic, handled under one name.
+//!
+//! The cluster has no queue objects. A queue's name is the id of its share group, so the commands
+//! also work on groups that Kafka clients created. `create` and `send` use the Kafka protocol; the
+//! others use the HTTP API, whose locks outlive the command.
+
+mod address;
+mod create;
+mod inspect;
+mod receive;
+mod redrive;
+mod send;
+
+use super::block_on;
+use super::output::OutputArgument;
+use address::QueueAddress;
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use rookery_raft::image::config_def::units;
+
+/// The group config that makes the broker honour per-record delays.
+const DELAY_HEADER_ENABLE: &str = "rookery.share.delay.header.enable";
+
+/// Create queues, and send, receive, inspect and redrive their records
+#[derive(Args)]
+#[command(after_help = "\
+A queue is a share group with a topic and a dead-letter topic; see docs/queues.md.
+
+  rookery queue create jobs --max-deliveries 3 --backoff 10s
+  rookery queue send jobs 'resize photo 7'
+  rookery queue receive jobs                  lock a record and print it with its receipt
+  rookery queue acknowledge jobs RECEIPT      finish it; --release retries it, --reject dead-letters it
+  rookery queue inspect jobs                  show waiting, locked and dead-lettered records
+  rookery queue redrive jobs                  deliver the dead-lettered records again
+  rookery why queue jobs                      explain a stall
+
+`rookery group` describes, resets and deletes the share group.")]
+pub struct QueueArguments {
+    #[command(subcommand)]
+    command: QueueCommand,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    address: QueueAddress,
+}
+
+#[derive(Subcommand)]
+enum QueueCommand {
+    #[command(visible_alias = "configure")]
+    Create(create::CreateArguments),
+    /// List all queues
+    List,
+    Send(send::SendArguments),
+    Receive(receive::ReceiveArguments),
+    #[command(visible_alias = "ack")]
+    Acknowledge(receive::AcknowledgeArguments),
+    Inspect(inspect::InspectArguments),
+    Redrive(redrive::RedriveArguments),
+}
+
+pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Result<()> {
+    match command {
+        QueueCommand::Create(arguments) => block_on(create::run(arguments, address.kafka()?, output)),
+        QueueCommand::List => inspect::list(&address, output),
+        QueueCommand::Send(arguments) => block_on(send::run(arguments, address.kafka()?, output)),
+        QueueCommand::Receive(arguments) => receive::receive(&arguments, &address, output),
+        QueueCommand::Acknowledge(arguments) => receive::acknowledge(&arguments, &address, output),
+        QueueCommand::Inspect(arguments) => inspect::run(&arguments, &address, output),
+        QueueCommand::Redrive(arguments) => redrive::run(&arguments, &address, output),
+    }
+}
+
+/// Parses a duration flag.
+fn milliseconds(text: &str) -> Result<u32, &'static str> {
+    let duration = units::duration(text).ok_or("expected a duration, such as 500ms, 10s, 5m or 1h")?;
+    u32::try_from(duration.as_millis()).map_err(|_| "the duration is too long")
+}

@@ -1,0 +1,101 @@
+//! `rookery queue redrive`: repeats the redrive request until it is done. The cluster stores the
+//! progress, so an interrupted command continues when it is run again.
+
+use super::QueueAddress;
+use crate::cli::confirm::Confirm;
+use crate::cli::http::{CHANGE_MAX, text};
+use crate::cli::output::{OutputArgument, counted};
+use anyhow::{Result, bail};
+use clap::Args;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+/// The most dead letters of one request.
+const STEP_MAX: u64 = 500;
+
+/// Deliver a queue's dead-lettered records again, to this queue only
+#[derive(Args)]
+pub struct RedriveArguments {
+    /// Queue name
+    queue: String,
+    /// Stop after this many dead letters [default: all that exist at the start]
+    #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    max_records: Option<u64>,
+    /// Maximum dead letters per second
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    rate: Option<u64>,
+    /// If an original record was deleted, write the dead letter's copy to this topic
+    #[arg(long, value_name = "TOPIC")]
+    republish_to: Option<String>,
+    /// Pass over the dead letters instead of delivering them; they stay in the dead-letter topic
+    #[arg(long, conflicts_with = "republish_to")]
+    skip: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+}
+
+/// The field names are JSON output.
+#[derive(Default, Serialize)]
+struct Totals {
+    redriven: u64,
+    republished: u64,
+    skipped: u64,
+}
+
+impl Totals {
+    fn sum(&self) -> u64 {
+        self.redriven + self.republished + self.skipped
+    }
+}
+
+pub fn run(arguments: &RedriveArguments, address: &QueueAddress, output: OutputArgument) -> Result<()> {
+    let path = format!("{}/redrive", address.path(&arguments.queue)?);
+    if arguments.skip {
+        arguments.confirm.ask(["skipped dead letters are no longer listed or redriven"], "Skip them?")?;
+    }
+    let mut totals = Totals::default();
+    let result = repeat(arguments, address, &path, &mut totals);
+    if result.is_err() && totals.sum() == 0 {
+        return result;
+    }
+    let Totals { redriven, republished, skipped } = totals;
+    result.and(output.show(&totals, || {
+        format!("{} redriven, {republished} republished, {skipped} skipped", counted(redriven, "record"))
+    }))
+}
+
+fn repeat(arguments: &RedriveArguments, address: &QueueAddress, path: &str, totals: &mut Totals) -> Result<()> {
+    let wanted = arguments.max_records.unwrap_or(u64::MAX);
+    let mut until = Value::Null;
+    loop {
+        let started = Instant::now();
+        let before = totals.sum();
+        let request = json!({
+            "max_records": (wanted - before).min(STEP_MAX).min(arguments.rate.unwrap_or(u64::MAX)),
+            "until": until,
+            "republish_to": arguments.republish_to,
+            "skip": arguments.skip,
+        });
+        let step = address.http.post(path, &request, CHANGE_MAX)?;
+        let count = |name: &str| step[name].as_u64().unwrap_or_default();
+        totals.redriven += count("redriven");
+        totals.republished += count("republished");
+        totals.skipped += count("skipped");
+        if !step["blocked"].is_null() {
+            let remedy = match step["blocked"]["status"].as_u64() {
+                Some(410) => "`--republish-to TOPIC` writes its copy to a topic; `--skip -n 1` passes over it",
+                _ => "run the command again to continue",
+            };
+            bail!("the redrive stopped: {}; {remedy}", text(&step["blocked"]["detail"]));
+        }
+        if step["done"] != false || totals.sum() >= wanted {
+            return Ok(());
+        }
+        until = step["until"].clone();
+        if let Some(rate) = arguments.rate {
+            let allowed = Duration::from_micros((totals.sum() - before) * 1_000_000 / rate);
+            std::thread::sleep(allowed.saturating_sub(started.elapsed()));
+        }
+    }
+}

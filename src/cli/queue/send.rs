@@ -1,0 +1,74 @@
+//! `rookery queue send`: `rookery produce` to the topic of a queue.
+
+use super::{DELAY_HEADER_ENABLE, milliseconds};
+use crate::cli::address::ClusterAddress;
+use crate::cli::client::KafkaClient;
+use crate::cli::exit::WrongUsage;
+use crate::cli::group_offsets::share_snapshot;
+use crate::cli::output::OutputArgument;
+use crate::cli::produce::{self, ProduceArguments};
+use crate::cli::record_input::RecordFlags;
+use crate::cli::tries::NotThere;
+use crate::client::{configs, now_ms};
+use crate::share::partition::DELIVER_AT_HEADER;
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use rookery_protocol::error::ErrorCode;
+
+const DELAY_MAX: &str = "rookery.share.delay.max.ms";
+
+/// Send records to a queue
+#[derive(Args)]
+pub struct SendArguments {
+    /// Queue name
+    queue: String,
+    /// One record for each value [default: the lines of standard input]
+    values: Vec<String>,
+    /// Deliver the records no earlier than this long after the start of the command
+    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+    delay: Option<u32>,
+    /// Topic to write to, if the queue has several
+    #[arg(long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    records: RecordFlags,
+}
+
+pub async fn run(arguments: SendArguments, cluster: ClusterAddress, output: OutputArgument) -> Result<()> {
+    let SendArguments { queue, values, delay, topic, mut records } = arguments;
+    let client = &mut cluster.clone().client();
+    let topic = match topic {
+        Some(topic) => topic,
+        None => topic_of(client, &queue).await?,
+    };
+    if let Some(delay_ms) = delay {
+        check_delay(client, &queue, delay_ms).await?;
+        records.add_header(DELIVER_AT_HEADER, &(now_ms() + i64::from(delay_ms)).to_string());
+    }
+    let produce = ProduceArguments::new(topic, records, output, cluster);
+    if values.is_empty() { produce::run(produce).await } else { produce::values(produce, &values).await }
+}
+
+/// The topic that a receive without topics reads.
+async fn topic_of(client: &mut KafkaClient, queue: &str) -> Result<String> {
+    match &share_snapshot(client, queue).await?.topics[..] {
+        [topic] => Ok(topic.clone()),
+        [] if client.topic(queue).await?.error_code == ErrorCode::None.code() => Ok(queue.to_owned()),
+        [] => bail!(NotThere(format!("there is no queue `{queue}`: create it with `rookery queue create`"))),
+        topics => bail!(WrongUsage(format!("queue {queue} has the topics {}: choose with --topic", topics.join(", ")))),
+    }
+}
+
+/// Fails if the broker would deliver the records early.
+async fn check_delay(client: &mut KafkaClient, queue: &str, delay_ms: u32) -> Result<()> {
+    let all = configs::described(client.ask_any(&configs::describe(&configs::of_group(queue), None)).await?)?;
+    let value = |name: &str| all.iter().find(|config| config.name == name).and_then(|config| config.value.as_deref());
+    ensure!(
+        value(DELAY_HEADER_ENABLE).is_some_and(|enabled| enabled.eq_ignore_ascii_case("true")),
+        "queue {queue} ignores delays: run `rookery queue configure {queue} --config {DELAY_HEADER_ENABLE}=true`"
+    );
+    if let Some(max_ms) = value(DELAY_MAX).and_then(|max| max.parse::<u32>().ok()) {
+        ensure!(delay_ms <= max_ms, "--delay exceeds the queue's {DELAY_MAX} of {max_ms}");
+    }
+    Ok(())
+}
