@@ -36,8 +36,7 @@ pub async fn report(caller: &Caller, group: &str, id: &TopicPartition, query: Re
 pub async fn reports(caller: &Caller, group: &str, partitions: Vec<TopicPartition>) -> Vec<(TopicPartition, Report)> {
     let deadline = Instant::now() + REPORTS_TIMEOUT;
     let reports = stream::iter(partitions).map(|id| async move {
-        let query = RecordQuery { from: 0, limit: 0, state: None };
-        let report = timeout_at(deadline, report(caller, group, &id, query)).await;
+        let report = timeout_at(deadline, report(caller, group, &id, RecordQuery::default())).await;
         (id, report.unwrap_or_else(|_| Err(Problem::unavailable("its leader did not respond in time"))))
     });
     reports.buffered(CONCURRENCY).collect().await
@@ -68,7 +67,7 @@ pub fn describe_stall(stall: Stall) -> &'static str {
     }
 }
 
-/// The key that orders a record, shortened and escaped; `None` if there is none or it is unreadable.
+/// The key that orders a record, shortened and escaped; `None` if absent or unreadable.
 pub async fn ordering_key(reader: &mut RecordReader<'_>, id: &TopicPartition, offset: i64) -> Option<String> {
     let record = reader.record(id, offset).await.ok()??;
     let header = record.headers.iter().rfind(|header| header.key == ORDERING_KEY_HEADER);

@@ -12,6 +12,7 @@ use crate::admin::why::Scene;
 use crate::admin::{
     BrokerSummary, ClusterStatus, ClusterView, ControllerSummary, GossipSummary, NodeActions, NodeView,
     PartitionSummary, PartitionTrouble, Problem, QuorumSummary, TopicTrouble, VoterSummary, compaction_warnings,
+    queue_warning,
 };
 use crate::broker::{
     BrokerState, Changed, LocalMetadata, Metadata, MetadataCell, QuorumAdmin, QuorumChangeError, VoterChange,
@@ -251,6 +252,7 @@ impl NodeView for View {
         warnings.extend(self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning));
         let problems = self.replicas.get().map(|replicas| replicas.compaction_problems()).unwrap_or_default();
         warnings.extend(compaction_warnings(&problems, &self.metadata.image()));
+        warnings.extend(self.shares.get().and_then(|shares| queue_warning(&shares.stalled(), &self.metadata.image())));
         let Some(damage) = self.replicas.get().map(|replicas| replicas.damage()) else { return warnings };
         let repairing = damage.batches - damage.nowhere_sound;
         if repairing > 0 {

@@ -60,7 +60,13 @@ impl Operation<'_> {
         let long = "x".repeat(NAME_BYTES);
         for parameter in self.path.split(['{', '}']).skip(1).step_by(2) {
             for name in NAMES.into_iter().chain([long.as_str()]) {
-                refused(self.port, &self.method, &self.path_with(parameter, name), JSON, body);
+                let path = self.path_with(parameter, name);
+                // A group has configs whether it exists or not.
+                if parameter == "group_id" && self.method == "GET" {
+                    answered(self.port, &self.method, &path, JSON, body);
+                } else {
+                    refused(self.port, &self.method, &path, JSON, body);
+                }
             }
         }
     }
@@ -138,7 +144,7 @@ impl Operation<'_> {
                 "topic" | "topic_name" => "orders",
                 "partition" | "partition_id" => "0",
                 "broker" | "broker_id" => "1",
-                "group" | "consumer_group_id" => "g",
+                "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
                 "consumer_id" | "transactional_id" => "nobody",
                 "name" => "retention.ms",
                 other => panic!("{}: what is there for {other}?", self.path),
@@ -207,7 +213,8 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     }
     let change = json!({ "name": "retention.ms", "value": "1" });
     all.push(("POST", "/topics/orders/configs:alter", json!({ "data": [change, change] })));
-    for path in ["/topics/orders/configs/%00", "/brokers/1/configs/%00", "/broker-configs/%00"] {
+    for path in ["/topics/orders/configs/%00", "/brokers/1/configs/%00", "/broker-configs/%00", "/groups/g/configs/%00"]
+    {
         all.push(("PUT", path, json!({ "value": "1" })));
     }
     for count in [-1, 0, i32::MAX] {

@@ -130,6 +130,13 @@ impl PartitionFacts {
             let remedy = "repair the dead-letter topic; `rookery queue configure` creates a missing one";
             return trouble("stalled", &format!("dead letters cannot be written: {error}"), remedy);
         }
+        if let Some(error) = &report.read_error {
+            return trouble(
+                "stalled",
+                error,
+                "check `rookery health` on the leader; `rookery group reset` skips records",
+            );
+        }
         let limit = inspection.stall.filter(|stall| *stall != Stall::GroupDelay);
         if let Some(limit) = limit.filter(|_| unread(report) > 0 || inspection.counts.available > 0) {
             return trouble(

@@ -76,7 +76,12 @@ fn counts(queue: &Value) -> String {
     let mut lines = Vec::new();
     for partition in rows(&queue["partitions"]) {
         let name = format!("{}-{}", text(&partition["topic_name"]), partition["partition_id"]);
-        let problems = [&partition["error"]["detail"], &partition["stall"], &partition["dead_letter_error"]];
+        let problems = [
+            &partition["error"]["detail"],
+            &partition["stall"],
+            &partition["read_error"],
+            &partition["dead_letter_error"],
+        ];
         lines.extend(
             problems
                 .into_iter()

@@ -63,7 +63,7 @@ pub struct AcknowledgeArguments {
     /// With --reject: a note to store with the dead letters
     #[arg(long, requires = "reject", value_name = "TEXT")]
     reason: Option<String>,
-    /// With --renew: the new lock duration [default: the queue's]
+    /// With --renew: the new lock duration [default: the same again]
     #[arg(long, requires = "renew", value_name = "TIME", value_parser = milliseconds)]
     lock: Option<u32>,
 }

@@ -32,7 +32,7 @@ struct Acknowledgement {
     delay_ms: Option<u32>,
     /// With `reject`: a note for the dead letter, of up to 256 bytes.
     reason: Option<String>,
-    /// With `renew`: the new lock duration (default: the group's).
+    /// With `renew`: the new lock duration (default: the same again).
     lock_ms: Option<u32>,
 }
 

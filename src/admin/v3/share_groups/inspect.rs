@@ -35,6 +35,8 @@ pub struct SharePartitionData {
     stall: Option<&'static str>,
     /// Why dead letters cannot be written.
     dead_letter_error: Option<String>,
+    /// Why the log cannot be read.
+    read_error: Option<String>,
     /// Why the state is unknown.
     error: Option<Problem>,
     records: Link,
@@ -144,6 +146,7 @@ fn shown_partition(scope: &Scope, group: &str, id: &TopicPartition, result: Repo
         counts: report.map(counts),
         stall: report.and_then(|report| report.inspection.stall).map(describe_stall),
         dead_letter_error: report.and_then(|report| report.dead_letter_error.clone()),
+        read_error: report.and_then(|report| report.read_error.clone()),
         error: result.err(),
         records: scope.link(records_path(group, id)),
     }

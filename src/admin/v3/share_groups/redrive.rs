@@ -1,7 +1,7 @@
 //! `POST …/redrive`: one bounded step through a group's dead letters.
 //!
 //! A source record that is still in its log becomes unfinished again, for this group only. If it is
-//! gone, the dead letter's copy is written to a topic that the operator names, or the redrive stops.
+//! gone, the dead letter's copy goes to a topic that the operator names, or the redrive stops.
 //!
 //! # Invariants
 //!
@@ -9,7 +9,7 @@
 //!    operator skips it. A crash in between repeats dead letters and loses none.
 //! 2. A dead letter is visible before its source is archived. Such a source is waited for, because
 //!    it would be archived after the cursor has passed.
-//! 3. A redrive ends where the topic ended at its first step, so records that fail again do not loop.
+//! 3. A redrive ends where the topic ended at its first step, so failing records do not loop.
 //! 4. The dead-letter topic is only read.
 
 use super::dead_letters::{Letter, Pending, pending, store_cursor};
