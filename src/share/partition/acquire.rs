@@ -14,6 +14,8 @@ pub(crate) struct Fetch {
     holder: Holder,
     acquisition: u64,
     lock_ms: i64,
+    requested_records: usize,
+    /// The requested number, unless the fetch is throttled.
     max_records: usize,
     strict: bool,
     /// The offset after the previous batch.
@@ -74,6 +76,7 @@ impl SharePartition {
             holder,
             acquisition: self.last_acquisition,
             lock_ms: lock_ms.map_or(self.policy.lock_duration_ms, |ms| ms.clamp(1, self.policy.max_lock_duration_ms)),
+            requested_records: max_records,
             max_records,
             strict,
             position: 0,
@@ -119,7 +122,7 @@ impl SharePartition {
         while let Some(offset) = self.records.first_available(next).filter(|offset| *offset <= batch.last_offset) {
             next = offset + 1;
             let Some(record) = self.records.get(offset).filter(|_| batch.contains(offset)) else { continue };
-            fetch.apply_throttle(self.throttle(record.delivery_count, batch));
+            fetch.apply_throttle(self.throttle(record.delivery_count, fetch.requested_records));
             // As in Kafka, completing a batch may exceed the lock limit. The excess is bounded.
             let max_locks = if fetch.strict { self.policy.max_locks } else { 2 * self.policy.max_locks };
             if self.locks.len() >= max_locks || (fetch.strict && fetch.count >= fetch.max_records) {
@@ -138,19 +141,21 @@ impl SharePartition {
     ///
     /// A record that crashes its consumer fails everything fetched with it. So from half the
     /// delivery limit on, fetches halve, and the last attempt is made alone (KAFKA-17541).
-    fn throttle(&self, failures: i16, batch: &LogBatch<'_>) -> Option<usize> {
+    /// Kafka halves the record's batch instead, which delivers small batches one record at a time.
+    fn throttle(&self, failures: i16, requested_records: usize) -> Option<usize> {
         let threshold = ((self.policy.delivery_limit + 1) / 2).max(2);
         let halvings = u32::try_from(failures.checked_sub(threshold)?).ok()? + 1;
         if failures >= self.policy.delivery_limit - 1 {
             return Some(1);
         }
-        Some((batch.record_count as usize >> halvings).max(1))
+        Some((requested_records.min(self.policy.max_locks) >> halvings).max(1))
     }
 
     /// Undoes an acquisition whose response was never sent. The delivery does not count.
     pub fn cancel(&mut self, acquisition: u64) {
         for offset in self.locks.remove_if(|lock| lock.acquisition == acquisition) {
             let Some(record) = self.records.get(offset) else { continue };
+            self.counters.acquired = self.counters.acquired.saturating_sub(1);
             self.enqueue(offset, Record { delivery_count: record.delivery_count - 1, ..record });
         }
     }

@@ -67,7 +67,10 @@ impl SharePartition {
     pub(super) fn start_archiving(&mut self, offset: i64, record: Record, cause: DeadLetterCause) {
         match self.policy.dead_letter {
             Some(_) => self.records.put(offset, Record { state: State::Archiving(cause), ..record }),
-            None => self.begin_transition(offset, record, Outcome::Finish),
+            None => {
+                self.counters.removed += 1;
+                self.begin_transition(offset, record, Outcome::Finish);
+            }
         }
     }
 }

@@ -180,7 +180,7 @@ pub(crate) struct Counters {
     /// Reached the delivery limit.
     pub exhausted: u64,
     pub dead_lettered: u64,
-    /// Deleted from the log while unfinished.
+    /// Deleted from the log while unfinished, or Archiving when the dead-letter topic was unset.
     pub removed: u64,
     pub malformed_delays: u64,
 }

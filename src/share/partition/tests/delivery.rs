@@ -79,10 +79,12 @@ fn a_receipt_survives_renewal_but_not_redelivery() {
 #[test]
 fn a_record_that_crashes_its_consumers_is_dead_lettered_alone() {
     let mut f = Fixture::new(|_| ());
-    f.produce(8);
+    for _ in 0..8 {
+        f.produce(1);
+    }
     let mut crashed_fetches = Vec::new();
     while f.partition.next_offset() != Some(8) {
-        let offsets = f.fetch("a");
+        let offsets = f.fetch_up_to("a", 8, false);
         if offsets.contains(&2) {
             crashed_fetches.push(offsets.len());
             f.partition.end_session("a", false, f.now);
@@ -122,7 +124,7 @@ fn without_a_dead_letter_topic_rejected_records_are_discarded() {
     f.confirm("a", 0..=0, REJECT);
     f.configure(|policy| policy.dead_letter = None);
     f.confirm("a", 1..=1, REJECT);
-    assert_eq!((f.stored_end.offset, f.stored.len()), (2, 0));
+    assert_eq!((f.stored_end.offset, f.stored.len(), f.partition.take_counters().removed), (2, 0, 1));
 }
 
 #[test]
