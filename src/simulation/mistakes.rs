@@ -112,6 +112,10 @@ impl Row {
             "compacted" => crate::replica::simulate_compacted(seed).map(drop),
             "lives" => crate::replica::simulate_lives(seed),
             "transaction_shard" => crate::coordinator::transaction::simulation::simulate(seed).map(drop),
+            "share_manager" => {
+                crate::share::manager::tests::run_scenario(seed);
+                Ok(())
+            }
             "share_partition" => crate::share::partition::tests::simulation::simulate(seed).map(drop),
             "log" => {
                 crate::storage::simulate_transactions(seed);

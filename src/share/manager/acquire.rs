@@ -169,7 +169,7 @@ impl<'a> Acquisition<'a> {
         Ok(())
     }
 
-    /// The acquired records of a batch, if that is smaller. After an error, the whole batch is sent.
+    /// The acquired records of a batch, if that is smaller. After an error, all of it is sent.
     async fn trim(&self, whole: &RecordBatch, mut decoded: Option<Arc<Decoded>>) -> Option<RecordBatch> {
         if decoded.is_none() && is_compressed(whole) {
             decoded = Some(self.slot.decode(whole).await.ok()?);

@@ -149,13 +149,12 @@ fn stall_reason(active: &Active) -> Option<String> {
     if active.writing_since.is_some_and(|since| since.elapsed() >= SLOW_WRITE) {
         return Some("the group's coordinator does not confirm state writes".to_owned());
     }
-    if let Some(error) = &active.dead_letter_error {
-        return Some(format!("cannot write to the dead-letter topic: {error}"));
-    }
-    active.read_error.clone().or_else(|| match active.records.stall()? {
-        Stall::WaitingLimit => Some("rookery.share.max.waiting.records is reached".to_owned()),
-        Stall::Memory => Some(format!("the leader has reached {}", StateKind::SharePartitions.setting())),
-        Stall::LockLimit | Stall::GroupDelay => None,
+    active.dead_letter_error.as_ref().or(active.read_error.as_ref()).cloned().or_else(|| {
+        match active.records.stall()? {
+            Stall::WaitingLimit => Some("rookery.share.max.waiting.records is reached".to_owned()),
+            Stall::Memory => Some(format!("the leader has reached {}", StateKind::SharePartitions.setting())),
+            Stall::LockLimit | Stall::GroupDelay => None,
+        }
     })
 }
 

@@ -57,6 +57,8 @@ mod recovery;
 mod slot;
 mod table;
 mod task;
+#[cfg(test)]
+pub(crate) mod tests;
 mod waiters;
 
 pub(crate) use acknowledge::Claimant;

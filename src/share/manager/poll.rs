@@ -230,7 +230,7 @@ impl Target {
         }
     }
 
-    /// Registers the request unless it can acquire now. One lock covers both, so it misses no change.
+    /// Registers the request unless it can acquire now. One lock covers the test and the wait.
     fn offer(&mut self, slot: &Slot, requester: Requester<'_>, waiter: &Waiter) -> Result<Offer, RpcError> {
         let State { phase, waiters, .. } = &mut *slot.state.lock();
         waiters.remove(waiter);

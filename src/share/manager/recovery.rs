@@ -17,7 +17,7 @@ use tokio::sync::watch;
 const DELAY: Duration = Duration::from_secs(2);
 const CONCURRENT_LOADS: usize = 16;
 
-/// Runs on every broker. It has no timer while the metadata is unchanged and no record is Archiving.
+/// Runs on every broker. It sleeps while the metadata is unchanged and no record is Archiving.
 pub(crate) async fn resume_dead_letters(
     groups: Arc<GroupCoordinator<ReplicaLog>>,
     router: Arc<ShareRouter>,

@@ -1,0 +1,120 @@
+//! What a response holds.
+
+use super::*;
+use crate::share::manager::batches::is_compressed;
+use crate::storage::MarkerRules;
+use rookery_protocol::batch::TransactionMarker;
+
+#[tokio::test(start_paused = true)]
+pub(super) async fn only_batches_that_fit_the_response_are_acquired() {
+    let leader = Leader::start();
+    for bytes in [1000, 1000, 1000, 100_000, 1000] {
+        leader.append(P, batch("a", bytes, Compression::None));
+    }
+    for expected in [&[0, 1][..], &[2], &[3], &[4]] {
+        let fetched = leader.manager.fetch(ShareFetch { max_bytes: 2500, ..leader.request("m") }).await;
+        let acquired = fetched.partitions[0].1.as_ref().unwrap();
+        assert_eq!(acquired_offsets(acquired), expected);
+        assert_eq!(fetched.memory.unwrap().bytes(), acquired.batches.iter().map(Bytes::len).sum::<usize>());
+    }
+    sleep(2 * SECOND).await;
+    assert_eq!(leader.replicas.answer_budget().in_use(), 0, "the read cache expires");
+}
+
+#[tokio::test(start_paused = true)]
+pub(super) async fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
+    let leader = Leader::start();
+    leader.set("share.isolation.level", "read_committed");
+    let write = |producer, sequence| leader.append(P, testing::transactional_batch(producer, 0, sequence));
+    let end = |producer, commits| {
+        let marker = TransactionMarker::new(producer, 0, 0, commits);
+        leader.replica().append_marker(marker, MarkerRules::default(), LeaderEpoch(0)).unwrap();
+        leader.store.commit();
+    };
+    write(1, 0);
+    write(2, 0);
+    end(1, false);
+    end(2, true);
+    write(1, 1);
+    assert_eq!(leader.consume("m").await, [1]);
+    let poll = parked(leader.poll("m")).await;
+    end(1, true);
+    assert_eq!(at_once(poll).await, Ok(vec![4]));
+    let uncommitted = ShareFetch { group: "other", holder: Holder::Receiver("r".into()), ..leader.request("") };
+    assert_eq!(leader.send(uncommitted).await, Ok(vec![0, 1, 4]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_without_a_record_are_never_acquired() {
+    let leader = Leader::start();
+    leader.produce("abc");
+    let mut compacted = RecordBatchBuilder::new().compression(Compression::Lz4);
+    compacted.push_at(1, 0, None, None, &[]).push_at(4, 0, None, None, &[]);
+    leader.append(P, compacted.build().unwrap().into_bytes());
+    assert_eq!(leader.poll("m").await, Ok(vec![0]));
+    leader.replica().delete_records(2).unwrap();
+    leader.store.commit();
+    assert_eq!(leader.consume("n").await, [2, 4, 7]);
+    assert_eq!(leader.backend.unfinished(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_few_records_of_a_large_batch_are_sent_without_the_others() {
+    for codec in Compression::ALL {
+        let leader = Leader::start();
+        leader.append(P, batch(&"k".repeat(40), 1000, codec));
+        for expected in [[0, 1], [2, 3]] {
+            let acquired = leader.acquire(ShareFetch { max_records: 2, ..leader.request("m") }).await;
+            assert_eq!(sent_offsets(&acquired), expected, "{codec:?}");
+        }
+        let rest = leader.acquire(ShareFetch { holder: Holder::Receiver("r".into()), ..leader.request("") }).await;
+        assert_eq!(acquired_offsets(&rest), Vec::from_iter(4..40));
+        assert!(!is_compressed(&RecordBatch::parse(rest.batches[0].clone()).unwrap()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_in_compressed_batches_keep_their_order_across_a_reload() {
+    let leader = Leader::start();
+    leader.set("rookery.share.ordering", "key");
+    leader.append(P, batch("aab", 1, Compression::Zstd));
+    leader.append(P, batch("ba", 1, Compression::Gzip));
+    assert_eq!(leader.consume("m").await, [0, 2]);
+    leader.apply(testing::change_of(1, ME));
+    assert_eq!(leader.consume("m").await, [1, 3]);
+    assert_eq!(leader.consume("m").await, [4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_records_stop_at_the_memory_limit_and_leave_a_reserve_for_other_groups() {
+    const LIMIT: usize = 300 << 10;
+    let leader = Leader::with(Arc::default(), LIMIT);
+    leader.set("rookery.share.ordering", "key");
+    leader.produce(&"k".repeat(2000));
+    assert_eq!(leader.fetch("m").await, [0]);
+    assert!(leader.budget.usage().bytes.abs_diff(LIMIT) < 1 << 10, "{:?}", leader.budget.usage());
+    assert!(leader.manager.stalled()[0].reason.contains("share.state.max.bytes"));
+    let receive = |group| {
+        leader.send(ShareFetch { group, holder: Holder::Receiver("r".into()), max_records: 1, ..leader.request("") })
+    };
+    assert_eq!(receive("second").await, Ok(vec![0]));
+    assert_eq!(receive("third").await, Err(ErrorCode::GroupMaxSizeReached));
+    leader.accept("m", &[0]).await.unwrap();
+    assert_eq!(leader.fetch("m").await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_that_is_dropped_between_partitions_unlocks_its_records() {
+    let leader = Leader::start();
+    let both = || ShareFetch { partitions: &[P, Q], ..leader.request("m") };
+    leader.send(both()).await.unwrap();
+    leader.produce("a");
+    leader.append(Q, testing::batch(&[0]));
+    let other = leader.manager.table.get(GROUP, Q).unwrap();
+    let _turn = other.reader.turn().await;
+    let starts_with_p = std::iter::repeat_with(both).find(|request| request.arrived.scattered().is_multiple_of(2));
+    let fetch = parked(leader.send(starts_with_p.unwrap())).await;
+    let next = parked(leader.acquire(ShareFetch { max_wait: HOUR, ..leader.request("n") })).await;
+    drop(fetch);
+    assert_eq!(at_once(next).await.ranges[0].delivery_count, 1);
+}
