@@ -278,11 +278,12 @@ mod tests {
             shares.set_defaults(&mut settings).unwrap();
             Ok::<_, String>(STATE_KINDS.map(|kind| settings.number::<usize>(kind.setting()).unwrap() >> 20))
         };
-        assert_eq!(limits(&[]), Ok([405, 405, 152]));
-        assert_eq!(limits(&[("memory.budget", "128MiB")]), Ok([21, 21, 8]));
-        assert_eq!(limits(&[("producer.state.max.bytes", "2GiB")]), Ok([405, 2048, 152]));
-        assert_eq!(limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "42MiB")]), Ok([42, 21, 8]));
+        assert_eq!(limits(&[]), Ok([405, 405, 152, 152]));
+        assert_eq!(limits(&[("memory.budget", "128MiB")]), Ok([21, 21, 8, 8]));
+        assert_eq!(limits(&[("producer.state.max.bytes", "2GiB")]), Ok([405, 2048, 152, 152]));
+        assert_eq!(limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "42MiB")]), Ok([42, 21, 8, 8]));
         assert!(limits(&[("memory.budget", "128MiB"), ("transaction.state.max.bytes", "22MiB")]).is_err());
+        assert!(limits(&[("memory.budget", "128MiB"), ("share.state.max.bytes", "22MiB")]).is_err());
         let refused = limits(&[("memory.budget", "128MiB"), ("group.state.max.bytes", "43MiB")]).unwrap_err();
         assert!(refused.contains("together exceed memory.budget"), "{refused}");
         for value in ["0", "many"] {
