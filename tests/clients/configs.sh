@@ -41,7 +41,7 @@ why=
 report quorum-replication "$why"
 expect features-describe 'Feature: metadata.version' "$work/features"
 why=
-for feature in transaction.version=2 group.version=1 streams.version=1; do
+for feature in transaction.version=2 group.version=1 streams.version=1 share.version=2; do
   grep -qE "Feature: ${feature%=*}\s.*FinalizedVersionLevel: ${feature#*=}\s" "$work/features" || why+="no $feature; "
 done
 report features-finalized "${why:+$why$(cat "$work/features")}"

@@ -1,6 +1,6 @@
 """The `read` and `copy` programs of the Python libraries; see exactly_once/program.py.
 
-Usage: programs.py LIBRARY read TOPIC, or programs.py LIBRARY copy NAME
+Usage: programs.py LIBRARY read TOPIC | LIBRARY copy NAME | confluent share CLIENT_ID
 """
 
 import asyncio
@@ -11,6 +11,7 @@ from contextlib import closing
 import aiokafka
 import confluent_kafka
 import kafka
+import share_program
 
 BOOTSTRAP = os.environ["BOOTSTRAP"]
 PARTITIONS = 3
@@ -127,6 +128,7 @@ async def aiokafka_copy(name: str) -> None:
 PROGRAMS = {
     ("confluent", "read"): confluent_read,
     ("confluent", "copy"): confluent_copy,
+    ("confluent", "share"): share_program.serve,
     ("kafka-python", "read"): kafka_python_read,
     ("kafka-python", "copy"): kafka_python_copy,
     ("aiokafka", "read"): lambda topic: asyncio.run(aiokafka_read(topic)),

@@ -15,6 +15,8 @@ from kafka.protocol.metadata import FindCoordinatorRequest
 from .program import PATIENCE, Row
 
 Records = list[tuple[str, str | None]]
+# FindCoordinator's key types.
+GROUP, TRANSACTION = 0, 1
 
 
 def list_topics() -> dict[str, TopicMetadata]:
@@ -81,9 +83,9 @@ def raw_client() -> Iterator[Cluster]:
         yield cluster
 
 
-def coordinator(transactional_id: str) -> int:
+def coordinator(key: str, key_type: int = TRANSACTION) -> int:
     with raw_client() as cluster:
-        response = cluster.ask(FindCoordinatorRequest(key=transactional_id, key_type=1, max_version=3))
+        response = cluster.ask(FindCoordinatorRequest(key=key, key_type=key_type, max_version=3))
     expect(response.error_code == 0, f"FindCoordinator: error {response.error_code}")
     return response.node_id
 

@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 from kafka.record import MemoryRecords
 
 from . import cluster
-from .program import PATIENCE, Program
+from .program import PATIENCE, Program, Row
 
 TOPIC = "compacted"
 LAG_MS = 500
@@ -73,7 +73,8 @@ def expect_gaps_and_empty_batches() -> None:
     expect(any(a.next_offset < b.base_offset for a, b in pairwise(batches)), f"no gap between batches: {shape}")
 
 
-def check_read(read: list[str]) -> None:
+def compacted_rows() -> list[Row]:
+    """Creates and compacts the topic on first use."""
     is_first_client = TOPIC not in cluster.list_topics()
     if is_first_client:
         fill()
@@ -82,5 +83,10 @@ def check_read(read: list[str]) -> None:
         expect_gaps_and_empty_batches()
     rows = cluster.read(TOPIC)
     expect([(row.key, row.value) for row in rows] == SURVIVORS, f"compaction left {rows}")
+    return rows
+
+
+def check_read(read: list[str]) -> None:
+    rows = compacted_rows()
     with Program(*read, TOPIC) as reader:
         reader.expect_rows(rows)

@@ -599,6 +599,7 @@ func checkFranz() {
 	checkErrors()
 	report("refusals-change-nothing", checkRefusals())
 	report("bad-input-changes-nothing", checkBadInput())
+	report("bad-share-changes-nothing", checkShareBadInput())
 	report("delete", checkDelete())
 	report("kill-leader", checkKill("franz-kill", franzProducer{client(kgo.ProducerLinger(time.Millisecond))}, true))
 }

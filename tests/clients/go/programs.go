@@ -22,7 +22,7 @@ const (
 // runProgram does not return. A program ends only with an error.
 func runProgram(library, program, argument string) {
 	programs := map[string]func(string) error{
-		"franz read": franzRead, "franz copy": franzCopy,
+		"franz read": franzRead, "franz copy": franzCopy, "franz share": franzShare,
 		"sarama read": saramaRead, "sarama copy": saramaCopy,
 		"kafka-go read": kafkaGoRead,
 	}

@@ -50,6 +50,7 @@ final class Release {
         ConsumerGroups.checkAll();
         Changes.check(admin);
         Quorum.check(admin);
+        Checks.check("share-admin", new ShareGroups(admin)::check);
     }
 
     /** A static member that comes back within its session finds its partitions again, without a rebalance. */
