@@ -34,7 +34,7 @@ async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
     let manager = ShareManager::new(ShareManagerParts {
         replicas: replicas.clone(),
         backend: router.clone(),
-        configs: groups.protocol_configs().clone(),
+        configs: Default::default(),
         clock,
         budget: StateBudget::unlimited(StateKind::SharePartitions),
         stop: CancellationToken::new(),

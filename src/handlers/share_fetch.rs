@@ -27,8 +27,7 @@ use tokio::time::{Instant, timeout};
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// The longest delay of SHARE_SESSION_LIMIT_REACHED, which clients retry without a backoff.
-const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
+const ERROR_DELAY_MAX: Duration = Duration::from_millis(200);
 
 type Partitions = BTreeMap<TopicIdPartition, PartitionData>;
 
@@ -42,7 +41,7 @@ pub async fn handle(
         Ok(response) => response,
         Err(RpcError { code, message }) => {
             if code == ErrorCode::ShareSessionLimitReached {
-                let _ = timeout(max_wait.min(REFUSAL_DELAY_MAX), context.session.closing.cancelled()).await;
+                delay_error(context, max_wait).await;
             }
             ShareFetchResponse { error_code: code.code(), error_message: Some(message.into()), ..Default::default() }
         }
@@ -108,6 +107,11 @@ async fn serve(
     Ok(response(Redirects::new(handlers, &context.connection.listener), partitions, share.lock_timeout_ms(&key)))
 }
 
+/// Clients retry some errors without a backoff.
+async fn delay_error(context: &RequestContext, max_wait: Duration) {
+    let _ = timeout(max_wait.min(ERROR_DELAY_MAX), context.session.closing.cancelled()).await;
+}
+
 fn wait_of(max_wait_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
 }
@@ -168,7 +172,11 @@ async fn acquire(
     session: &SessionFetch,
     fetch: ShareFetch<'_>,
 ) -> Option<Fetched> {
-    if fetch.max_records == 0 || fetch.partitions.is_empty() {
+    if fetch.max_records == 0 || session.partitions.is_empty() {
+        return None;
+    }
+    if fetch.partitions.is_empty() {
+        delay_error(context, fetch.max_wait).await;
         return None;
     }
     let group = fetch.group;

@@ -29,10 +29,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The most bytes of records in one acquisition, unless its first record is larger.
+/// The most bytes of records in one acquisition, unless its first batch is larger.
 const BYTES_MAX: usize = 4 << 20;
-/// At least this many acquisitions fit in memory together.
-const ACQUISITIONS_MIN: usize = 16;
+/// An acquisition reserves this fraction of the free memory, or [`BYTES_MIN`]. So those that wait
+/// for a slow leader make the others smaller instead of blocking them.
+const MEMORY_DIVISOR: usize = 16;
+const BYTES_MIN: usize = 4 << 10;
+/// The memory of a decoded header, which may take only two bytes in its batch.
+const HEADER_COST: usize = 96;
 /// Pauses before the next wait at a leader whose acquisition was empty, or failed.
 const PAUSE_AFTER_MISS: Duration = Duration::from_millis(2);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(50);
@@ -175,7 +179,8 @@ impl ShareRouter {
     }
 
     async fn acquire(&self, source: &Source, request: &Receive) -> Result<Vec<Received>, RpcError> {
-        let max_bytes = request.max_bytes.min(BYTES_MAX).min(self.receive_memory.total() / ACQUISITIONS_MIN);
+        let free = self.receive_memory.total() - self.receive_memory.in_use();
+        let max_bytes = request.max_bytes.min((free / MEMORY_DIVISOR).clamp(BYTES_MIN, BYTES_MAX));
         let mut memory = self.receive_memory.take(max_bytes).await;
         let call = Acquire {
             group: source.group.clone(),
@@ -186,9 +191,11 @@ impl ShareRouter {
             lock: request.lock,
         };
         let deliveries = self.call_once(Target::Broker(source.leader), &call).await?;
-        let bytes = deliveries.iter().flat_map(|delivery| &delivery.batches).map(|batch| batch.0.len()).sum();
-        // The records are locked, so an oversized first one is returned even if the pool is full.
-        memory.try_grow_to(bytes);
+        let bytes = deliveries.iter().flat_map(|delivery| &delivery.batches).map(decoded_bytes).sum();
+        if !memory.try_grow_to(bytes) {
+            // The records are locked, so they are kept. No acquisition starts during this wait.
+            memory.wait_for(bytes).await;
+        }
         memory.keep(bytes);
         let memory = Arc::new(memory);
         let mut received = Vec::new();
@@ -210,6 +217,12 @@ fn find_sources(image: &MetadataImage, request: &Receive) -> Result<Vec<Source>,
         Some(Source { leader: leader.ok()?, group: request.group.clone(), partitions: partitions.into() })
     });
     Ok(sources.collect())
+}
+
+fn decoded_bytes(Blob(bytes): &Blob) -> usize {
+    let Ok(batch) = RecordBatch::parse(bytes.clone()) else { return bytes.len() };
+    let headers: usize = batch.walk(&bytes[HEADER_BYTES..]).flatten().map(|record| record.headers.size_hint().0).sum();
+    bytes.len() + headers * HEADER_COST
 }
 
 impl Delivery {

@@ -44,7 +44,10 @@ impl ShareRouter {
             if !error.is_transient() {
                 return error;
             }
-            RpcError::new(ErrorCode::CoordinatorNotAvailable, format!("cannot reach the group coordinator: {error}"))
+            RpcError::new(
+                ErrorCode::CoordinatorNotAvailable,
+                format!("a call to the group coordinator failed: {error}"),
+            )
         })
     }
 }
@@ -60,6 +63,7 @@ impl Call for LoadState {
                 RpcError::new(code, "the group is not a share group, or has not consumed this partition")
             }
             ErrorCode::GroupMaxSizeReached => RpcError::new(code, "the coordinator has reached group.state.max.bytes"),
+            ErrorCode::UnknownTopicOrPartition => RpcError::new(code, "the group does not subscribe to the topic"),
             _ => code.into(),
         })
     }

@@ -3,10 +3,10 @@
 //!
 //! | event | effect |
 //! |---|---|
-//! | ShareFetch with epoch 0 | opens or replaces the session; the member keeps its locks |
+//! | ShareFetch with epoch 0 | opens a session; on the same connection, the member keeps its locks |
 //! | either API with the expected epoch | advances the epoch; ShareFetch edits the partitions |
 //! | either API with epoch -1 | ends the session, after the request's acknowledgements |
-//! | the connection that opened it closes | ends the session |
+//! | the connection that opened it closes, or another sends epoch 0 | ends the session |
 //!
 //! # Invariants
 //!
@@ -88,6 +88,10 @@ impl ShareSessions {
     pub fn begin_fetch(&self, key: &SessionKey, update: &SessionUpdate<'_>) -> Result<SessionFetch, ErrorCode> {
         let mut table = self.table.lock();
         if update.epoch == INITIAL_EPOCH {
+            // The client has lost that connection, perhaps with a response that held records.
+            if table.sessions.get(key).is_some_and(|old| old.connection != update.connection) {
+                self.end(&mut table, key, false);
+            }
             table.remove(key);
             if table.sessions.len() >= self.sessions_max {
                 return Err(ErrorCode::ShareSessionLimitReached);

@@ -61,6 +61,7 @@ fn a_session_keeps_its_partitions_until_they_are_forgotten() {
 #[test]
 fn a_closed_connection_ends_only_the_sessions_that_it_still_has() {
     let (sessions, released) = cache();
+    sessions.begin_fetch(&key("a"), &update(1, 0)).unwrap();
     let ended = sessions.begin_fetch(&key("a"), &update(1, 0)).unwrap();
     let replaced = sessions.begin_fetch(&key("b"), &update(1, 0)).unwrap();
     let moved = sessions.begin_fetch(&key("b"), &update(2, 0)).unwrap();
@@ -72,7 +73,7 @@ fn a_closed_connection_ends_only_the_sessions_that_it_still_has() {
 
     sessions.close(&key("b"));
     sessions.connection_closed(2);
-    assert_eq!(*released.lock(), [(key("a"), false), (key("b"), true)]);
+    assert_eq!(*released.lock(), [(key("b"), false), (key("a"), false), (key("b"), true)]);
     assert_eq!(sessions.memory.in_use(), 0);
 }
 

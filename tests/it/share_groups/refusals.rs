@@ -18,7 +18,7 @@ fn a_refused_acknowledgement_changes_nothing() {
     for (bad, error) in [
         ((1, ACCEPT), ErrorCode::InvalidRecordState),
         ((2, ACCEPT), ErrorCode::InvalidRecordState),
-        ((i64::MAX, ACCEPT), ErrorCode::InvalidRecordState),
+        ((i64::MAX, ACCEPT), ErrorCode::InvalidRequest),
         ((0, ACCEPT), ErrorCode::InvalidRequest),
         ((1, 9), ErrorCode::InvalidRequest),
     ] {
