@@ -68,6 +68,14 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
         ApiKey::ConsumerGroupDescribe => &["java consumer-rebalance"],
         ApiKey::StreamsGroupHeartbeat => &["streams-groups exactly-once"],
         ApiKey::StreamsGroupDescribe => &["streams-groups tool-describe"],
+        ApiKey::ShareGroupHeartbeat => &["java share-one-partition", "confluent share-kill"],
+        ApiKey::ShareFetch => &["java share-acquire-modes", "confluent share-implicit"],
+        ApiKey::ShareAcknowledge => &["java share-renew", "confluent share-explicit"],
+        ApiKey::ShareGroupDescribe => &["java share-admin", "tools share-groups-members"],
+        ApiKey::DescribeShareGroupOffsets | ApiKey::AlterShareGroupOffsets => {
+            &["java share-admin", "tools share-groups-offsets"]
+        }
+        ApiKey::DeleteShareGroupOffsets => &["java share-admin", "tools share-groups-delete"],
         _ => &[],
     }
 }
@@ -150,12 +158,12 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
 fn program(client: &str) -> String {
     let files: &[&str] = match client {
         "kcat" => &["kcat.sh"],
-        "tools" => &["tools.sh", "exactly_once/tool.py"],
+        "tools" => &["tools.sh", "exactly_once/tool.py", "queues/tools.py"],
         "configs" => &["configs.sh"],
         "connect" => &["connect.sh"],
-        "confluent" => &["confluent.py", "consumer_groups.py", "exactly_once/transactions.py"],
+        "confluent" => &["confluent.py", "consumer_groups.py", "exactly_once/transactions.py", "queues"],
         "effects" => &["effects.py", "exactly_once/settings.py"],
-        "java" => &["java/Checks.java", "java/4.4", "exactly_once/transactions.py"],
+        "java" => &["java/Checks.java", "java/4.4", "exactly_once/transactions.py", "queues"],
         "streams" | "streams-groups" => &["java/4.4"],
         "java-2.1" => &["java/Checks.java", "java/2.1", "exactly_once/transactions.py"],
         "franz" => &["go/franz.go"],
@@ -179,12 +187,12 @@ pub fn text_of(path: &Path) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Whether there is `report NAME …` or `expect NAME …`, as in a shell, or `check("NAME", …)` and the like.
+/// Whether there is a call such as `report NAME …` or `check("NAME", …)`, or a table row `"NAME": …`.
 fn reports(program: &str, name: &str) -> bool {
     ["report", "expect", "check", "checkError"].iter().any(|call| {
         let ways = [format!("{call} {name} "), format!("{call}(\"{name}\""), format!("{call}('{name}'")];
         ways.iter().any(|way| program.contains(way))
-    })
+    }) || program.contains(&format!("\"{name}\": "))
 }
 
 #[test]

@@ -14,8 +14,6 @@ const fn tool(name: &'static str, here: &'static str, checks: &'static [&'static
     Tool { name, here, checks }
 }
 
-const NO_SHARE_GROUPS: &str = "does not work: there are no share groups yet";
-
 /// All of Kafka 4.4, by name.
 #[rustfmt::skip]
 pub const TOOLS: &[Tool] = &[
@@ -48,7 +46,7 @@ pub const TOOLS: &[Tool] = &[
     ),
     tool("kafka-console-consumer", "works", &["tools console"]),
     tool("kafka-console-producer", "works", &["tools console"]),
-    tool("kafka-console-share-consumer", NO_SHARE_GROUPS, &[]),
+    tool("kafka-console-share-consumer", "works", &["tools share-console"]),
     tool("kafka-consumer-groups", "works", &["tools groups-list", "tools groups-describe", "tools groups-reset-offsets", "tools groups-delete", "tools delete-offsets"]),
     tool("kafka-consumer-perf-test", "works", &["tools consumer-perf-test"]),
     tool("kafka-delegation-tokens", "does not work: there is no authentication yet", &[]),
@@ -98,8 +96,8 @@ pub const TOOLS: &[Tool] = &[
     tool("kafka-run-class", "only launches the other tools", &[]),
     tool("kafka-server-start", "replaced by `rookery server --config server.properties`", &[]),
     tool("kafka-server-stop", "not needed: SIGTERM shuts a node down cleanly", &[]),
-    tool("kafka-share-consumer-perf-test", NO_SHARE_GROUPS, &[]),
-    tool("kafka-share-groups", NO_SHARE_GROUPS, &[]),
+    tool("kafka-share-consumer-perf-test", "works", &["tools share-consumer-perf-test"]),
+    tool("kafka-share-groups", "works", &["tools share-groups-offsets", "tools share-groups-delete"]),
     tool("kafka-storage", "not needed: a node creates its data directory when it first starts", &[]),
     tool("kafka-streams-application-reset", "works", &["streams application-reset"]),
     tool("kafka-streams-groups", "works", &["streams-groups tool-describe", "streams-groups tool-reset-and-delete"]),
@@ -111,7 +109,7 @@ pub const TOOLS: &[Tool] = &[
     ),
     tool("kafka-verifiable-consumer", "works", &["tools verifiable-consumer"]),
     tool("kafka-verifiable-producer", "works", &["tools verifiable-producer"]),
-    tool("kafka-verifiable-share-consumer", NO_SHARE_GROUPS, &[]),
+    tool("kafka-verifiable-share-consumer", "works", &["tools verifiable-share-consumer"]),
     tool(
         "trogdor",
         "its workloads work; its fault injection targets Kafka's processes, so use `make faults`",
