@@ -17,6 +17,7 @@ from .consumers import Consumer, Delivery, Library
 LOCK = "share.record.lock.duration.ms"
 DELIVERY_LIMIT = "share.delivery.count.limit"
 OFFSET_RESET = "share.auto.offset.reset"
+LONG_LOCK_SECONDS = 60
 # Brokers round times to milliseconds.
 ROUNDING = 0.002
 
@@ -82,7 +83,7 @@ class Queue:
 
     def create(self, group_config: dict[str, object] | None = None, partitions: int = 1, **topic: object) -> None:
         # In this order, a broker that knows the topic also knows the group's configs.
-        configure_group(self.group, {OFFSET_RESET: "earliest", LOCK: 60_000, **(group_config or {})})
+        configure_group(self.group, {OFFSET_RESET: "earliest", LOCK: LONG_LOCK_SECONDS * 1000, **(group_config or {})})
         cluster.create(self.topic, partitions, **topic)
 
     def send(self, *values: str, **more: object) -> None:

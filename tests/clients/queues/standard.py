@@ -9,6 +9,7 @@ from exactly_once.program import PATIENCE
 from .fixture import (
     DELIVERY_LIMIT,
     LOCK,
+    LONG_LOCK_SECONDS,
     OFFSET_RESET,
     Queue,
     configure_group,
@@ -60,7 +61,8 @@ def one_partition(queue: Queue) -> None:
     third.acknowledge("accept")
     first.acknowledge("accept")
     second.close()
-    first.expect("b", attempt=2)
+    closed_at = time.time()
+    expect(first.expect("b", attempt=2) < closed_at + LONG_LOCK_SECONDS / 2, "the lock outlived its consumer")
     first.acknowledge("accept")
     queue.expect_finished()
 
