@@ -49,7 +49,7 @@ impl Api {
     }
 
     /// A field of every resource of a list, over all its pages.
-    fn all(&self, path: &str, field: &str) -> Vec<Value> {
+    pub fn all(&self, path: &str, field: &str) -> Vec<Value> {
         let (mut found, mut next) = (Vec::new(), Some(path.to_owned()));
         while let Some(path) = next {
             let page = self.get(&path);

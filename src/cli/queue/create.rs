@@ -15,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::create_topics::CreatableTopic;
+use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::ConfigResource;
 use serde_json::json;
@@ -118,6 +119,10 @@ pub async fn run(arguments: CreateArguments, cluster: ClusterAddress, output: Ou
     }
     let effective = |name: &str| changes.get(name).or(current.get(name)).map(SmolStr::as_str);
     let dead_letter_topic = effective(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty());
+    for name in std::iter::once(topic.as_str()).chain(dead_letter_topic) {
+        let wrong = format!("`{name}` is not a valid topic name: use up to 249 letters, digits, `.`, `_` and `-`");
+        ensure!(is_legal_topic_name(name), WrongUsage(wrong));
+    }
     if let Some(name) = dead_letter_topic {
         let wrong = |why: &str| WrongUsage(format!("the dead-letter topic {name} {why}"));
         ensure!(name.starts_with(&*prefix), wrong(&format!("must start with `{prefix}` ({DEAD_LETTER_PREFIX})")));
