@@ -1,7 +1,7 @@
 //! Makes the binary in `FIXTURE_BINARY` write a data fixture.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
-use super::exactly_once;
+use super::{exactly_once, queues};
 use crate::harness::{Cluster, Role, ask, ask_on, run};
 use crate::released::{command, fixtures, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
@@ -98,6 +98,9 @@ fn write_run(cluster: &Cluster, run: i64) {
         if run == RUNS - 1 {
             exactly_once::join_groups(cluster);
         }
+    }
+    if metadata_version(cluster, 0) >= queues::METADATA_VERSION {
+        queues::write(cluster, run);
     }
 }
 

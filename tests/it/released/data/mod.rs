@@ -2,11 +2,12 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `contents` and `exactly_once` define that data, and `generator` writes it.
+//! `contents`, `exactly_once` and `queues` define that data, and `generator` writes it.
 
 mod contents;
 mod exactly_once;
 mod generator;
+mod queues;
 
 use super::{command, committed_offset, fixtures, metadata_version};
 use crate::harness::{Cluster, Role, ask, expected};
@@ -53,11 +54,18 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         let stored = RUNS * BATCHES_PER_RUN;
         let batches = start_and_check(&mut cluster, stored);
         let has_transactions = metadata_version(&cluster, 0) >= exactly_once::METADATA_VERSION;
+        let has_queues = metadata_version(&cluster, 0) >= queues::METADATA_VERSION;
         if has_transactions {
             exactly_once::check_groups(&cluster);
+        }
+        if has_queues {
+            queues::check_member(&cluster, RUNS - 1);
         } else {
             assert_eq!(contents::fixture_for(&cluster), archive, "a format was raised before finalization");
             command(&cluster, "cluster finalize-upgrade --http");
+            queues::write(&cluster, 0);
+        }
+        if !has_transactions {
             exactly_once::write(&cluster, 0);
         }
         let producer_id = contents::new_producer_id(&cluster);
@@ -72,6 +80,7 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         assert_eq!(cluster.consume("new"), expected(10));
         assert_eq!(committed_offset(&cluster, "new"), 5);
         (0..if has_transactions { RUNS } else { 1 }).for_each(|run| exactly_once::check_and_commit(&cluster, run));
+        (0..if has_queues { RUNS } else { 1 }).for_each(|run| queues::check(&cluster, run));
     }
 }
 
