@@ -146,7 +146,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_share_records_total", Counter, "event", "records of share groups acquired, accepted, released, rejected, renewed, expired, exhausted (at the delivery limit) or dead_lettered"),
     metric("rookery_share_sessions", Gauge, "", "open share sessions; the limit is group.share.max.share.sessions"),
     metric("rookery_share_state_write_seconds", Histogram, "", "time to commit acknowledgements at the group's coordinator"),
-    metric("rookery_share_state_writes_refused_total", Counter, "", "state writes that a coordinator refused, usually at group.state.max.bytes; their records are delivered again"),
+    metric("rookery_share_state_writes_refused_total", Counter, "", "state writes that a coordinator refused, for example beyond 40 MiB per group; their records are delivered again"),
     metric("rookery_share_unfinished_records", Gauge, "state", "records that share groups have read and not finished: available, acquired, delayed, backing_off, blocked (by key order) or archiving"),
     metric("rookery_storage_available_bytes", Gauge, "", "free space on the data directory's disk"),
     metric("rookery_storage_background_errors", Gauge, "store", "RocksDB background errors since the store was opened, for partition data (`log`) or metadata (`quorum`)"),

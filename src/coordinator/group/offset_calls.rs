@@ -1,7 +1,7 @@
 //! OffsetCommit and OffsetFetch as the handlers call them, with the errors of every group type.
 
 use super::offsets::{FetchedOffsets, FetchingMember};
-use super::records::{self, OFFSET_BYTES};
+use super::records::{self, GroupChange, OFFSET_BYTES};
 use super::{GroupCoordinator, OffsetCommitRequest, OffsetFetchRequest, PartitionErrors};
 use crate::coordinator::{Access, CoordinatorError, CoordinatorLog};
 use rookery_protocol::error::ErrorCode;
@@ -39,7 +39,9 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
             shard.validate_fetch(&fetch.group_id, member.id.as_deref(), member.epoch)?;
             let offsets = shard.read_offsets(fetch, out);
             if matches!(access, Access::Write { .. }) {
-                out.write_record(records::leadership_proof());
+                // The tombstone of an offset that cannot exist.
+                let nothing = GroupChange::Offset { group_id: "".into(), topic: "".into(), partition: -1, value: None };
+                out.write_record(records::encode(&nothing));
             }
             Ok(offsets)
         });

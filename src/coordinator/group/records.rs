@@ -131,12 +131,6 @@ pub(super) fn encode(change: &GroupChange) -> CoordinatorRecord {
     CoordinatorRecord { key: key.encode().expect(BOUNDED), value }
 }
 
-/// A record without effect, which only the current leader can commit: the tombstone of an offset
-/// that cannot exist.
-pub(super) fn leadership_proof() -> CoordinatorRecord {
-    encode(&GroupChange::Offset { group_id: "".into(), topic: "".into(), partition: -1, value: None })
-}
-
 fn encode_offset(value: &OffsetAndMetadata) -> Bytes {
     // Only version 1 has a retention of the commit's own.
     let version = if value.expire_unix_ms.is_some() { 1 } else { 4 };

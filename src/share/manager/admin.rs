@@ -4,7 +4,7 @@ use super::ShareManager;
 use super::acknowledge::Confirmation;
 use super::poll::{LongPoll, Requester};
 use super::slot::{Active, Slot};
-use crate::coordinator::group::share::SharePartitionKey;
+use crate::coordinator::group::share::{SharePartitionKey, StateMemory};
 use crate::share::partition::{Counts, Inspection, RecordState, RecordSummary, ReviveError, SharePartition, Stall};
 use crate::share::rpc::RpcError;
 use crate::state_budget::StateKind;
@@ -152,6 +152,9 @@ fn stall_reason(active: &Active) -> Option<String> {
     active.dead_letter_error.as_ref().or(active.read_error.as_ref()).cloned().or_else(|| {
         match active.records.stall()? {
             Stall::WaitingLimit => Some("rookery.share.max.waiting.records is reached".to_owned()),
+            Stall::Memory if active.coordinator_memory == StateMemory::Exhausted => {
+                Some("the coordinator has reached group.state.max.bytes, or its limit for one group".to_owned())
+            }
             Stall::Memory => Some(format!("the leader has reached {}", StateKind::SharePartitions.setting())),
             Stall::LockLimit | Stall::GroupDelay => None,
         }

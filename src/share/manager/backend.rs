@@ -1,6 +1,8 @@
 //! The requests that share-partitions send to other nodes. Tests replace them.
 
-use crate::coordinator::group::share::{FencingToken, LoadState, LoadedState, SharePartitionKey, WriteState};
+use crate::coordinator::group::share::{
+    FencingToken, LoadState, LoadedState, SharePartitionKey, StateMemory, WriteState,
+};
 use crate::share::dead_letter::DeadLetters;
 use crate::share::rpc::{RpcError, ShareRouter};
 use futures_util::future::BoxFuture;
@@ -13,9 +15,9 @@ pub(crate) trait StateBackend: Send + Sync {
     /// Returns the committed state, and fences all earlier loads.
     fn load(&self, request: LoadState) -> Reply<'_, LoadedState>;
     /// Returns after the commit. A write that is repeated applies once.
-    fn write(&self, request: WriteState) -> Reply<'_, ()>;
+    fn write(&self, request: WriteState) -> Reply<'_, StateMemory>;
     /// Succeeds if `token` is the newest that the coordinator knows. Writes nothing.
-    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, ()>;
+    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, StateMemory>;
     /// Returns how many records, from the first on, are durable in the dead-letter topic.
     fn dead_letter(&self, letters: DeadLetters) -> Reply<'_, usize>;
 }
@@ -25,11 +27,11 @@ impl StateBackend for ShareRouter {
         Box::pin(self.load_state(request))
     }
 
-    fn write(&self, request: WriteState) -> Reply<'_, ()> {
+    fn write(&self, request: WriteState) -> Reply<'_, StateMemory> {
         Box::pin(self.write_state(request))
     }
 
-    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, ()> {
+    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, StateMemory> {
         Box::pin(self.check_state(key, token))
     }
 

@@ -1,7 +1,7 @@
 //! Loads a share-partition's state from the coordinator, and reconciles it with the local log.
 
 use super::slot::{Active, Slot, isolation};
-use crate::coordinator::group::share::{LoadState, LoadedState, StateEnd};
+use crate::coordinator::group::share::{LoadState, LoadedState, StateEnd, StateMemory};
 use crate::planted::planted;
 use crate::replica::{OffsetSpec, ReplicaError};
 use crate::share::partition::SharePartition;
@@ -49,7 +49,7 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
         );
         records.truncate(end_at(&log, valid_end));
     }
-    slot.limit_memory(&mut records);
+    slot.limit_memory(&mut records, StateMemory::Available);
     Ok(Active::new(records, token, began))
 }
 

@@ -6,7 +6,7 @@ use super::context::{Arrival, Context, PolicyCache};
 use super::load::Purpose;
 use super::reader::Reader;
 use super::waiters::Waiters;
-use crate::coordinator::group::share::{FencingToken, SharePartitionKey};
+use crate::coordinator::group::share::{FencingToken, SharePartitionKey, StateMemory};
 use crate::replica::{IsolationLevel, Partition, VisibleOffsets};
 use crate::share::partition::{Now, SharePartition, Ticket};
 use crate::share::policy::SharePolicy;
@@ -66,6 +66,8 @@ pub(super) struct Active {
     /// As of the last [`Slot::refresh`].
     pub offsets: VisibleOffsets,
     pub barrier: Barrier,
+    /// As of the last write or check.
+    pub coordinator_memory: StateMemory,
     /// The requests that wait for a commit.
     pub commits: Vec<(Ticket, oneshot::Sender<()>)>,
     /// When the write in flight began.
@@ -96,6 +98,7 @@ impl Active {
             token,
             offsets: VisibleOffsets::default(),
             barrier: Barrier::new(loaded),
+            coordinator_memory: StateMemory::Available,
             commits: Vec::new(),
             writing_since: None,
             timer_at: now,
@@ -172,7 +175,7 @@ impl Slot {
         let now = self.context.now();
         let result = change(active, now);
         account.set(usage(&self.key, active.records.memory_bytes() + active.barrier.memory_bytes()));
-        self.limit_memory(&mut active.records);
+        self.limit_memory(&mut active.records, active.coordinator_memory);
         if active.writing_since.is_none() {
             self.signals.write.notify_one();
         }
@@ -220,10 +223,10 @@ impl Slot {
         }
     }
 
-    pub fn limit_memory(&self, records: &mut SharePartition) {
+    pub fn limit_memory(&self, records: &mut SharePartition, coordinator: StateMemory) {
         let limit = |growth| records.memory_bytes().saturating_add(self.context.parts.budget.headroom(growth));
         let limit = limit(Growth::New).max(limit(Growth::Member).min(SMALL_BYTES));
-        records.set_memory_limit(limit);
+        records.set_memory_limit(if coordinator == StateMemory::Exhausted { limit.min(SMALL_BYTES) } else { limit });
     }
 }
 

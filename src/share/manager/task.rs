@@ -4,7 +4,7 @@ use super::admin::count_records;
 use super::backend::Reply;
 use super::load::load;
 use super::slot::{Active, Slot};
-use crate::coordinator::group::share::{DeadLetterCause, FencingToken, WriteState};
+use crate::coordinator::group::share::{DeadLetterCause, FencingToken, StateMemory, WriteState};
 use crate::planted::planted;
 use crate::share::dead_letter::{DeadLetter, DeadLetters};
 use crate::share::partition::{self, StateWrite};
@@ -85,10 +85,11 @@ async fn write_state(slot: &Slot, token: FencingToken) -> Ended {
         sequence += 1;
         let request = WriteState { key: slot.key.clone(), token, sequence, end, changes };
         let written = until_known(|| slot.context.parts.backend.write(request.clone())).await;
-        written.inspect_err(|error| report_refused_write(slot, error))?;
+        let memory = written.inspect_err(|error| report_refused_write(slot, error))?;
         latency.record(started.elapsed());
         let began = slot.update(|active, now| {
             active.writing_since = None;
+            active.coordinator_memory = memory;
             active.records.write_committed(now);
             for (_, committed) in active.commits.extract_if(.., |(ticket, _)| active.records.is_committed(*ticket)) {
                 let _ = committed.send(());
@@ -118,8 +119,11 @@ async fn check_token(slot: &Slot, token: FencingToken) -> Ended {
         slot.signals.check.notified().await;
         if slot.with(|active| active.barrier.needs_check())? {
             let began = slot.context.arrival();
-            until_known(|| slot.context.parts.backend.check(slot.key.clone(), token)).await?;
-            slot.with(|active| active.barrier.check_passed(began))?;
+            let memory = until_known(|| slot.context.parts.backend.check(slot.key.clone(), token)).await?;
+            slot.with(|active| {
+                active.coordinator_memory = memory;
+                active.barrier.check_passed(began);
+            })?;
             slot.state.lock().waiters.wake_confirmed(began);
         }
     }
@@ -127,7 +131,7 @@ async fn check_token(slot: &Slot, token: FencingToken) -> Ended {
 
 /// Repeats a request for as long as the group has no coordinator. Locks and acknowledgements
 /// therefore survive its failover.
-async fn until_known<'a>(send: impl Fn() -> Reply<'a, ()>) -> Result<(), RpcError> {
+async fn until_known<'a>(send: impl Fn() -> Reply<'a, StateMemory>) -> Result<StateMemory, RpcError> {
     loop {
         match send().await {
             Err(error) if error.code == ErrorCode::CoordinatorNotAvailable => sleep(RETRY_BACKOFF).await,

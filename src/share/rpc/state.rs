@@ -5,7 +5,7 @@
 
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
 use crate::coordinator::group::share::{
-    FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, WriteState,
+    FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState,
 };
 use rookery_protocol::error::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -29,12 +29,12 @@ impl ShareRouter {
     }
 
     /// Returns once the change is committed.
-    pub async fn write_state(&self, request: WriteState) -> Result<(), RpcError> {
+    pub async fn write_state(&self, request: WriteState) -> Result<StateMemory, RpcError> {
         self.call_coordinator(&request.key.group_id, &request).await
     }
 
     /// Checks that `token` is not fenced. Changes no state.
-    pub async fn check_state(&self, key: SharePartitionKey, token: FencingToken) -> Result<(), RpcError> {
+    pub async fn check_state(&self, key: SharePartitionKey, token: FencingToken) -> Result<StateMemory, RpcError> {
         let request = CheckState { key, token };
         self.call_coordinator(&request.key.group_id, &request).await
     }
@@ -73,9 +73,9 @@ impl Call for WriteState {
     const KIND: u16 = kind::WRITE_STATE;
     const TRAFFIC: Traffic = Traffic::State;
     const BYTES_MAX: usize = RANGES_MAX * RANGE_BYTES;
-    type Response = ();
+    type Response = StateMemory;
 
-    async fn serve(self, local: &LocalBroker) -> Result<(), RpcError> {
+    async fn serve(self, local: &LocalBroker) -> Result<StateMemory, RpcError> {
         Ok(local.groups.write_share_state(self).await?)
     }
 }
@@ -83,9 +83,9 @@ impl Call for WriteState {
 impl Call for CheckState {
     const KIND: u16 = kind::CHECK_STATE;
     const TRAFFIC: Traffic = Traffic::State;
-    type Response = ();
+    type Response = StateMemory;
 
-    async fn serve(self, local: &LocalBroker) -> Result<(), RpcError> {
+    async fn serve(self, local: &LocalBroker) -> Result<StateMemory, RpcError> {
         Ok(local.groups.check_share_state(self.key, self.token).await?)
     }
 }

@@ -21,9 +21,8 @@ const HEARTBEAT_BACKOFF_PER_MEMBER: Duration = Duration::from_millis(4);
 /// The memory of one group, which includes its record keys. One event may write all of a group's
 /// records, and must fit in a batch of 100 MiB.
 const GROUP_BYTES_MAX: usize = 80 << 20;
-/// The part of that which delivery state cannot use. It is half, because one event may replace
-/// every page of that state with one under another key.
-const MEMBER_RESERVE_BYTES: usize = GROUP_BYTES_MAX / 2;
+/// Delivery state may fill half of that, because one event may move all its pages to other keys.
+pub(in crate::coordinator::group) const DELIVERY_BYTES_MAX: usize = GROUP_BYTES_MAX / 2;
 
 pub(in crate::coordinator::group) struct GroupContext<'a> {
     pub now: Now,
@@ -79,7 +78,7 @@ impl<'a> GroupContext<'a> {
 
     /// Like [`admit`](Self::admit), for delivery state. It leaves space for members to join.
     pub fn admit_delivery_state(&self, bytes: usize) -> Result<(), GroupError> {
-        self.admit_growth(Growth::Existing, bytes, GROUP_BYTES_MAX - MEMBER_RESERVE_BYTES)
+        self.admit_growth(Growth::Existing, bytes, DELIVERY_BYTES_MAX)
     }
 
     fn admit_growth(&self, growth: Growth, bytes: usize, group_bytes_max: usize) -> Result<(), GroupError> {

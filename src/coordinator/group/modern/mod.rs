@@ -40,7 +40,7 @@ pub(super) mod fixture;
 
 pub(super) use acknowledgement::Acknowledgement;
 pub(crate) use configs::ProtocolConfigs;
-pub(super) use context::GroupContext;
+pub(super) use context::{DELIVERY_BYTES_MAX, GroupContext};
 pub(super) use counts::Counts;
 pub(super) use current_assignment::CurrentAssignment;
 pub(super) use partitions::{

@@ -34,6 +34,10 @@ struct Target {
     members: Vec<(Subscriber, Partitions)>,
 }
 
+pub(super) fn check_id(id: &str) -> Result<(), ErrorCode> {
+    if id.trim().is_empty() || !fits_in_key(id) { Err(ErrorCode::InvalidGroupId) } else { Ok(()) }
+}
+
 impl GroupShard {
     pub(super) fn share_groups(&self) -> impl Iterator<Item = &ShareGroup> {
         self.groups.iter_modern().filter_map(|group| group.downcast_ref())
@@ -50,9 +54,7 @@ impl GroupShard {
         event: impl FnOnce(&mut ShareGroup, &mut GroupContext<'_>) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         self.check_enabled(GroupType::Share)?;
-        if id.trim().is_empty() || !fits_in_key(id) {
-            return Err(ErrorCode::InvalidGroupId.into());
-        }
+        check_id(id)?;
         if !create || self.groups.contains(id) {
             return self.with_modern(now, id, out, event);
         }

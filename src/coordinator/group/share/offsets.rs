@@ -1,6 +1,6 @@
 //! Describes, resets and deletes the start offsets of a share group. Each change is one event.
 
-use super::group::ShareGroup;
+use super::group::{ShareGroup, check_id};
 use crate::coordinator::group::modern::{GroupError, ModernGroup};
 use crate::coordinator::group::types::GroupId;
 use crate::coordinator::group::{GroupCoordinator, GroupShard};
@@ -54,6 +54,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         request: AlterShareGroupOffsetsRequest,
     ) -> Result<Vec<AlteredTopic>, GroupError> {
         let id = request.group_id.clone();
+        check_id(&id)?;
         let access = Access::Write { bytes: 0 };
         self.call(&id, access, move |shard, now, out| shard.alter_share_offsets(now, &request, out)).await?
     }
@@ -64,6 +65,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         request: DeleteShareGroupOffsetsRequest,
     ) -> Result<Vec<DeletedTopic>, GroupError> {
         let id = request.group_id.clone();
+        check_id(&id)?;
         let access = Access::Write { bytes: 0 };
         self.call(&id, access, move |shard, now, out| shard.delete_share_offsets(now, &request, out)).await?
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::coordinator::group::share::{
-    FencingToken, LoadState, LoadedState, SharePartitionKey, StateEnd, StateRange, Unfinished, WriteState,
+    FencingToken, LoadState, LoadedState, SharePartitionKey, StateEnd, StateMemory, StateRange, Unfinished, WriteState,
 };
 use crate::share::dead_letter::DeadLetters;
 use crate::share::manager::backend::{Reply, StateBackend};
@@ -22,6 +22,7 @@ pub(super) struct Stored {
     /// Every check passes, as on a deposed coordinator within its lease.
     pub has_stale_reads: bool,
     pub refuses_dead_letters: bool,
+    pub memory: StateMemory,
     pub latency: Duration,
 }
 
@@ -76,11 +77,11 @@ impl StateBackend for Backend {
         })
     }
 
-    fn write(&self, request: WriteState) -> Reply<'_, ()> {
+    fn write(&self, request: WriteState) -> Reply<'_, StateMemory> {
         self.reply(move |stored| {
             let state = stored.current(&request.key, request.token)?;
             if request.sequence == state.sequence {
-                return Ok(());
+                return Ok(stored.memory);
             }
             state.sequence += 1;
             assert_eq!(request.sequence, state.sequence);
@@ -96,12 +97,18 @@ impl StateBackend for Backend {
                 }
             }
             stored.writes += 1;
-            Ok(())
+            Ok(stored.memory)
         })
     }
 
-    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, ()> {
-        self.reply(move |stored| if stored.has_stale_reads { Ok(()) } else { stored.current(&key, token).map(|_| ()) })
+    fn check(&self, key: SharePartitionKey, token: FencingToken) -> Reply<'_, StateMemory> {
+        self.reply(move |stored| {
+            if stored.has_stale_reads {
+                Ok(stored.memory)
+            } else {
+                stored.current(&key, token).map(drop).map(|()| stored.memory)
+            }
+        })
     }
 
     /// Writes only the first record.

@@ -1,6 +1,7 @@
 //! What a response holds.
 
 use super::*;
+use crate::coordinator::group::share::StateMemory;
 use crate::share::manager::batches::is_compressed;
 use crate::storage::MarkerRules;
 use rookery_protocol::batch::TransactionMarker;
@@ -101,6 +102,23 @@ async fn waiting_records_stop_at_the_memory_limit_and_leave_a_reserve_for_other_
     assert_eq!(receive("third").await, Err(ErrorCode::GroupMaxSizeReached));
     leader.accept("m", &[0]).await.unwrap();
     assert_eq!(leader.fetch("m").await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_records_stop_growing_while_the_coordinator_has_no_memory() {
+    let leader = Leader::start();
+    leader.set("rookery.share.ordering", "key");
+    leader.backend.0.lock().memory = StateMemory::Exhausted;
+    leader.produce("k");
+    assert_eq!(leader.consume("m").await, [0]);
+    leader.produce(&("k".repeat(3000) + "z"));
+    assert_eq!(leader.consume("m").await, [1]);
+    assert_eq!(leader.fetch("m").await, [2]);
+    assert!(leader.manager.stalled()[0].reason.contains("group.state.max.bytes"));
+    sleep(SECOND).await;
+    leader.backend.0.lock().memory = StateMemory::Available;
+    sleep(10 * SECOND).await;
+    assert_eq!(leader.fetch("m").await, [3001]);
 }
 
 #[tokio::test(start_paused = true)]

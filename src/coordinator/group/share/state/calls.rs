@@ -1,11 +1,12 @@
 //! The calls of partition leaders. After a coordinator error, repeat the same request.
 
 use super::ranges;
-use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, WriteState};
-use crate::coordinator::group::records::leadership_proof;
+use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, SharePartitionKey, StateMemory, WriteState};
+use crate::coordinator::group::modern::DELIVERY_BYTES_MAX;
 use crate::coordinator::group::share::group::ShareGroup;
 use crate::coordinator::group::{GroupCoordinator, GroupShard};
 use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
+use crate::state_budget::Growth;
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 
@@ -14,6 +15,8 @@ type Out = ShardOutput<GroupShard>;
 /// Even a repeated write waits, because the first attempt may not be committed yet. The size of the
 /// records depends on the stored pages, so the event loop counts it afterwards.
 pub const WRITE: Access = Access::Write { bytes: 0 };
+/// Leaders stop adding to a group before their writes would be refused.
+const EXHAUSTED_BYTES: usize = DELIVERY_BYTES_MAX / 5 * 4;
 
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// Commits a new fencing token, and returns it with the state.
@@ -36,17 +39,21 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// |---|---|
     /// | FENCED_STATE_EPOCH | a later load, a reset or a deletion |
     /// | INVALID_REQUEST | malformed ranges, or a gap in the sequence |
-    /// | GROUP_MAX_SIZE_REACHED | there is no memory for more ranges |
-    pub(crate) async fn write_share_state(&self, write: WriteState) -> Result<(), ErrorCode> {
+    /// | GROUP_MAX_SIZE_REACHED | beyond [`RANGES_MAX`], or the group's [`DELIVERY_BYTES_MAX`] |
+    pub(crate) async fn write_share_state(&self, write: WriteState) -> Result<StateMemory, ErrorCode> {
         let id = write.key.group_id.clone();
         self.call(&id, WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)).await?
     }
 
-    /// FENCED_STATE_EPOCH unless the token was current at some time during the call. It commits a
-    /// record, because a deposed coordinator serves reads until its lease ends.
-    pub(crate) async fn check_share_state(&self, key: SharePartitionKey, token: FencingToken) -> Result<(), ErrorCode> {
+    /// FENCED_STATE_EPOCH unless the token is current. It writes nothing, so a deposed coordinator
+    /// may accept an old token until its lease ends.
+    pub(crate) async fn check_share_state(
+        &self,
+        key: SharePartitionKey,
+        token: FencingToken,
+    ) -> Result<StateMemory, ErrorCode> {
         let id = key.group_id.clone();
-        self.call(&id, WRITE, move |shard, _, out| shard.check_share_state(&key, token, out)).await?
+        self.call(&id, Access::Read, move |shard, _, _| shard.check_share_state(&key, token)).await?
     }
 
     /// The share-partitions with records that await their dead-letter topic, in all shards of this
@@ -89,7 +96,7 @@ impl GroupShard {
         now: Now,
         write: &WriteState,
         out: &mut Out,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<StateMemory, ErrorCode> {
         if write.sequence == 0
             || write.changes.len() > RANGES_MAX
             || !ranges::are_valid(&write.changes, write.end.offset)
@@ -100,17 +107,20 @@ impl GroupShard {
             .map_err(|error| match error.code {
                 ErrorCode::GroupIdNotFound => ErrorCode::FencedStateEpoch,
                 code => code,
-            })
+            })?;
+        self.report_usage();
+        self.check_share_state(&write.key, write.token)
     }
 
     pub(in crate::coordinator::group::share) fn check_share_state(
         &self,
         key: &SharePartitionKey,
         token: FencingToken,
-        out: &mut Out,
-    ) -> Result<(), ErrorCode> {
-        let group = self.modern::<ShareGroup>(&key.group_id);
-        let is_current = group.is_ok_and(|group| group.state.is_current(key.partition, token));
-        is_current.then(|| out.write_record(leadership_proof())).ok_or(ErrorCode::FencedStateEpoch)
+    ) -> Result<StateMemory, ErrorCode> {
+        let group = self.modern::<ShareGroup>(&key.group_id).ok();
+        let group = group.filter(|group| group.state.is_current(key.partition, token));
+        let bytes = group.ok_or(ErrorCode::FencedStateEpoch)?.state.memory_bytes();
+        let is_exhausted = bytes >= EXHAUSTED_BYTES || self.account.budget().headroom(Growth::New) == 0;
+        Ok(if is_exhausted { StateMemory::Exhausted } else { StateMemory::Available })
     }
 }

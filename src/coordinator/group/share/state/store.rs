@@ -5,7 +5,9 @@ use super::ranges;
 use super::records::{self, Head, KEY_FIELD_BYTES, StateRecord, TrackedTopic};
 use super::types::{FencingToken, LoadState, LoadedState, RANGES_MAX, StateEnd, StateRange, Unfinished, WriteState};
 use crate::coordinator::DecodeError;
-use crate::coordinator::group::modern::{GroupContext, GroupError, ModernRecord, record_bytes, whole_topic};
+use crate::coordinator::group::modern::{
+    DELIVERY_BYTES_MAX, GroupContext, GroupError, ModernRecord, record_bytes, whole_topic,
+};
 use crate::coordinator::group::records::group_key_bytes;
 use crate::coordinator::group::share::ShareOffset;
 use crate::planted::planted;
@@ -151,12 +153,10 @@ impl DeliveryState {
         let moved = move_end(head.end.offset, write.end.offset);
         let edits = pages.plan(ranges::overlay(moved, write.changes.iter().copied()));
         let range_count = pages.range_count_after(&edits);
-        if range_count > RANGES_MAX {
+        // A full group must be able to drain, although a merge can enlarge a page.
+        let growth = if range_count > pages.range_count() { self.growth_bytes(pages, &edits) } else { 0 };
+        if range_count > RANGES_MAX || growth > DELIVERY_BYTES_MAX.saturating_sub(self.memory_bytes()) {
             return Err(ErrorCode::GroupMaxSizeReached.into());
-        }
-        // A queue must be able to drain at the memory limit, although a merge can enlarge a page.
-        if range_count > pages.range_count() {
-            cx.admit_delivery_state(self.growth_bytes(pages, &edits))?;
         }
 
         let head = Head { sequence: write.sequence, end: write.end, ..*head };
@@ -256,7 +256,7 @@ impl DeliveryState {
     }
 
     /// The memory that `edits` add outside the tail. The tail is bounded, and must be free to grow
-    /// at the memory limit: otherwise consumers could not finish records out of order.
+    /// in a full group: otherwise consumers could not finish records out of order.
     fn growth_bytes(&self, pages: &Pages, edits: &PageEdits) -> usize {
         let added: usize = edits.range(..TAIL).map(|(_, page)| self.page_bytes(page.as_ref())).sum();
         let removed: usize = edits.range(..TAIL).map(|(bound, _)| self.page_bytes(pages.by_bound().get(bound))).sum();

@@ -90,3 +90,12 @@ pub(crate) struct WriteState {
     #[serde(with = "super::range_codec")]
     pub changes: Vec<StateRange>,
 }
+
+/// Whether the coordinator has memory for more waiting records. If not, the leader must stop adding
+/// them. Refusing its writes instead would also refuse the acknowledgements that free memory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StateMemory {
+    #[default]
+    Available,
+    Exhausted,
+}

@@ -83,13 +83,13 @@ impl Fixture {
         sequence: u64,
         end: i64,
         changes: Vec<StateRange>,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<StateMemory, ErrorCode> {
         let write = WriteState { key: self.state_key(0), token, sequence, end: end_at(end), changes };
         self.bench.call(move |shard, now, out| shard.write_share_state(now, &write, out))
     }
 
     fn share_offset(&self, partition: i32) -> Option<ShareOffset> {
-        *self.bench.event_loop.shard().share_offsets(GROUP).get(&self.state_key(partition).partition)?
+        self.bench.event_loop.shard().share_offsets(GROUP).remove(&self.state_key(partition).partition)?
     }
 
     /// The error of the request, or else that of the partition.

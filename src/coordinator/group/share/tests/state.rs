@@ -61,12 +61,11 @@ fn a_malformed_write_changes_nothing() {
 }
 
 #[test]
-fn a_deposed_coordinator_confirms_no_check_write_or_repeated_write() {
+fn a_deposed_coordinator_confirms_neither_a_write_nor_its_repetition() {
     let mut f = Fixture::sharing(&[]);
     let token = f.load_state(0, 0).token;
     f.bench.held = true;
-    let key = f.state_key(0);
-    let mut replies = vec![f.bench.start_call(WRITE, move |shard, _, out| shard.check_share_state(&key, token, out))];
+    let mut replies = Vec::new();
     for _ in 0..2 {
         let write = WriteState { key: f.state_key(0), token, sequence: 1, end: end_at(5), changes: Vec::new() };
         replies.push(f.bench.start_call(WRITE, move |shard, now, out| shard.write_share_state(now, &write, out)));
@@ -129,24 +128,33 @@ fn a_partition_is_listed_while_it_has_records_for_the_dead_letter_topic() {
 }
 
 #[test]
-fn at_the_memory_limit_state_stops_growing_and_still_drains() {
+fn at_the_memory_limit_writes_apply_and_report_it_and_new_partitions_are_refused() {
     let mut f = Fixture::sharing(&[]);
     f.bench.budget = StateBudget::new(StateKind::Groups, 20_000);
     f.bench.fail_over(false);
     let token = f.load_state(0, 0).token;
-    let mut grow =
-        |step: i64| f.write_state(token, step as u64, step * 50, ((step - 1) * 50..step * 50).map(waiting).collect());
-    let refused = (1..100).find(|step| grow(*step) == Err(ErrorCode::GroupMaxSizeReached)).unwrap();
-    let end = (refused - 1) * 50;
-    assert_eq!(f.share_offset(0).unwrap().lag(0), end);
+    assert_eq!(f.write_state(token, 1, 3000, (0..3000).map(waiting).collect()), Ok(StateMemory::Exhausted));
     assert_eq!(f.try_load(f.load_request(1, 0)), Err(ErrorCode::GroupMaxSizeReached));
+    assert_eq!(f.reset_offset(1, 0), ErrorCode::GroupMaxSizeReached.code());
 
-    let token = f.load_state(0, 0).token;
-    for step in 1..=end / 10 {
-        f.write_state(token, step as u64, end, vec![finished(0..=step * 10 - 1)]).unwrap();
-    }
-    assert_eq!(f.share_offset(0).unwrap().start_offset, end);
+    let loaded = f.load_state(0, 0);
+    assert_eq!(loaded.unfinished.len(), 3000);
+    assert_eq!(f.write_state(loaded.token, 1, 3000, vec![finished(0..=2500)]), Ok(StateMemory::Available));
     f.bench.check_counts();
+}
+
+#[test]
+fn a_write_that_no_batch_could_hold_is_refused() {
+    let mut f = Fixture::sharing(&[]);
+    // The key of every page repeats the group id.
+    let key = SharePartitionKey { group_id: "x".repeat(32_767).into(), ..f.state_key(0) };
+    let token = f.try_load(LoadState { key: key.clone(), ..f.load_request(0, 0) }).unwrap().token;
+    let before = (f.bench.log_end(), f.bench.budget.usage());
+    let write =
+        WriteState { key, token, sequence: 1, end: end_at(210_000), changes: (0..210_000).map(waiting).collect() };
+    let result = f.bench.call(move |shard, now, out| shard.write_share_state(now, &write, out));
+    assert_eq!(result, Err(ErrorCode::GroupMaxSizeReached));
+    assert_eq!((f.bench.log_end(), f.bench.budget.usage()), before);
 }
 
 #[test]

@@ -156,7 +156,11 @@ impl World {
     fn deliver(&mut self, owner: Owner, write: WriteState) -> Result<(), Violation> {
         let model = self.model.as_mut().filter(|model| model.owner == Some(owner));
         let expected = model.map_or(Err(ErrorCode::FencedStateEpoch), |model| model.write(&write));
-        ensure_equal("fencing", self.run(move |shard, now, out| shard.write_share_state(now, &write, out)), expected)
+        ensure_equal(
+            "fencing",
+            self.run(move |shard, now, out| shard.write_share_state(now, &write, out)).map(drop),
+            expected,
+        )
     }
 
     fn administer(&mut self) {
@@ -198,7 +202,7 @@ impl World {
         ensure_equal("state", actual, expected)?;
         if let Some((owner, write)) = self.sent.last() {
             let shard = self.fixture.bench.event_loop.shard();
-            let is_accepted = shard.check_share_state(&write.key, owner.token, &mut Default::default()).is_ok();
+            let is_accepted = shard.check_share_state(&write.key, owner.token).is_ok();
             ensure_equal("fencing", is_accepted, self.model.as_ref().is_some_and(|model| model.owner == Some(*owner)))?;
         }
         self.fixture.bench.check_counts();
