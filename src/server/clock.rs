@@ -28,6 +28,10 @@ impl Clock for NodeClock {
     }
 
     fn wall_ms(&self) -> i64 {
+        #[cfg(test)]
+        if let Some(simulated) = crate::coordinator::wall_clock::SIMULATED_UNIX_MS.get() {
+            return simulated;
+        }
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
     }

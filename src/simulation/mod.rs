@@ -9,8 +9,8 @@
 //! | `mistakes` | checks that each mutation in `mistakes.tsv` breaks an invariant |
 //!
 //! Production code runs. The simulation replaces the monotonic clock (a paused runtime per process,
-//! advanced by the millisecond), the network, the disks and the randomness. The coordinators' wall
-//! clock is simulated too; the replicas use the real one.
+//! advanced by the millisecond), the network, the disks and the randomness. The wall clock of the
+//! brokers and coordinators is simulated too.
 //!
 //! The same seed gives the same run. To keep it so, broker code measures time with
 //! `tokio::time::Instant` and does disk work through `storage::blocking`, which runs inline here.

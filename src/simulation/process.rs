@@ -333,7 +333,7 @@ fn config(start: &Start) -> ServerConfig {
     set("replica.lag.time.max.ms", "1500");
     set("leader.imbalance.check.interval.seconds", "1");
     set("controlled.shutdown.timeout.ms", "5000");
-    // Longer than a run: retention would compare the records with the real wall clock.
+    // Longer than a run: retention would delete the records that have timestamps of 1970.
     set("log.retention.check.interval.ms", "300000");
     set("log.scrub.interval.ms", "0");
     set("log.scrub.io.max.bytes.per.second", "0");

@@ -85,7 +85,7 @@ impl World {
                 broker_ids: (0..NODES).map(|n| (coordinator + distance + n) % NODES + 1).collect(),
             }],
             configs: vec![
-                // The simulated wall clock is far ahead of the real one.
+                // Produce validates timestamps against the real clock, which is far behind.
                 config("message.timestamp.after.max.ms", &i64::MAX.to_string()),
                 config("errors.deadletterqueue.group.enable", &(name == DEAD_LETTERS).to_string()),
             ],
