@@ -1,15 +1,12 @@
-"""The suites for transactions, KIP-848 groups and compaction. tests/clients/go/loads generates their load."""
+"""The suites for transactions and KIP-848 groups. tests/clients/go/loads generates their load."""
 
-import concurrent.futures
 import json
 import os
-import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 
 from loads import Loads
-from retention import most_mb
 
 # Name, value and unit.
 Figure = tuple[str, float, str]
@@ -18,11 +15,6 @@ PRODUCERS = {1: "transactions of 1 producer", 16: "transactions of 16 producers"
 TRANSFORM = "consume-transform-produce, end to end"
 FAILOVER = "next commit after kill -9 of the transaction coordinator"
 JOIN = "50 members own their share of 1,000 partitions"
-COMPACTION_P99 = "acknowledgement p99 with compaction, against that without"
-COMPACTION_DISK = "disk against live records under compaction"
-# 20 MB/s in records of 1 KiB with a key of 8 bytes.
-UPDATE_BYTES = 1032
-UPDATE_RATE = 20_000_000 // UPDATE_BYTES
 
 
 def create(load: Loads, partitions: int, *more: str) -> str:
@@ -77,25 +69,3 @@ def transactions(load: Loads, seconds: int, warm_up: int, rate: int, kills: int)
 def groups(load: Loads, warm_up: int) -> Iterator[Figure]:
     found = run(load, "join", topic=create(load, 1000), partitions=1000, clients=50, warm_up=f"{warm_up}s")
     yield JOIN, found["seconds"], "s"
-
-
-def compaction(load: Loads, keys: int) -> Iterator[Figure]:
-    """Writes each key once, then three times as many random updates. Disk is sampled during the updates."""
-    fill = -(-keys // UPDATE_RATE)
-    shared = {"partitions": 12, "keys": keys, "rate": UPDATE_RATE}
-    plain = run(load, "updates", topic=create(load, 12), warm_up="5s", duration=f"{fill}s", **shared)
-    load.delete_topics()
-    topic = create(load, 12, "--config", "cleanup.policy=compact")
-    disk = []
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        writing = pool.submit(run, load, "updates", topic=topic, warm_up=f"{fill}s", duration=f"{3 * fill}s", **shared)
-        while not concurrent.futures.wait([writing], timeout=1).done:
-            disk.append(most_mb(load.cluster) * 1e6 / (keys * UPDATE_BYTES))
-    compacted = writing.result()
-    yield "acknowledgement of updates without compaction, p99", plain["p99"], "ms"
-    yield "acknowledgement of updates with compaction, p99", compacted["p99"], "ms"
-    yield COMPACTION_P99, compacted["p99"] / plain["p99"], ""
-    yield f"{COMPACTION_DISK}, maximum", max(disk), ""
-    # A cleaner that keeps up gives the same figure for both.
-    yield f"{COMPACTION_DISK}, mean of the third quarter", statistics.mean(disk[-2 * fill : -fill]), ""
-    yield f"{COMPACTION_DISK}, mean of the last quarter", statistics.mean(disk[-fill:]), ""

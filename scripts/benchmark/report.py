@@ -2,6 +2,7 @@
 
 import statistics
 
+import compaction
 import exactly_once
 import queues
 from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
@@ -89,8 +90,8 @@ def goals(sizes, partitions, codecs):
     yield f"{exactly_once.TRANSFORM}, p99", "peer", AT_MOST, 0.5
     yield exactly_once.FAILOVER, None, AT_MOST, 1.0
     yield exactly_once.JOIN, "peer", AT_MOST, 0.5
-    yield exactly_once.COMPACTION_P99, None, AT_MOST, 1.5
-    yield f"{exactly_once.COMPACTION_DISK}, maximum", None, AT_MOST, 2.0
+    yield compaction.P99, None, AT_MOST, 1.5
+    yield f"{compaction.DISK}, maximum", None, AT_MOST, 2.0
     yield queues.THROUGHPUT, "peer", AT_LEAST, 1.5
     yield queues.THROUGHPUT, "rabbitmq", AT_LEAST, 3.0
     for kind in "peer", "rabbitmq":

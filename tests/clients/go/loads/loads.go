@@ -159,12 +159,17 @@ func formGroup() time.Duration {
 func updates() figures {
 	client := newClient(kgo.ProducerLinger(5*time.Millisecond), kgo.MaxBufferedRecords(100_000))
 	loop := newOpenLoop()
+	// Allocations during the load would add garbage collection and page faults to the latencies.
+	value := make([]byte, recordBytes)
+	loop.latencies = slices.Repeat([]float64{1}, loop.count)[:0]
+	sent := &openLoop{start: loop.start, latencies: slices.Repeat([]float64{1}, loop.count)[:0]}
 	loop.run(func(number int) {
+		sent.arrived(number)
 		key := number
 		if number >= *keys {
 			key = rand.IntN(*keys)
 		}
-		record := newRecord(key)
+		record := &kgo.Record{Value: value, Partition: int32(key % *partitions)}
 		record.Key = binary.BigEndian.AppendUint64(nil, uint64(key))
 		client.Produce(ctx, record, func(_ *kgo.Record, err error) {
 			check(err)
@@ -172,5 +177,14 @@ func updates() figures {
 		})
 	})
 	check(client.Flush(ctx))
-	return loop.percentiles()
+	result := loop.percentiles()
+	result["p99 of the load's own delay"] = sent.percentiles()["p99"]
+	// Unlike the overall p99, this does not depend on a few stalls.
+	var bySecond []float64
+	for second := range slices.Chunk(loop.latencies, *rate) {
+		bySecond = append(bySecond, (&openLoop{latencies: second}).percentiles()["p99"])
+	}
+	result["p99 of the median second"] = (&openLoop{latencies: bySecond}).percentiles()["p50"]
+	result["maximum"] = slices.Max(loop.latencies)
+	return result
 }
