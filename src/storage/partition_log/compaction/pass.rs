@@ -5,6 +5,7 @@ use super::backlog::{CleanerBounds, CleanerPolicy};
 use super::filter::Filter;
 use super::offset_map::OffsetMap;
 use super::rewrite::Cursor;
+use super::span::metered;
 use crate::planted::planted;
 use crate::storage::error::StorageError;
 use crate::storage::producer_state::ProducerState;
@@ -173,36 +174,38 @@ impl CleanerPass {
         let mut refused = None;
         for batch in &span.batches {
             let is_aborted = span.is_aborted(batch.header()) && !planted!(MapAbortedRecords);
-            let unreadable = |source| CleanerError::Records { offset: batch.base_offset(), source };
-            let is_skipped = batch.header().is_control()
-                || is_aborted
-                || (self.checks_batches && filter.is_malformed(batch, limits).map_err(unreadable)?);
-            if !is_skipped {
+            let (scanned, ends_step) = metered(batch, limits, |limits| {
+                if batch.header().is_control()
+                    || is_aborted
+                    || (self.checks_batches && filter.is_malformed(batch, limits)?)
+                {
+                    return Ok(());
+                }
                 // The scan goes on when the map is full, because a later record may be malformed.
-                let scanned = batch.scan_keys(limits, &filter.map.hasher(), |record| {
+                batch.scan_keys(limits, &filter.map.hasher(), |record| {
                     let is_due = refused.is_none() && record.offset >= from;
                     if is_due && record.key.is_some_and(|key| !filter.map.put(&key, record.offset)) {
                         refused = Some(record.offset);
                     }
                     ControlFlow::Continue(())
-                });
-                if !self.checks_batches && scanned.as_ref().is_err_and(|error| !error.is_beyond_limit()) {
-                    // The map may hold keys of this batch, so mapping starts again.
-                    self.checks_batches = true;
-                    filter.map.clear();
-                    filter.mapped_end = self.dirty_start;
-                    filter.end = self.dirty_start;
-                    return Ok(step);
-                }
-                scanned.map_err(unreadable)?;
+                })
+            });
+            if !self.checks_batches && scanned.as_ref().is_err_and(|error| !error.is_beyond_limit()) {
+                // The map may hold keys of this batch, so mapping starts again.
+                self.checks_batches = true;
+                filter.map.clear();
+                filter.mapped_end = self.dirty_start;
+                filter.end = self.dirty_start;
+                return Ok(step);
             }
+            scanned.map_err(|source| CleanerError::Records { offset: batch.base_offset(), source })?;
             filter.end = batch.next_offset();
             filter.mapped_end = refused.filter(|_| !planted!(SkipUnmappedKeys)).unwrap_or(filter.end);
-            if refused.is_some() {
+            if refused.is_some() || ends_step {
                 break;
             }
         }
-        if refused.is_some() || span.end().is_none_or(|end| end == cleanable_end) {
+        if refused.is_some() || span.batches.is_empty() || filter.end == cleanable_end {
             self.phase = Phase::Rewriting(log_start);
         }
         Ok(step)

@@ -9,7 +9,7 @@ use super::super::LogState;
 use super::StepWrite;
 use super::filter::Seen;
 use super::pass::{CleanerError, CleanerPass, CleanerStep, Phase};
-use super::span::Span;
+use super::span::{Span, metered};
 use crate::planted::planted;
 use crate::storage::LogClass;
 use crate::storage::cleaner_meta::CleanerMeta;
@@ -153,7 +153,11 @@ impl CleanerPass {
         let mut changes = Changes::default();
         changes.step.read_bytes = span.bytes as u64;
         for batch in &span.batches {
-            let kept = self.filter.apply(batch, span.is_aborted(batch.header()), limits, &mut cursor.seen);
+            let seen = cursor.seen;
+            let (kept, ends_step) = metered(batch, limits, |limits| {
+                cursor.seen = seen;
+                self.filter.apply(batch, span.is_aborted(batch.header()), limits, &mut cursor.seen)
+            });
             let kept = kept.map_err(|source| CleanerError::Records { offset: batch.base_offset(), source })?;
             cursor.offset = batch.next_offset();
             if let Some(entry) = kept.as_ref().and_then(|kept| cursor.chunk.add(kept.header(), now_ms)) {
@@ -161,10 +165,10 @@ impl CleanerPass {
                 cursor.chunk_start = cursor.offset;
             }
             let kept_records = kept.as_ref().map_or(0, |kept| kept.header().records_count);
+            let is_changed = kept.as_ref().is_none_or(|kept| kept.header() != batch.header());
             match kept {
-                Some(kept) if kept.header() == batch.header() => {
+                Some(kept) if !is_changed => {
                     changes.survivors.extend((kept.size() >= MOVED_BATCH_MIN).then(|| Survivor::new(kept, false)));
-                    continue;
                 }
                 Some(kept) if kept.size() > batch.size().max(self.policy.batch_bytes_max) => {
                     return Err(CleanerError::Grown { offset: batch.base_offset(), bytes: kept.size() });
@@ -181,9 +185,9 @@ impl CleanerPass {
                     }
                 }
             }
-            changes.step.garbage_bytes += batch.size() as u64;
+            changes.step.garbage_bytes += if is_changed { batch.size() as u64 } else { 0 };
             changes.step.removed_records += u64::from(batch.header().records_count.abs_diff(kept_records));
-            if changes.step.written_bytes >= max_bytes as u64 {
+            if ends_step || (is_changed && changes.step.written_bytes >= max_bytes as u64) {
                 break;
             }
         }

@@ -3,13 +3,30 @@
 use super::super::PartitionLog;
 use crate::storage::AbortedTransaction;
 use crate::storage::error::StorageError;
-use rookery_protocol::batch::{RecordBatch, RecordBatchHeader};
+use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
+use rookery_protocol::compression::DecompressionLimits;
 use std::ops::Range;
 
 /// Bytes of batches read at once.
 const READ_BYTES: usize = 256 << 10;
 /// Bounds the index changes of one step, for which producers wait on the commit thread.
 const BATCHES_MAX: usize = 1024;
+/// A batch ends its step if it decompresses to more than this many times its size, and to more than
+/// [`READ_BYTES`]. Otherwise a step could decompress gigabytes while a truncation waits for it.
+const EXPANSION_MAX: usize = 64;
+
+/// Runs `work`, which decompresses `batch`, once or twice. Also returns whether the step must end.
+pub(super) fn metered<T>(
+    batch: &RecordBatch,
+    limits: DecompressionLimits,
+    mut work: impl FnMut(DecompressionLimits) -> Result<T, BatchError>,
+) -> (Result<T, BatchError>, bool) {
+    let plain_bytes = batch.size().saturating_mul(EXPANSION_MAX).max(READ_BYTES).min(limits.plain_bytes);
+    match work(DecompressionLimits { plain_bytes, ..limits }) {
+        Err(error) if error.is_beyond_limit() && plain_bytes < limits.plain_bytes => (work(limits), true),
+        result => (result, false),
+    }
+}
 
 /// Consecutive, intact batches.
 #[derive(Default)]
@@ -21,11 +38,6 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// The offset after the last batch.
-    pub fn end(&self) -> Option<i64> {
-        self.batches.last().map(RecordBatch::next_offset)
-    }
-
     /// Whether a data batch of this span belongs to an aborted transaction.
     pub fn is_aborted(&self, header: &RecordBatchHeader) -> bool {
         let batch = (header.producer_id, header.last_offset());

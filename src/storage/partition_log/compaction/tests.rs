@@ -281,3 +281,23 @@ fn the_minimum_lag_takes_precedence_over_a_lower_maximum() {
     f.now_ms += 1;
     assert_eq!(f.clean(), [1]);
 }
+
+#[test]
+fn a_batch_that_expands_enormously_ends_its_step() {
+    let f = Fixture::new(EAGER);
+    for _ in 0..3 {
+        let mut builder = RecordBatchBuilder::new().compression(Compression::Zstd);
+        builder.push(1, Some(b"a"), Some(&vec![0; 300_000]), &[]);
+        f.append(builder);
+    }
+    let mut pass = f.begin();
+    let removed = [(); 6].map(|()| {
+        let step = pass.step(1 << 20, LIMITS, f.now_ms).unwrap();
+        f.store.commit();
+        step.removed_records
+    });
+    assert_eq!(removed, [0, 0, 0, 1, 1, 0]);
+    let left = Vec::from_iter(read_all(&f.log).iter().map(|batch| (batch.base_offset(), batch.header().records_count)));
+    assert_eq!(left, [(0, 0), (2, 1)], "the first batch of the epoch stays");
+    assert_eq!(f.log.compaction_state().clean_offset, 3);
+}
