@@ -141,7 +141,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot store acknowledgements, so records are delivered again"
-          what_to_do: "Its log names the group; raise `group.state.max.bytes` on that group's coordinator"
+          what_to_do: "Its log names the group and the coordinator's error"
       - alert: RookeryQueueRecordsRemoved
         expr: increase(rookery_share_records_removed_total[10m]) > 0
         labels: { severity: warning }

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a quiet share-partition with members is checked: a session can outlive a membership.
-const CHECK_INTERVAL_WITH_MEMBERS: Duration = Duration::from_secs(5);
+/// How often a quiet share-partition is checked, so that a deleted group frees its memory.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The memory of a member's entry and its parked fetch.
 const MEMBER_BYTES: usize = 128;
 
@@ -85,9 +85,9 @@ impl Barrier {
         self.check_for > self.checked
     }
 
-    /// Whether to check although no request waits for it.
-    pub fn is_check_due(&self) -> bool {
-        self.members.is_empty() || self.checked_at.elapsed() >= CHECK_INTERVAL_WITH_MEMBERS
+    /// Whether to check although no request waits for it. Receivers do not prevent a reset.
+    pub fn is_check_due(&self, is_in_use: bool) -> bool {
+        (is_in_use && self.members.is_empty()) || self.checked_at.elapsed() >= CHECK_INTERVAL
     }
 
     pub fn check_passed(&mut self, began: Arrival) {

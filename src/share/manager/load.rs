@@ -1,14 +1,21 @@
 //! Loads a share-partition's state from the coordinator, and reconciles it with the local log.
 
-use super::slot::{Active, Slot, isolation};
-use crate::coordinator::group::share::{LoadState, LoadedState, StateEnd, StateMemory};
+use super::slot::{Active, SMALL_BYTES, Slot, isolation, out_of_memory};
+use crate::coordinator::group::share::{LoadState, LoadedState, StateEnd, StateMemory, StateRange};
 use crate::planted::planted;
 use crate::replica::{OffsetSpec, ReplicaError};
-use crate::share::partition::SharePartition;
+use crate::share::partition::{RECORD_BYTES, SharePartition};
 use crate::share::policy::{OffsetReset, SharePolicy};
 use crate::share::rpc::RpcError;
+use crate::state_budget::Growth;
 use crate::storage::PartitionLog;
 use rookery_protocol::error::ErrorCode;
+use std::time::Duration;
+
+/// More unfinished records than any group config allows.
+const RECORDS_MAX: u64 = 1 << 22;
+/// Spaces the loads of a state that does not fit in memory.
+const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// What a load may create. Each purpose may do more than the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +45,11 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
         Err(cause) if error.code == ErrorCode::GroupIdNotFound => cause.into(),
         _ => error,
     })?;
+    if !fits_in_memory(slot, &unfinished) {
+        drop(unfinished);
+        tokio::time::sleep(REFUSAL_DELAY).await;
+        return Err(out_of_memory());
+    }
     let mut records = SharePartition::load(SharePolicy::clone(&policy), end, unfinished, token.0, slot.context.now());
     let valid_end = valid_end(&log, end);
     // A follower's log may be shorter than the state without any loss.
@@ -51,6 +63,14 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
     }
     slot.limit_memory(&mut records, StateMemory::Available);
     Ok(Active::new(records, token, began))
+}
+
+/// Below the limit a state of any size loads, or a queue that exceeds it could never drain.
+fn fits_in_memory(slot: &Slot, unfinished: &[StateRange]) -> bool {
+    let lengths = unfinished.iter().map(|range| range.last.abs_diff(range.first).saturating_add(1));
+    let records = lengths.fold(0, u64::saturating_add);
+    let growth = if records <= (SMALL_BYTES / RECORD_BYTES) as u64 { Growth::Member } else { Growth::New };
+    records <= RECORDS_MAX && slot.context.parts.budget.admit(growth, 1, &slot.key.group_id)
 }
 
 /// Resolves `share.auto.offset.reset`.

@@ -223,7 +223,8 @@ impl Target {
             let is_outdated = error.code == ErrorCode::FencedStateEpoch
                 || slot.purpose < purpose
                 || !table.led(self.id).is_ok_and(|(_, epoch)| epoch == slot.leader_epoch);
-            let reloads = is_outdated && self.reloads < RELOADS_MAX;
+            // A wait for readiness can outlive its receiver. It must not re-create a deleted group.
+            let reloads = is_outdated && !matches!(requester, Requester::Readiness) && self.reloads < RELOADS_MAX;
             self.slot = if reloads { table.open(group, self.id, purpose) } else { Err(error) };
             self.reloads += 1;
             self.first_log_end = None;

@@ -11,7 +11,7 @@ use crate::replica::{IsolationLevel, Partition, VisibleOffsets};
 use crate::share::partition::{Now, SharePartition, Ticket};
 use crate::share::policy::SharePolicy;
 use crate::share::rpc::RpcError;
-use crate::state_budget::{Growth, StateAccount, StateUsage};
+use crate::state_budget::{Growth, StateAccount, StateKind, StateUsage};
 use parking_lot::Mutex;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 pub(super) const SLOT_BYTES: usize = 6 << 10;
 /// Up to this size a share-partition may use the budget's reserve, so that queues with many waiting
 /// records cannot stop the others.
-const SMALL_BYTES: usize = 256 << 10;
+pub(super) const SMALL_BYTES: usize = 256 << 10;
 
 pub(super) struct Slot {
     pub context: Arc<Context>,
@@ -141,7 +141,13 @@ impl Slot {
 
     pub fn activate(&self, active: Active) {
         let mut state = self.state.lock();
-        state.account.set_loaded(usage(&self.key, active.records.memory_bytes()));
+        let usage = usage(&self.key, active.records.memory_bytes());
+        if self.context.parts.budget.headroom(Growth::New) > 0 {
+            // The one load that crosses the limit leaves the reserves free.
+            state.account.set_loaded(usage);
+        } else {
+            state.account.set(usage);
+        }
         state.phase = Phase::Active(Box::new(active));
         state.waiters.wake_all();
     }
@@ -228,6 +234,11 @@ impl Slot {
         let limit = limit(Growth::New).max(limit(Growth::Member).min(SMALL_BYTES));
         records.set_memory_limit(if coordinator == StateMemory::Exhausted { limit.min(SMALL_BYTES) } else { limit });
     }
+}
+
+pub(super) fn out_of_memory() -> RpcError {
+    let message = format!("the partition's leader has reached {}", StateKind::SharePartitions.setting());
+    RpcError::new(ErrorCode::GroupMaxSizeReached, message)
 }
 
 fn usage(key: &SharePartitionKey, bytes: usize) -> StateUsage {

@@ -2,13 +2,13 @@
 
 use super::context::{Context, PolicyCache};
 use super::load::Purpose;
-use super::slot::{SLOT_BYTES, Slot};
+use super::slot::{SLOT_BYTES, Slot, out_of_memory};
 use super::task;
 use crate::coordinator::group::share::SharePartitionKey;
 use crate::replica::{NamedPartition, NamedTopic, Partition, ReplicaError, Role};
 use crate::share::policy::SharePolicy;
 use crate::share::rpc::RpcError;
-use crate::state_budget::{Growth, StateKind};
+use crate::state_budget::Growth;
 use parking_lot::Mutex;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
@@ -102,8 +102,7 @@ impl Table {
             return Ok(slot.clone());
         }
         if !self.context.parts.budget.admit(Growth::Existing, SLOT_BYTES + group.len(), &group) {
-            let message = format!("the partition's leader has reached {}", StateKind::SharePartitions.setting());
-            return Err(RpcError::new(ErrorCode::GroupMaxSizeReached, message));
+            return Err(out_of_memory());
         }
         let key = SharePartitionKey { group_id: group.into(), partition };
         let GroupSlots { policy, slots } = groups.entry(key.group_id.clone()).or_default();

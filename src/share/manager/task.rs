@@ -165,23 +165,21 @@ async fn run_timers(slot: &Slot) -> Ended {
 /// Fails if the slot must be unloaded.
 fn tick(slot: &Slot) -> Result<(), RpcError> {
     slot.replica.log_as_leader(slot.leader_epoch)?;
-    slot.context.parts.replicas.partition(slot.key.partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
     slot.reader.clear_cache();
     let mut state = slot.state.lock();
     let has_waiters = !state.waiters.is_empty();
     let active = state.phase.active()?;
     count_records(&mut active.records);
     let counts = active.records.counts();
-    if has_waiters || counts.acquired + counts.archiving > 0 || active.writing_since.is_some() {
+    let is_in_use = has_waiters || counts.acquired + counts.archiving > 0 || active.writing_since.is_some();
+    if is_in_use {
         active.used_at = Instant::now();
     } else if active.used_at.elapsed() >= IDLE_MAX {
         return Err(RpcError { code: ErrorCode::FencedStateEpoch, message: "the share-partition is unused".into() });
     }
-    if active.barrier.is_check_due() {
+    if active.barrier.is_check_due(is_in_use) {
         slot.request_check(active, slot.context.arrival());
     }
-    // The group may have a new dead-letter topic.
-    slot.signals.dead_letter.notify_one();
     Ok(())
 }
 

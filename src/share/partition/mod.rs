@@ -50,6 +50,7 @@ mod writes;
 
 pub(crate) use acquire::Fetch;
 pub(crate) use inspect::*;
+pub(crate) use records::RECORD_BYTES;
 pub(crate) use types::*;
 
 use super::policy::SharePolicy;
@@ -58,7 +59,7 @@ use crate::planted::planted;
 use locks::Locks;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use records::{Outcome, RECORD_BYTES, Record, Records, State};
+use records::{Outcome, Record, Records, State};
 use std::collections::BTreeMap;
 use std::mem;
 use writes::Writes;

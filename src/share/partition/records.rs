@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// The memory of one record in the table, a timer index and the key index, with B-tree nodes at
 /// their minimum occupancy.
-pub(super) const RECORD_BYTES: usize = 184;
+pub(crate) const RECORD_BYTES: usize = 184;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {

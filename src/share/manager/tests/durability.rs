@@ -155,6 +155,37 @@ async fn an_unused_or_deleted_share_partition_is_unloaded() {
 
     leader.inspect().await.unwrap();
     leader.backend.0.lock().states.clear();
-    sleep(2 * SECOND).await;
+    sleep(7 * SECOND).await;
     assert_eq!(leader.budget.usage().entries, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_for_readiness_does_not_recreate_a_deleted_group() {
+    let leader = Leader::start();
+    let ready = parked(leader.manager.ready(GROUP, &[P], HOUR)).await;
+    leader.backend.0.lock().states.clear();
+    assert_eq!(timeout(2 * SECOND, ready).await, Ok(true));
+    assert!(leader.backend.0.lock().states.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_one_large_state_loads_across_the_memory_limit() {
+    let receive = async |leader: &Leader, group: &str| {
+        leader
+            .send(ShareFetch { group, holder: Holder::Receiver("r".into()), max_records: 1, ..leader.request("") })
+            .await
+    };
+    let old = Leader::start();
+    let new = Leader::with(old.backend.clone(), 200 << 10);
+    old.produce(&"k".repeat(2000));
+    new.produce(&"k".repeat(2000));
+    // The barrier of each second receive stores the 2,000 records that the first has read.
+    for group in ["a", "a", "b", "b"] {
+        receive(&old, group).await.unwrap();
+    }
+    assert_eq!(receive(&new, "a").await, Ok(vec![0]));
+    assert_eq!(receive(&new, "b").await, Err(ErrorCode::GroupMaxSizeReached));
+    assert_eq!(receive(&new, "small").await, Ok(vec![0]));
+    sleep(2 * IDLE_MAX).await;
+    assert_eq!(receive(&new, "b").await, Ok(vec![0]));
 }
