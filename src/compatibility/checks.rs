@@ -187,7 +187,7 @@ pub fn text_of(path: &Path) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Whether there is a call such as `report NAME …` or `check("NAME", …)`, or a table row `"NAME": …`.
+/// Whether there is a call like `report NAME …` or `check("NAME", …)`, or a table row `"NAME": …`.
 fn reports(program: &str, name: &str) -> bool {
     ["report", "expect", "check", "checkError"].iter().any(|call| {
         let ways = [format!("{call} {name} "), format!("{call}(\"{name}\""), format!("{call}('{name}'")];

@@ -7,8 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsumer
 
-POLL_SECONDS = 0.2
-
 
 def show(message: Message) -> str:
     if message.error():
@@ -28,8 +26,8 @@ class Member:
                 config = {"group.id": group, "share.acknowledgement.mode": mode, "max.poll.records": max_records}
                 self.consumer = ShareConsumer(self.config | config)
                 self.consumer.subscribe([topic])
-            case ["poll"]:
-                self.held = self.consumer.poll(POLL_SECONDS)
+            case ["poll", milliseconds]:
+                self.held = self.consumer.poll(int(milliseconds) / 1000)
                 return " ".join(map(show, self.held))
             case ["ack", *kinds]:
                 for message, kind in zip(self.held, kinds, strict=True):

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const sharePoll = 200 * time.Millisecond
+const shareWait = 200 * time.Millisecond
 
 var ackKinds = map[string]kgo.AckStatus{
 	"accept": kgo.AckAccept, "release": kgo.AckRelease, "reject": kgo.AckReject, "renew": kgo.AckRenew,
@@ -53,7 +53,7 @@ func (m *shareMember) serve(id string, commands <-chan []string) {
 		case "open":
 			err = m.open(command[1], command[2], command[4], command[5])
 		case "poll":
-			result, err = m.poll()
+			result, err = m.poll(command[1])
 		case "ack":
 			err = m.acknowledge(command[1:])
 		case "close":
@@ -76,7 +76,7 @@ func (m *shareMember) open(group, topic, acquireMode, maxRecords string) error {
 	}
 	options := []kgo.Opt{
 		kgo.ClientID(m.clientID), kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.ShareMaxRecords(int32(limit)),
-		kgo.MetadataMinAge(sharePoll),
+		kgo.MetadataMinAge(shareWait),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
 			if err := results.Error(); err != nil {
 				m.ackError.Store(&err)
@@ -85,14 +85,18 @@ func (m *shareMember) open(group, topic, acquireMode, maxRecords string) error {
 	}
 	if acquireMode == "record_limit" {
 		// Close waits for a fetch in flight, by default for 5 s.
-		options = append(options, kgo.ShareMaxRecordsStrict(), kgo.FetchMaxWait(sharePoll))
+		options = append(options, kgo.ShareMaxRecordsStrict(), kgo.FetchMaxWait(shareWait))
 	}
 	m.client = client(options...)
 	return nil
 }
 
-func (m *shareMember) poll() (records []string, err error) {
-	limited, cancel := context.WithTimeout(ctx, sharePoll)
+func (m *shareMember) poll(milliseconds string) (records []string, err error) {
+	timeout, err := time.ParseDuration(milliseconds + "ms")
+	if err != nil {
+		return nil, err
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	fetches := m.client.PollFetches(limited)
 	if err := fetches.Err(); err != nil && !errors.Is(err, context.DeadlineExceeded) {

@@ -5,8 +5,8 @@ responds with `ID ok [RESULT...]` or `ID error MESSAGE`. The commands are:
 
 - `open GROUP TOPIC implicit|explicit batch_optimized|record_limit MAX_RECORDS`. librdkafka has only
   `batch_optimized`. franz-go has no acknowledgement mode, and prefetches with `batch_optimized`.
-- `poll` waits up to 200 ms, and returns `OFFSET:DELIVERY_COUNT:KEY:VALUE` for each record. After an
-  empty poll, the consumer may still acquire records in the background.
+- `poll MILLISECONDS` returns `OFFSET:DELIVERY_COUNT:KEY:VALUE` for each record. After an empty
+  poll, the consumer may still acquire records in the background.
 - `ack accept|release|reject|renew...` has one word for each record of the last poll, and waits for
   the broker's confirmation. Renewed records need another `ack`.
 - `close`.
@@ -61,14 +61,14 @@ class Consumer:
         self.is_open = True
         library.call(self.id, "open", *settings)
 
-    def poll(self) -> list[Delivery]:
-        records = [word.split(":") for word in self.library.call(self.id, "poll")]
+    def poll(self, milliseconds: int = 200) -> list[Delivery]:
+        records = [word.split(":") for word in self.library.call(self.id, "poll", milliseconds)]
         return [Delivery(int(offset), int(attempt), key, value, time.time()) for offset, attempt, key, value in records]
 
     def receive(self) -> list[Delivery]:
-        """The next poll that has records."""
+        """Polls for long: if a poll starts as a response arrives, the Java client prefetches."""
         deadline = time.monotonic() + PATIENCE
-        while not (deliveries := self.poll()):
+        while not (deliveries := self.poll(PATIENCE * 1000 // 2)):
             expect(time.monotonic() < deadline, f"no record within {PATIENCE} s")
         return deliveries
 

@@ -76,7 +76,7 @@ public final class ShareProgram {
                     "client.id", clientId, "share.acknowledgement.mode", arguments.get(2),
                     "share.acquire.mode", arguments.get(3), "max.poll.records", arguments.get(4)));
                 case "poll" -> {
-                    poll();
+                    poll(Duration.ofMillis(Long.parseLong(arguments.get(0))));
                     return held.stream().map(ShareProgram::show).collect(Collectors.joining(" "));
                 }
                 case "ack" -> acknowledge(arguments);
@@ -86,9 +86,9 @@ public final class ShareProgram {
             return "";
         }
 
-        private void poll() {
+        private void poll(Duration timeout) {
             held.clear();
-            consumer.poll(POLL).forEach(held::add);
+            consumer.poll(timeout).forEach(held::add);
         }
 
         private void acknowledge(List<String> kinds) {
@@ -98,7 +98,7 @@ public final class ShareProgram {
             commit(consumer);
             if (kinds.contains("renew")) {
                 // A renewed record can be acknowledged again only after a poll has returned it.
-                do poll(); while (held.isEmpty());
+                do poll(POLL); while (held.isEmpty());
             }
         }
     }
