@@ -4,10 +4,12 @@ use super::*;
 use crate::coordinator::group::share::{FencingToken, SharePartitionKey};
 use crate::peer::message::{decode, encode};
 use crate::peer::{PeerError, PeerService};
+use crate::share::dead_letter::{DeadLetter, DeadLetters};
 use crate::share::manager::{ShareManager, ShareManagerParts};
 use crate::share::rpc::{Disposition, KINDS, Receive, RpcError, ShareRouter, kind};
 use futures_util::future::{join_all, poll_immediate};
 use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::record::FeatureLevel;
 use wire::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
 use wire::share_fetch::{FetchPartition, FetchTopic};
 use wire::{ShareAcknowledgeRequest, ShareFetchRequest};
@@ -15,6 +17,8 @@ use wire::{ShareAcknowledgeRequest, ShareFetchRequest};
 const PARTITION: TopicIdPartition = TopicIdPartition { topic_id: TOPIC, partition: 0 };
 /// A topic that the other broker leads.
 const AWAY: TopicId = TopicId(Uuid::from_u128(21));
+/// A topic whose follower is in the ISR, but never fetches.
+const UNREPLICATED: TopicId = TopicId(Uuid::from_u128(22));
 const PEER: PeerIdentity = PeerIdentity {
     cluster_id: None,
     node_id: OTHER,
@@ -25,7 +29,13 @@ const PEER: PeerIdentity = PeerIdentity {
 
 /// A broker on which the group `g` has started at the beginning of the empty topic `t`.
 async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
-    let mut f = Fixture::with_transactions().await;
+    let finalize =
+        |feature: FeatureLevel| MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level };
+    let mut records: Vec<_> = FeatureLevel::latest().map(finalize).collect();
+    records.push(registration(OTHER, 2));
+    records.extend(topic("away", AWAY, OTHER));
+    records.extend(topic("dlq.t", UNREPLICATED, ME));
+    let mut f = Fixture::start_with(records);
     let Handlers { broker, replicas, groups, .. } = f.handlers.clone();
     let identity = LocalIdentity::new(PeerIdentity { node_id: ME, ..PEER });
     let pool = PeerPool::new(identity, AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
@@ -176,4 +186,19 @@ async fn malformed_and_excess_calls_of_peers_are_refused_while_state_calls_are_s
     let key = SharePartitionKey { group_id: "g".into(), partition: PARTITION };
     let response = call(kind::CHECK_STATE, encode(&(key, FencingToken(12345))).remove(0)).await.unwrap();
     assert_eq!(decode::<Result<(), RpcError>>(&response[0]).unwrap().unwrap_err().code, ErrorCode::FencedStateEpoch);
+}
+
+#[tokio::test]
+async fn a_dead_letter_that_only_its_leader_has_does_not_count_as_written() {
+    let (f, router) = start_sharing().await;
+    f.set_config(ConfigResource::topic("dlq.t"), "errors.deadletterqueue.group.enable", Some("true"));
+    let records = vec![DeadLetter { offset: 0, delivery_count: 1, cause: "rejected".into() }];
+    let letters =
+        DeadLetters { group: "g".into(), source: PARTITION, topic: "dlq.t".into(), copy_record: false, records };
+    let writing = tokio::spawn(async move { router.write_dead_letters(letters).await });
+    let log = f.handlers.replicas.partition(TopicIdPartition { topic_id: UNREPLICATED, partition: 0 }).unwrap().log();
+    transaction_tests::until(async || log.offsets().log_end > 0).await;
+    log.when_synced(1).await.unwrap().unwrap();
+    tokio::time::pause();
+    assert_eq!(writing.await.unwrap().unwrap_err().code, ErrorCode::RequestTimedOut);
 }

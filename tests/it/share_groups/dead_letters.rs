@@ -49,7 +49,7 @@ fn records_wait_for_a_usable_topic_and_become_references_if_deleted_or_too_large
     consumer.acknowledge(&[(0, REJECT), (1, REJECT), (2, REJECT)]);
 
     let id = cluster.view(0).unwrap()["cluster_id"].as_str().unwrap().to_owned();
-    let path = format!("/v3/clusters/{id}/share-groups/g/lags/t/partitions/0/records");
+    let path = format!("/v3/clusters/{id}/share-groups/g/partitions");
     let held_because = |reason: &str| {
         cluster.until(reason, || cluster.get(0, &path).filter(|report| report.to_string().contains(reason)));
         assert_eq!(progress(&cluster, 0), Some((0, 4)));
