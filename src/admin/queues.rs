@@ -62,7 +62,7 @@ pub fn describe_stall(stall: Stall) -> &'static str {
     match stall {
         Stall::LockLimit => "its consumers hold all locks (share.partition.max.record.locks)",
         Stall::WaitingLimit => "too many records are waiting (rookery.share.max.waiting.records)",
-        Stall::Memory => "its leader's memory for waiting records is used up (memory.budget)",
+        Stall::Memory => "memory for waiting records is used up (share.state.max.bytes or group.state.max.bytes)",
         Stall::GroupDelay => "the next records are not due yet (rookery.share.delivery.delay.ms)",
     }
 }

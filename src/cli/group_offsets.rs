@@ -133,6 +133,9 @@ pub async fn delete(arguments: DeleteArguments) -> Result<()> {
         false => (counted(before.offsets.len(), "committed offset"), "auto.offset.reset"),
     };
     say(format_args!("deleting group {group} removes {state}; its consumers then start according to {reset}"));
+    if before.is_share {
+        say("stop its HTTP receivers first: a receive creates the group again, and gets finished records again");
+    }
     let offsets = before.offsets.iter().map(|(partition, offset)| format!("{partition}: offset {offset}"));
     confirm.ask(abridged(offsets), &format!("Delete group {group}?"))?;
     let request = DeleteGroupsRequest { groups_names: vec![SmolStr::new(&group)] };
@@ -173,7 +176,7 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
         let lines =
             changed.map(|c| format!("{topic}-{}: offset {} -> {} ({})", c.partition, c.old(), c.offset, c.effect()));
         confirm.ask(abridged(lines), &format!("Reset the offsets of group {group}?"))?;
-        if before.is_share {
+        if before.is_share || (!before.exists && group.starts_with(share_groups::CURSOR_PREFIX)) {
             client.patiently(async |client| set_start_offsets(client, &group, &topic, &offsets).await).await?;
         } else {
             client.patiently(async |client| commit(client, &group, &topic, &offsets).await).await?;

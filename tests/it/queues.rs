@@ -113,11 +113,14 @@ fn the_commands_and_the_worker_of_the_manual_work() {
         .args(["-c", &script])
         .env("BINARY", &queues.cluster.binary)
         .env("ROOKERY_HTTP", &http)
+        .env("no_proxy", "*")
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
-    for part in ["value    resize photo 7", "value    created", "key `customer-7` has 1 blocked", "1 delayed"] {
+    for part in
+        ["value    resize photo 7", "value    created", "key `customer-7` has 1 blocked", "1 delayed", "welcome"]
+    {
         assert!(printed.contains(part), "no {part:?} in:\n{printed}");
     }
     // The script may have been faster than the dead letter.
@@ -157,6 +160,9 @@ fn the_first_receive_gets_earlier_records_and_any_node_takes_its_receipts() {
     assert_eq!([&again["offset"], &again["delivery_count"]], [1, 2]);
     assert_eq!(queues.take("t", 1)[0]["delivery_count"], 3, "the lock expired");
     queues.fails(&format!("queue ack t {}", again["receipt"].as_str().unwrap()), 1, "INVALID_RECORD_STATE");
+    assert_eq!(queues.json("queue receive t --wait 0"), json!([]));
+    assert_eq!(queues.json("queue configure t --backoff 0")["dead_letter_topic"], Value::Null);
+    assert_eq!(queues.json("queue create t")["dead_letter_topic"], "dlq.t");
     assert_eq!(queues.lag("t"), 2);
 }
 
@@ -202,6 +208,7 @@ fn bad_input_is_refused_with_its_cause_and_changes_nothing() {
     queues.fails("queue create new --max-deliveries 99", 1, "share.delivery.count.limit");
     queues.fails("queue create new --dead-letter-topic failed", 2, "must start with `dlq.`");
     queues.fails("queue create a/b --topic new", 2, "not a valid topic name");
+    queues.fails("queue configure typo --lock 1m", 3, "no queue `typo`");
     queues.fails("queue send typo a", 3, "no queue `typo`");
     queues.fails("queue send q a --delay 25h", 1, "rookery.share.delay.max.ms");
     queues.fails("queue inspect typo", 3, "no share group `typo`");
@@ -264,7 +271,8 @@ fn group_commands_and_routes_know_share_groups() {
     assert_eq!(queues.finish("q", 1, "accept"), ["c"]);
     assert_eq!(queues.acknowledge("q", &records[..1], "accept").0, 409);
     queues.run("group delete q");
-    assert_eq!(queues.json("queue create q --topic t")["status"], "created");
+    queues.run("queue create q --topic t --config share.auto.offset.reset=by_duration:PT1H");
+    assert_eq!(queues.finish("q", 3, "accept"), ["a", "b", "c"]);
     assert_eq!(queues.api.ask("DELETE", "/share-groups/q", "").0, 204);
     assert_eq!(queues.json("queue list"), json!([]));
 }

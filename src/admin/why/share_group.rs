@@ -174,8 +174,9 @@ impl PartitionFacts {
         }
         if let Some(hot) = inspection.hot_key.as_ref().filter(|hot| hot.blocked > 0) {
             let key = self.hot_key.as_ref().map_or("one key".to_owned(), |key| format!("key `{key}`"));
-            let state = record_state(&hot.head, group);
-            lines.push(format!("{key} has {} blocked behind offset {}, which {state}", hot.blocked, hot.head.offset));
+            let is_oldest = hot.head.offset == inspection.start_offset;
+            let state = if is_oldest { String::new() } else { format!(", which {}", record_state(&hot.head, group)) };
+            lines.push(format!("{key} has {} blocked behind offset {}{state}", hot.blocked, hot.head.offset));
         }
         if let Some((holder, locks)) = inspection.holders.first().filter(|(_, locks)| *locks > 1) {
             lines.push(format!("{} holds the most locks: {locks}", consumer(holder, group)));

@@ -1,15 +1,15 @@
-//! `rookery queue create`. Every step is idempotent, and the group is created last, so running the
-//! command again completes an interrupted run.
+//! `rookery queue create` and `configure`. Every step is idempotent, so running the command again
+//! completes an interrupted run.
 
-use super::{DELAY_HEADER_ENABLE, milliseconds};
+use super::{DELAY_HEADER_ENABLE, milliseconds, no_such_queue};
 use crate::cli::address::ClusterAddress;
 use crate::cli::client::KafkaClient;
 use crate::cli::exit::WrongUsage;
 use crate::cli::group_offsets::{Place, places, set_start_offsets, share_snapshot};
 use crate::cli::output::{OutputArgument, say};
 use crate::cli::topic;
-use crate::client::configs;
-use crate::client::share_groups::DEAD_LETTER_TOPIC;
+use crate::client::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC};
+use crate::client::{EARLIEST, LATEST, configs};
 use crate::text::escape;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -17,6 +17,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::ids::NodeId;
+use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
 use rookery_raft::record::ConfigResource;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -25,13 +26,22 @@ const OFFSET_RESET: &str = "share.auto.offset.reset";
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// Added to the source's `max.message.bytes`, for the headers of a dead letter.
-const DEAD_LETTER_OVERHEAD: i32 = 64 << 10;
+const DEAD_LETTER_OVERHEAD: i64 = 64 << 10;
 /// Kafka's `ConfigSource` of a value that is set on the group.
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
+/// The start offset with which the first fetch applies `share.auto.offset.reset`.
+const UNDECIDED: i64 = -1;
 
 type Configs = BTreeMap<SmolStr, SmolStr>;
 
-/// Create a queue with its topic and dead-letter topic, or change the given settings of one
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Also gives the group those defaults of a queue that it does not override.
+    Create,
+    /// The group must exist.
+    Configure,
+}
+
 #[derive(Args)]
 pub struct CreateArguments {
     /// Queue name, which is the id of its share group
@@ -45,7 +55,8 @@ pub struct CreateArguments {
     /// Replicas per partition of new topics [default: the cluster's default.replication.factor]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// How long a consumer holds a record before it is delivered again [default: 30s]
+    /// How long a consumer holds a record: 15s to 1m, unless the brokers change
+    /// group.share.min.record.lock.duration.ms or its maximum [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = milliseconds)]
     lock: Option<u32>,
     /// Deliveries after which a record is dead-lettered [default: 5]
@@ -98,16 +109,23 @@ impl CreateArguments {
     }
 }
 
-pub async fn run(arguments: CreateArguments, cluster: ClusterAddress, output: OutputArgument) -> Result<()> {
+pub async fn run(
+    arguments: CreateArguments,
+    mode: Mode,
+    cluster: ClusterAddress,
+    output: OutputArgument,
+) -> Result<()> {
     let queue = &arguments.queue;
+    ensure!(!queue.starts_with(CURSOR_PREFIX), WrongUsage(format!("the prefix `{CURSOR_PREFIX}` is reserved")));
     let mut changes = arguments.group_configs()?;
     let client = &mut cluster.client();
     let before = share_snapshot(client, queue).await?;
+    ensure!(before.exists || mode == Mode::Create, no_such_queue(queue));
     let topic = arguments.topic.as_ref().or(before.topics.first()).unwrap_or(queue);
     let group = configs::of_group(queue);
     let current = overrides(client, &group).await?;
     let prefix = client.patiently(dead_letter_prefix).await?;
-    if !before.exists {
+    if mode == Mode::Create {
         let defaults = [
             (OFFSET_RESET, "earliest"),
             (DELAY_HEADER_ENABLE, "true"),
@@ -141,9 +159,8 @@ pub async fn run(arguments: CreateArguments, cluster: ClusterAddress, output: Ou
         create_dead_letter_topic(client, arguments.new_topic(name, 1), topic).await?;
     }
     set_configs(client, &group, &changes, false).await?;
-    // With `by_duration`, the first consumer decides the start.
-    if let Ok(start) = effective(OFFSET_RESET).unwrap_or("earliest").parse() {
-        subscribe(client, queue, topic, start).await?;
+    if !before.topics.contains(topic) {
+        subscribe(client, queue, topic, effective(OFFSET_RESET).unwrap_or("earliest")).await?;
     }
 
     let status = if before.exists { "configured" } else { "created" };
@@ -185,8 +202,8 @@ async fn dead_letter_prefix(client: &mut KafkaClient) -> Result<SmolStr> {
 /// A new topic keeps its records forever, and takes the largest records of `source`.
 async fn create_dead_letter_topic(client: &mut KafkaClient, mut new: CreatableTopic, source: &str) -> Result<()> {
     let limit = client.patiently(async |client| client.topic_config(source, "max.message.bytes").await).await?;
-    let limit: i32 = limit.and_then(|limit| limit.parse().ok()).context("the topic has no max.message.bytes")?;
-    let limit = format!("max.message.bytes={}", limit.saturating_add(DEAD_LETTER_OVERHEAD));
+    let limit: i64 = limit.and_then(|limit| limit.parse().ok()).context("the topic has no max.message.bytes")?;
+    let limit = format!("max.message.bytes={}", limit.saturating_add(DEAD_LETTER_OVERHEAD).min(MESSAGE_BYTES_MAX));
     let configs = ["cleanup.policy=delete", "retention.ms=-1", "retention.bytes=-1", &limit];
     new.configs = configs.into_iter().map(topic::config).collect::<Result<_>>()?;
     let resource = ConfigResource::topic(new.name.as_str());
@@ -195,11 +212,19 @@ async fn create_dead_letter_topic(client: &mut KafkaClient, mut new: CreatableTo
 }
 
 /// Creates the group and decides its start in a topic that it does not consume yet.
-async fn subscribe(client: &mut KafkaClient, queue: &str, topic: &str, start: Place) -> Result<()> {
-    let offsets = places(client, topic, None, start).await?;
-    let group = share_snapshot(client, queue).await?;
-    if group.members == 0 && !group.topics.iter().any(|consumed| consumed == topic) {
-        client.patiently(async |client| set_start_offsets(client, queue, topic, &offsets).await).await?;
+async fn subscribe(client: &mut KafkaClient, queue: &str, topic: &str, reset: &str) -> Result<()> {
+    let mut offsets =
+        places(client, topic, None, Place::Time(if reset == "latest" { LATEST } else { EARLIEST })).await?;
+    if !["earliest", "latest"].contains(&reset) {
+        offsets.iter_mut().for_each(|(_, offset)| *offset = UNDECIDED);
     }
-    Ok(())
+    let group = share_snapshot(client, queue).await?;
+    if group.topics.iter().any(|consumed| consumed == topic) {
+        return Ok(());
+    }
+    if group.members > 0 {
+        say(format_args!("queue {queue} has members, so it gets topic {topic} only when a consumer subscribes to it"));
+        return Ok(());
+    }
+    client.patiently(async |client| set_start_offsets(client, queue, topic, &offsets).await).await
 }

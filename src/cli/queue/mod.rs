@@ -13,9 +13,11 @@ mod send;
 
 use super::block_on;
 use super::output::OutputArgument;
+use super::tries::NotThere;
 use address::QueueAddress;
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use create::Mode;
 use rookery_raft::image::config_def::units;
 
 /// The group config that makes the broker honour per-record delays.
@@ -29,7 +31,7 @@ A queue is a share group with a topic and a dead-letter topic; see docs/queues.m
   rookery queue create jobs --max-deliveries 3 --backoff 10s
   rookery queue send jobs 'resize photo 7'
   rookery queue receive jobs                  lock a record and print it with its receipt
-  rookery queue acknowledge jobs RECEIPT      finish it; --release retries it, --reject dead-letters it
+  rookery queue acknowledge jobs RECEIPT      finish it, or --release or --reject it
   rookery queue inspect jobs                  show waiting, locked and dead-lettered records
   rookery queue redrive jobs                  deliver the dead-lettered records again
   rookery why queue jobs                      explain a stall
@@ -46,8 +48,10 @@ pub struct QueueArguments {
 
 #[derive(Subcommand)]
 enum QueueCommand {
-    #[command(visible_alias = "configure")]
+    /// Create a queue with its topic and dead-letter topic, or complete and update one that exists
     Create(create::CreateArguments),
+    /// Change the given settings of a queue; the others keep their values
+    Configure(create::CreateArguments),
     /// List all queues
     List,
     Send(send::SendArguments),
@@ -60,7 +64,10 @@ enum QueueCommand {
 
 pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Result<()> {
     match command {
-        QueueCommand::Create(arguments) => block_on(create::run(arguments, address.kafka()?, output)),
+        QueueCommand::Create(arguments) => block_on(create::run(arguments, Mode::Create, address.kafka()?, output)),
+        QueueCommand::Configure(arguments) => {
+            block_on(create::run(arguments, Mode::Configure, address.kafka()?, output))
+        }
         QueueCommand::List => inspect::list(&address, output),
         QueueCommand::Send(arguments) => block_on(send::run(arguments, address.kafka()?, output)),
         QueueCommand::Receive(arguments) => receive::receive(&arguments, &address, output),
@@ -70,8 +77,15 @@ pub fn run(QueueArguments { command, output, address }: QueueArguments) -> Resul
     }
 }
 
+fn no_such_queue(queue: &str) -> NotThere {
+    NotThere(format!("there is no queue `{queue}`: create it with `rookery queue create`"))
+}
+
 /// Parses a duration flag.
 fn milliseconds(text: &str) -> Result<u32, &'static str> {
+    if text == "0" {
+        return Ok(0);
+    }
     let duration = units::duration(text).ok_or("expected a duration, such as 500ms, 10s, 5m or 1h")?;
     u32::try_from(duration.as_millis()).map_err(|_| "the duration is too long")
 }

@@ -87,6 +87,9 @@ pub fn receive(arguments: &ReceiveArguments, address: &QueueAddress, output: Out
             break records;
         }
     };
+    if records.first().is_some_and(|record| record["lock_ms"].as_u64() < arguments.lock.map(u64::from)) {
+        say("warning: --lock is shortened to the broker's group.share.max.record.lock.duration.ms");
+    }
     output.show(&records, || records.iter().map(|record| block(record, !arguments.accept)).collect())?;
     match records.first() {
         Some(_) if arguments.accept => {

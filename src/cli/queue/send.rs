@@ -1,6 +1,6 @@
 //! `rookery queue send`: `rookery produce` to the topic of a queue.
 
-use super::{DELAY_HEADER_ENABLE, milliseconds};
+use super::{DELAY_HEADER_ENABLE, milliseconds, no_such_queue};
 use crate::cli::address::ClusterAddress;
 use crate::cli::client::KafkaClient;
 use crate::cli::exit::WrongUsage;
@@ -8,7 +8,6 @@ use crate::cli::group_offsets::share_snapshot;
 use crate::cli::output::OutputArgument;
 use crate::cli::produce::{self, ProduceArguments};
 use crate::cli::record_input::RecordFlags;
-use crate::cli::tries::NotThere;
 use crate::client::{configs, now_ms};
 use crate::share::partition::DELIVER_AT_HEADER;
 use anyhow::{Result, bail, ensure};
@@ -54,7 +53,7 @@ async fn topic_of(client: &mut KafkaClient, queue: &str) -> Result<String> {
     match &share_snapshot(client, queue).await?.topics[..] {
         [topic] => Ok(topic.clone()),
         [] if client.topic(queue).await?.error_code == ErrorCode::None.code() => Ok(queue.to_owned()),
-        [] => bail!(NotThere(format!("there is no queue `{queue}`: create it with `rookery queue create`"))),
+        [] => bail!(no_such_queue(queue)),
         topics => bail!(WrongUsage(format!("queue {queue} has the topics {}: choose with --topic", topics.join(", ")))),
     }
 }

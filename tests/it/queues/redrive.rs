@@ -42,7 +42,8 @@ fn a_redrive_resumes_after_a_crash_and_affects_only_its_group() {
     assert_eq!(queues.dead_letters("one"), ["a"]);
 
     assert_eq!(queues.lag("two"), 0);
-    assert_eq!(queues.json("queue redrive two")["redriven"], 3);
+    queues.run("group reset __redrive.two dlq.all --to earliest");
+    assert_eq!(queues.json("queue redrive two --rate 2")["redriven"], 3);
     assert!(queues.take("two", 3).iter().all(|record| record["delivery_count"] == 1));
     assert_eq!(queues.json("queue redrive two")["redriven"], 0);
     assert_eq!(queues.lag("one"), 0);

@@ -12,7 +12,7 @@ use crate::admin::record_reader::RecordReader;
 use crate::admin::time::rfc3339;
 use crate::admin::v3::records::{Data, RecordHeaderData};
 use crate::admin::{Api, Problem};
-use crate::client::share_groups::{self, WITHOUT_LAG};
+use crate::client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use crate::share::dead_letter::Origin;
 use axum::Json;
@@ -27,8 +27,6 @@ use std::ops::Range;
 use std::str::FromStr;
 use utoipa::ToSchema;
 
-/// Starts the id of the group that stores another group's cursors.
-pub const CURSOR_PREFIX: &str = "__redrive.";
 /// Fetches for one page, which may find only the dead letters of other groups.
 const FETCHES_MAX: usize = 16;
 
@@ -70,9 +68,13 @@ pub async fn pending(kafka: &Kafka, group: &str, topic: &TopicImage) -> Result<V
     pending.collect()
 }
 
-/// Stores the start of `pending` as the group's cursor.
+/// Stores the start of `pending` as the group's cursor, unless a redrive on another node is ahead.
 pub async fn store_cursor(kafka: &Kafka, group: &str, pending: &Pending) -> Result<(), ClientError> {
     let owner = format!("{CURSOR_PREFIX}{group}");
+    let stored = share_groups::start_offsets(kafka.share_offsets(&owner, WITHOUT_LAG).await?)?;
+    if stored.get(&pending.id) >= Some(&pending.offsets.start) {
+        return Ok(());
+    }
     let request =
         share_groups::alter_offsets(&owner, &pending.id.topic, &[(pending.id.partition, pending.offsets.start)]);
     kafka.ask_coordinator(&owner, &request, i16::MAX, |response| share_groups::altered(&response)).await

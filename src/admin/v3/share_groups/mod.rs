@@ -21,11 +21,10 @@ use super::scope::Scope;
 use crate::admin::queues::{CONCURRENCY, dead_letter_topic};
 use crate::admin::{Api, Problem, named, segment};
 use crate::client::group_description::{GroupType, SHARE_PROTOCOL};
-use crate::client::share_groups::{WITH_LAG, topics};
+use crate::client::share_groups::{CURSOR_PREFIX, WITH_LAG, topics};
 use crate::client::{ClientError, check};
 use axum::Json;
 use axum::http::StatusCode;
-use dead_letters::CURSOR_PREFIX;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DeleteGroupsRequest;
@@ -164,7 +163,8 @@ async fn get_share_group(scope: Scope) -> Result<Json<ShareGroupData>, Problem> 
 
 /// Delete a share group that has no members
 ///
-/// Discards its delivery state. Its topics and configs stay.
+/// Discards its delivery state. Its topics and configs stay. Stop its HTTP receivers first: the
+/// next receive creates the group again, and gets finished records again.
 #[utoipa::path(
     delete,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}",

@@ -3,13 +3,12 @@
 //! Waiting receives hold at most half of the node's HTTP connections, and no memory for records.
 //! Beyond that limit a receive still returns available records, so idle queues starve no other.
 
-use super::dead_letters::CURSOR_PREFIX;
 use super::{LOCK_MS, RECORDS_MAX, Scope, duration, existing_group, group_id, in_range};
 use crate::admin::record_reader::SHOWN_COST;
 use crate::admin::time::rfc3339;
 use crate::admin::v3::records::{Data, RecordHeaderData};
 use crate::admin::{Api, Problem, named, queues};
-use crate::client::share_groups::{self, WITHOUT_LAG};
+use crate::client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use crate::share::rpc::{OwnedRecord, Receive, Received};
 use axum::Json;
 use axum::extract::State;
