@@ -150,3 +150,19 @@ fn a_large_compaction_gap_is_one_range_and_is_not_acquired() {
     assert_eq!(f.fetch("a"), [far + 1]);
     assert_eq!(f.partition.take_write().unwrap().changes, [StateRange { first: 0, last: far, state: None }]);
 }
+
+#[test]
+fn offsets_that_a_truncated_log_reuses_stay_unfinished_through_the_next_failover() {
+    let mut f = Fixture::new(|_| ());
+    f.produce(4);
+    f.fetch("a");
+    f.confirm("a", 0..=3, AckKind::Accept);
+    f.reload();
+    f.partition.truncate(StateEnd { offset: 2, epoch: None });
+    assert!(f.fetch("a").is_empty(), "the truncation is written first");
+    f.commit();
+    assert_eq!(f.fetch("a"), [2, 3]);
+    f.confirm("a", 3..=3, AckKind::Accept);
+    f.reload();
+    assert_eq!(f.fetch("a"), [2]);
+}

@@ -43,9 +43,10 @@ fn a_waiting_record_takes_at_most_200_bytes() {
         assert!(report.contains(" 1 passed"), "{report}");
         return;
     }
+    // Anonymous memory only: the rest is the code of the test binary.
     let resident_bytes = || {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
-        let kib = status.split_whitespace().skip_while(|word| *word != "VmRSS:").nth(1).unwrap();
+        let kib = status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1).unwrap();
         kib.parse::<usize>().unwrap() << 10
     };
     let mut f = with_delayed_records_in_the_log();
