@@ -1,5 +1,6 @@
 //! Share groups on real nodes, through single requests. Deliveries are `(offset, delivery count)`.
 
+mod compaction;
 mod dead_letters;
 mod delivery;
 mod failures;
