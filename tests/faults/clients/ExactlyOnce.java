@@ -138,6 +138,7 @@ final class ExactlyOnce {
     /** Ends only after a commit, which shows that the writer has recovered. */
     private void write(String topic) throws InterruptedException {
         long abandonAt = System.nanoTime() + ABANDON_INTERVAL_NS / 4;
+        long ended = 0; // Acknowledged decisions only, so that faults cannot skip every abort.
         try (Sender sender = new Sender(topic, topic + "-java-0"); Sender plain = new Sender(topic, null)) {
             for (long step = 0;; step++) {
                 Thread.sleep(stepMs / 2);
@@ -155,7 +156,7 @@ final class ExactlyOnce {
                         event("done", "id", id);
                         continue;
                     }
-                    boolean commit = begin(sender, entries) && step % 5 != 2;
+                    boolean commit = begin(sender, entries) && ended % 4 != 2;
                     Thread.sleep(stepMs / 2); // A dirty read needs time to show.
                     if (System.nanoTime() > abandonAt) {
                         // The next producer has another id, so this transaction must time out.
@@ -168,6 +169,7 @@ final class ExactlyOnce {
                         event("decide", "id", id, "commit", commit);
                         sender.end(commit);
                         event("done", "id", id);
+                        ended++;
                         if (commit && isLast) return;
                     }
                 } catch (KafkaException | ExecutionException | IllegalStateException e) {

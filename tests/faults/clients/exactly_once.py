@@ -122,6 +122,7 @@ class ExactlyOnce:
         """Ends only after a commit, which shows that the writer has recovered."""
         sender = plain = None
         generation, abandon_at = 0, time.monotonic() + ABANDON_INTERVAL / 4
+        ended = 0  # Counts only acknowledged decisions, so that faults cannot prevent every abort.
         for step in itertools.count():
             time.sleep(self.step_seconds / 2)
             is_last, write_id, records = self.stop.is_set(), next(self.values), self.records(topic, step)
@@ -135,7 +136,7 @@ class ExactlyOnce:
                     plain.send(records)
                     self.event("done", id=write_id)
                     continue
-                commit = self.begin(sender, records) and step % 5 != 2
+                commit = self.begin(sender, records) and ended % 4 != 2
                 time.sleep(self.step_seconds / 2)  # A dirty read needs time to show.
                 if time.monotonic() > abandon_at:
                     # The next producer has another id, so only the timeout ends this transaction.
@@ -146,6 +147,7 @@ class ExactlyOnce:
                     self.event("decide", id=write_id, commit=commit)
                     sender.end(commit)
                     self.event("done", id=write_id)
+                    ended += 1
                     if commit and is_last:
                         return
             except KafkaException as error:
