@@ -203,7 +203,8 @@ async fn dead_letter_prefix(client: &mut KafkaClient) -> Result<SmolStr> {
 async fn create_dead_letter_topic(client: &mut KafkaClient, mut new: CreatableTopic, source: &str) -> Result<()> {
     let limit = client.patiently(async |client| client.topic_config(source, "max.message.bytes").await).await?;
     let limit: i64 = limit.and_then(|limit| limit.parse().ok()).context("the topic has no max.message.bytes")?;
-    let limit = format!("max.message.bytes={}", limit.saturating_add(DEAD_LETTER_OVERHEAD).min(MESSAGE_BYTES_MAX));
+    let limit =
+        format!("max.message.bytes={}", limit.saturating_add(DEAD_LETTER_OVERHEAD).min(MESSAGE_BYTES_MAX.into()));
     let configs = ["cleanup.policy=delete", "retention.ms=-1", "retention.bytes=-1", &limit];
     new.configs = configs.into_iter().map(topic::config).collect::<Result<_>>()?;
     let resource = ConfigResource::topic(new.name.as_str());
