@@ -191,7 +191,6 @@ fn a_queue_finishes_every_record_once_and_in_order_under_faults() {
         "released",
         "rejected",
         "unknown_acknowledgements",
-        "stale_acknowledgements",
         "dead_letters",
         "late_share_requests",
         "fetches_at_deposed_leaders",

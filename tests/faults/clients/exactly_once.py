@@ -6,6 +6,7 @@
 import argparse
 import itertools
 import os
+import queue
 import random
 import threading
 import time
@@ -66,6 +67,25 @@ class Sender:
         for error in errors:
             if error is not None:
                 raise KafkaException(error)
+
+    def send_offsets(self, offsets: list[TopicPartition], group: object) -> None:
+        """Enforces the timeout: librdkafka can block for ever here (its issues 5456 and 5511)."""
+        outcome: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
+
+        def call() -> None:
+            try:
+                outcome.put(self.producer.send_offsets_to_transaction(offsets, group, TIMEOUT))
+            except Exception as error:  # noqa: BLE001
+                outcome.put(error)
+
+        threading.Thread(target=call, daemon=True).start()
+        try:
+            error = outcome.get(timeout=TIMEOUT + 5)
+        except queue.Empty:
+            self.workload.options.journal.write("trouble", error=f"send_offsets ignored its timeout: {self.topic}")
+            error = KafkaException(KafkaError(KafkaError._TIMED_OUT))
+        if error is not None:
+            raise error
 
     def end(self, commit: bool) -> None:
         self.counter.sent = 0
@@ -213,7 +233,7 @@ class ExactlyOnce:
             sender.send([(value // 7 % self.options.partitions, value, value) for value in values])
             positions = {message.partition(): message.offset() + 1 for message in batch}
             offsets = [TopicPartition(self.options.topic, *position) for position in positions.items()]
-            sender.producer.send_offsets_to_transaction(offsets, group, TIMEOUT)
+            sender.send_offsets(offsets, group)
             if random.random() < 0.01:
                 return  # The offsets stay pending while the group rebalances.
             commit = random.random() < 0.9
