@@ -65,6 +65,16 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | It may be a delayed request for an earlier transaction ([protocol versions](transactions.md#protocol-versions)). |
 | A transaction has at most 100,000 partitions; more get INVALID_REQUEST. | Its state is stored in one record. |
 
+### Share groups
+
+| difference | reason |
+|---|---|
+| Only acquired records count toward `share.partition.max.record.locks`. | One slow record does not stall a partition. |
+| A dead letter has the key, value and headers by default. | It can be processed after the original is deleted. |
+| A record waits while its dead-letter topic is unwritable. | Kafka archives it, and the dead letter is lost. |
+| The fetch of a member that holds locks waits at most 250 ms. | franz-go cannot acknowledge while it prefetches. |
+| The group configs `rookery.share.*` add [backoff, delays and key order](queues.md#configs). | Kafka has none. |
+
 ### Consumer and streams groups
 
 | difference | reason |
@@ -113,7 +123,7 @@ The coordinator compacts the topic itself, and `offsets.retention.minutes` expir
 | `compression.type` has no effect. | The coordinator's compaction keeps the topic small. |
 | CreatePartitions is refused. | Groups are hashed to partitions, so most groups would lose their offsets. |
 | Only FindCoordinator creates `__transaction_state`. | It needs the `transaction.state.log.*` settings. |
-| `__share_group_state` cannot be created. | There are no share groups yet. |
+| `__share_group_state` cannot be created. | The state of share groups is in `__consumer_offsets`. |
 ";
 
 const LOGGERS: &str = "
@@ -316,7 +326,10 @@ fn difference(key: ApiKey) -> &'static str {
         ApiKey::IncrementalAlterConfigs => {
             "an unknown operation gets INVALID_REQUEST, which names the cause; Kafka returns UNKNOWN_SERVER_ERROR"
         }
-        ApiKey::FindCoordinator => "version 6 only adds share groups",
+        ApiKey::FindCoordinator => "refuses the share key type, which only Kafka's brokers use",
+        ApiKey::ShareGroupHeartbeat | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => {
+            "see [share groups](#share-groups)"
+        }
         ApiKey::InitProducerId => {
             "version 6 only adds two-phase commit (KIP-939), and is not stable in Kafka. See \
              [transactions](#transactions)"
@@ -341,7 +354,7 @@ fn missing(key: ApiKey) -> &'static str {
         17 | 29..=31 | 36 | 38..=41 | 50 | 51 => "no authentication and no ACLs yet",
         48 | 49 => "no quotas yet",
         71 | 72 => "no client metrics yet; Kafka also offers it only with a metrics plugin",
-        76..=79 | 83..=87 | 90..=92 => "no share groups yet",
+        83..=87 => "not needed: brokers exchange the state of share groups on the peer listener",
         93 => "no topology description plugins",
         94 => "not needed: removing a voter leaves no registration behind",
         _ => "not yet",

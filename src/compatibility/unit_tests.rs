@@ -1,7 +1,7 @@
-//! The configs whose effect a unit test shows instead of a client check.
+//! The configs whose effect a Rust test shows instead of a client check.
 
 use super::checks::text_of;
-use rookery_raft::image::config_def::broker_configs;
+use rookery_raft::image::config_def::{TOPIC_CONFIGS, broker_configs};
 use std::path::Path;
 
 /// The name of the test function.
@@ -27,6 +27,12 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         | "group.consumer.max.session.timeout.ms"
         | "group.consumer.max.heartbeat.interval.ms"
         | "group.consumer.max.assignment.interval.ms"
+        | "group.share.min.assignment.interval.ms"
+        | "group.share.max.assignment.interval.ms"
+        | "group.share.min.heartbeat.interval.ms"
+        | "group.share.max.heartbeat.interval.ms"
+        | "group.share.min.session.timeout.ms"
+        | "group.share.max.session.timeout.ms"
         | "group.streams.min.session.timeout.ms"
         | "group.streams.min.heartbeat.interval.ms"
         | "group.streams.min.assignment.interval.ms"
@@ -42,14 +48,38 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "group.streams.initial.rebalance.delay.ms" => "the_first_task_assignment_waits_for_the_initial_delay",
         "group.streams.max.size" => "a_full_streams_group_refuses_only_new_members",
         "group.streams.rack.aware.assignment.tags" => "standbys_are_spread_over_the_configured_client_tags",
+        "group.share.assignment.interval.ms"
+        | "group.share.heartbeat.interval.ms"
+        | "group.share.session.timeout.ms" => "share_timeouts_follow_the_broker",
+        "group.share.delivery.count.limit"
+        | "group.share.min.delivery.count.limit"
+        | "group.share.max.delivery.count.limit"
+        | "group.share.partition.max.record.locks"
+        | "group.share.min.partition.max.record.locks"
+        | "group.share.max.partition.max.record.locks"
+        | "group.share.record.lock.duration.ms"
+        | "group.share.min.record.lock.duration.ms"
+        | "group.share.max.record.lock.duration.ms" => {
+            "delivery_limits_follow_the_broker_and_the_bounded_group_configs"
+        }
+        "group.share.max.size" => "a_refused_heartbeat_writes_nothing",
+        "group.share.max.share.sessions" => "a_group_of_another_type_and_a_session_above_the_limit_get_no_records",
+        "errors.deadletterqueue.auto.create.topics.enable" => {
+            "rejected_and_exhausted_records_are_copied_to_a_topic_that_the_broker_creates"
+        }
+        "errors.deadletterqueue.group.enable" => {
+            "records_wait_for_a_usable_topic_and_become_references_if_deleted_or_too_large"
+        }
+        "errors.deadletterqueue.topic.name.prefix" => "a_name_must_be_legal_unreserved_prefixed_and_not_the_source",
         _ => return None,
     })
 }
 
 #[test]
 fn the_named_unit_tests_exist() {
-    let source = text_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
-    for test in broker_configs().filter_map(|def| of_config(def.name)) {
+    let source =
+        ["src", "tests/it"].map(|folder| text_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder))).concat();
+    for test in TOPIC_CONFIGS.iter().chain(broker_configs()).filter_map(|def| of_config(def.name)) {
         assert!(source.contains(&format!("fn {test}()")), "there is no test `{test}`");
     }
 }

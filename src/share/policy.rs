@@ -195,6 +195,25 @@ mod tests {
     }
 
     #[test]
+    fn delivery_limits_follow_the_broker_and_the_bounded_group_configs() {
+        let check = |name: &str, [default, min, max]: [i64; 3], value_of: fn(SharePolicy) -> i64| {
+            let settings = [("", default), ("min.", min), ("max.", max)]
+                .map(|(bound, value)| (format!("group.share.{bound}{name}"), value.to_string()));
+            let settings = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            let broker = ProtocolConfigs::new(NodeId(1), settings);
+            let mut cluster = cluster_at(&[FeatureLevel::METADATA_4, FeatureLevel::SHARE_2]);
+            assert_eq!(value_of(SharePolicy::resolve(&broker, &cluster.image, "g")), default, "{name}");
+            for (set, expected) in [(min - 1, min), (max + 1, max)] {
+                configure(&mut cluster, &[(&format!("share.{name}"), &set.to_string())]).unwrap();
+                assert_eq!(value_of(SharePolicy::resolve(&broker, &cluster.image, "g")), expected, "{name}");
+            }
+        };
+        check("delivery.count.limit", [6, 4, 8], |policy| policy.delivery_limit.into());
+        check("partition.max.record.locks", [900, 500, 3000], |policy| policy.max_locks.try_into().unwrap());
+        check("record.lock.duration.ms", [25_000, 20_000, 40_000], |policy| policy.lock_duration_ms);
+    }
+
+    #[test]
     fn queue_configs_are_refused_until_the_upgrade_is_finalized() {
         let mut cluster = cluster_at(&[FeatureLevel::METADATA_3]);
         let error = configure(&mut cluster, &[("rookery.share.ordering", "key")]).unwrap_err();

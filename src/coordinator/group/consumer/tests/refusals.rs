@@ -102,7 +102,7 @@ fn a_group_cannot_outgrow_one_batch() {
 
 #[test]
 fn group_configs_must_be_within_the_brokers_bounds() {
-    for group_type in ["consumer", "streams"] {
+    for group_type in ["consumer", "share", "streams"] {
         for (name, min, max) in
             [("heartbeat.interval.ms", 200, 300), ("session.timeout.ms", 7000, 8000), ("assignment.interval.ms", 5, 9)]
         {

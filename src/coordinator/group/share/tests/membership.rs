@@ -46,6 +46,29 @@ fn a_silent_member_is_removed_after_the_groups_session_timeout() {
 }
 
 #[test]
+fn share_timeouts_follow_the_broker() {
+    let mut f = Fixture::sharing(&[
+        ("group.share.assignment.interval.ms", "3000"),
+        ("group.share.heartbeat.interval.ms", "6000"),
+        ("group.share.session.timeout.ms", "55000"),
+    ]);
+    f.share_heartbeat(&join("m")).unwrap();
+    f.bench.settle();
+    f.share_heartbeat(&join("n")).unwrap();
+    for (seconds, is_assigned) in [(2, false), (2, true)] {
+        f.bench.pass(Duration::from_secs(seconds));
+        let group = f.share_group().unwrap();
+        assert_eq!(group.assignment_epoch == group.group_epoch, is_assigned);
+    }
+    let epoch = f.share_heartbeat(&join("n")).unwrap().member_epoch;
+    f.bench.pass(Duration::from_secs(50));
+    assert_eq!(f.share_heartbeat(&heartbeat("n", epoch)).unwrap().heartbeat_interval_ms, 6000);
+    assert_eq!(f.share_group().unwrap().members.len(), 2);
+    f.bench.pass(Duration::from_secs(2));
+    assert_eq!(f.share_group().unwrap().members.len(), 1);
+}
+
+#[test]
 fn a_refused_heartbeat_writes_nothing() {
     let mut f = Fixture::sharing(&[("group.share.max.size", "1")]);
     let epoch = f.share_heartbeat(&join("m")).unwrap().member_epoch;
