@@ -2,9 +2,10 @@
 
 use super::Handlers;
 use super::context::RequestContext;
+use crate::coordinator::group::compile_pattern;
 use crate::coordinator::transaction::{TransactionMetadata, TransactionState};
 use crate::storage::blocking;
-use regex_lite::{Regex, RegexBuilder};
+use regex_lite::Regex;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::list_transactions::TransactionState as Listing;
 use rookery_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
@@ -13,8 +14,6 @@ use std::time::{Duration, Instant};
 
 /// Valid filters that match nothing: Kafka passes through these states without storing them.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
-const PATTERN_BYTES_MAX: usize = 4 << 10;
-const COMPILED_BYTES_MAX: usize = 256 << 10;
 /// A pattern that takes longer over all ids is refused.
 const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,7 +35,7 @@ pub async fn handle(
 
 async fn list(handlers: &Handlers, request: &ListTransactionsRequest) -> Result<Vec<Listing>, ErrorCode> {
     let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
-    let pattern = pattern.map(|pattern| compile(pattern).ok_or(ErrorCode::InvalidRegularExpression)).transpose()?;
+    let pattern = pattern.map(compile_pattern).transpose().map_err(|error| error.code)?;
     let Ok(coordinator) = handlers.transactions() else { return Ok(Vec::new()) };
     let mut states = TransactionState::ALL.to_vec();
     if !request.state_filters.is_empty() {
@@ -55,16 +54,6 @@ async fn list(handlers: &Handlers, request: &ListTransactionsRequest) -> Result<
     }
     let Some(pattern) = pattern else { return Ok(listings) };
     blocking(move || matching(listings, &pattern)).await.ok_or(ErrorCode::CoordinatorNotAvailable)?
-}
-
-/// Compiles a pattern that must match a whole id.
-fn compile(pattern: &str) -> Option<Regex> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return None;
-    }
-    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build().ok();
-    // First alone, because the added group would balance `a)(b`.
-    build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
 }
 
 fn matching(mut listings: Vec<Listing>, pattern: &Regex) -> Result<Vec<Listing>, ErrorCode> {

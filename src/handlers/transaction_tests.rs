@@ -238,6 +238,8 @@ async fn list_transactions_applies_each_filter() {
         (List { duration_filter: 3_600_000, ..Default::default() }, (OK, 0, 0)),
         (pattern("y|x"), (OK, 1, 0)),
         (pattern("y*"), (OK, 0, 0)),
+        (pattern(r"\Qx\E"), (OK, 1, 0)),
+        (pattern(&"(x?)".repeat(65)), invalid),
         (pattern("x)(y"), invalid),
         (pattern("(x{1000}){1000}"), invalid),
     ] {

@@ -96,6 +96,7 @@ mod tests;
 
 pub use classic::GroupState;
 pub use config::GroupConfig;
+pub(crate) use consumer::compile_pattern;
 #[cfg(test)]
 pub(crate) use consumer::simulation::simulate_consumers;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};

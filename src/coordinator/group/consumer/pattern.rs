@@ -49,8 +49,8 @@ struct Resolution {
     topics: Arc<TopicNames>,
 }
 
-/// Fails with INVALID_REGULAR_EXPRESSION.
-pub(super) fn compile(pattern: &str) -> Result<Regex, GroupError> {
+/// Fails with INVALID_REGULAR_EXPRESSION. ListTransactions uses the same syntax and limits.
+pub(crate) fn compile(pattern: &str) -> Result<Regex, GroupError> {
     let invalid = |why: String| {
         let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
         GroupError::new(ErrorCode::InvalidRegularExpression, message)
