@@ -1,4 +1,4 @@
-//! Carries client requests to the handlers, and delays transaction and share traffic between brokers.
+//! Carries client requests to the handlers, and delays some requests between brokers.
 
 use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
 use crate::peer::{Lane, PeerError};
