@@ -137,21 +137,26 @@ func queueLatency() figures {
 
 // queueFailover kills the leader, and measures the time until a record sent later is delivered.
 func queueFailover() figures {
-	const interval, sentBefore = 10 * time.Millisecond, 100
+	const interval, sentBefore, sentPerConsumer = 10 * time.Millisecond, 100, 200
 	q := newQueue()
 	leader := q.prepareFailover()
 	delivered := make(chan struct{})
 	finish := sync.OnceFunc(func() { close(delivered) })
-	startConsumers(q, func(number int) {
+	received := func(number int) {
 		if number >= sentBefore {
 			finish()
 		}
-	})
+	}
+	startConsumers(q, received)
 	var start time.Time
 	for number := 0; ; number++ {
 		if number == sentBefore {
 			start = time.Now()
 			kill(leader)
+		}
+		// Kafka can redirect a consumer to the dead leader, and franz-go then never leaves it.
+		if number > sentBefore && (number-sentBefore)%sentPerConsumer == 0 {
+			go q.consume(received)
 		}
 		q.send(number)
 		select {
