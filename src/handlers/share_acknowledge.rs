@@ -2,21 +2,19 @@
 
 use super::Handlers;
 use super::context::RequestContext;
-use super::share_delivery::{Acknowledgements, Redirects, session_key};
+use super::share_delivery::{Acknowledgements, NO_LEADER_HINT, session_key};
 use crate::share::rpc::RpcError;
-use rookery_protocol::messages::share_acknowledge::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
-};
+use rookery_protocol::messages::share_acknowledge::{LeaderIdAndEpoch, PartitionData, ShareAcknowledgeTopicResponse};
 use rookery_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use std::collections::BTreeMap;
 
 pub async fn handle(
     handlers: &Handlers,
-    context: &mut RequestContext,
+    _: &mut RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> ShareAcknowledgeResponse {
-    acknowledge(handlers, context, request).await.unwrap_or_else(|error| ShareAcknowledgeResponse {
+    acknowledge(handlers, request).await.unwrap_or_else(|error| ShareAcknowledgeResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.into()),
         ..Default::default()
@@ -25,7 +23,6 @@ pub async fn handle(
 
 async fn acknowledge(
     handlers: &Handlers,
-    context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, RpcError> {
     let share = handlers.share_delivery()?;
@@ -41,29 +38,23 @@ async fn acknowledge(
     }
     let results = share.acknowledge(&handlers.broker.image(), &key, acks).await;
 
-    let mut redirects = Redirects::new(handlers, &context.connection.listener);
     let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
     for (id, result) in results {
         let error_code = result.as_ref().err().map_or(0, |error| error.code.code());
-        let (leader_id, leader_epoch) = redirects.leader(id, &[error_code]);
         let data = PartitionData {
             partition_index: id.partition,
             error_code,
             error_message: result.err().map(|error| error.message.into()),
-            current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+            current_leader: LeaderIdAndEpoch { leader_id: NO_LEADER_HINT, leader_epoch: NO_LEADER_HINT },
         };
         match responses.last_mut() {
             Some(topic) if topic.topic_id == id.topic_id.0 => topic.partitions.push(data),
             _ => responses.push(ShareAcknowledgeTopicResponse { topic_id: id.topic_id.0, partitions: vec![data] }),
         }
     }
-    let endpoints = redirects.into_endpoints();
     Ok(ShareAcknowledgeResponse {
         acquisition_lock_timeout_ms: share.lock_timeout_ms(&key),
         responses,
-        node_endpoints: endpoints
-            .map(|e| NodeEndpoint { node_id: e.node_id, host: e.host, port: e.port, rack: e.rack })
-            .collect(),
         ..Default::default()
     })
 }

@@ -1,7 +1,6 @@
-//! What ShareFetch and ShareAcknowledge have in common: the session, acknowledgements and leaders.
+//! What ShareFetch and ShareAcknowledge have in common: the session and acknowledgements.
 
 use super::Handlers;
-use super::endpoints::{Endpoint, alive_endpoint, leader_of};
 use crate::share::manager::{Claimant, ShareManager};
 use crate::share::partition::{Ack, AckKind};
 use crate::share::rpc::{RpcError, ShareRouter};
@@ -10,13 +9,17 @@ use futures_util::future::join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::share_acknowledge::AcknowledgementBatch;
-use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Kafka's limit: the length of a UUID with hyphens.
 const MEMBER_ID_CHARS_MAX: usize = 36;
+/// The id and epoch in every leader hint (KIP-951), so that clients refresh their metadata instead.
+/// franz-go follows a hint without comparing epochs and stays there, so a new leader whose metadata
+/// lags would strand it on the dead one. The schema's default would send it to broker 0.
+pub(super) const NO_LEADER_HINT: i32 = -1;
 
 /// The services that deliver records to share groups.
 pub(super) struct ShareDelivery {
@@ -136,41 +139,6 @@ fn parse_type(acknowledge_type: i8, is_renew: bool) -> Result<AckKind, RpcError>
         4 if is_renew => Ok(AckKind::Renew { lock_ms: None }),
         4 => Err(invalid("RENEW needs version 2 and IsRenewAck")),
         _ => Err(invalid("unknown acknowledge type")),
-    }
-}
-
-/// Collects the leaders to which a response redirects the client (KIP-951).
-pub(super) struct Redirects<'a> {
-    image: Arc<MetadataImage>,
-    node_id: NodeId,
-    listener: &'a str,
-    endpoints: BTreeMap<i32, Endpoint>,
-}
-
-impl<'a> Redirects<'a> {
-    pub fn new(handlers: &Handlers, listener: &'a str) -> Self {
-        let node_id = handlers.broker.config.node_id;
-        Self { image: handlers.broker.image(), node_id, listener, endpoints: BTreeMap::new() }
-    }
-
-    /// The leader's id and epoch for a partition with these error codes, or -1 and -1. The schema's
-    /// default would send franz-go to broker 0.
-    pub fn leader(&mut self, id: TopicIdPartition, codes: &[i16]) -> (i32, i32) {
-        let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
-        if moved.iter().any(|error| codes.contains(&error.code())) {
-            let (leader, epoch) = leader_of(&self.image, id);
-            if leader != self.node_id.0
-                && let Some(endpoint) = alive_endpoint(&self.image, NodeId(leader), self.listener)
-            {
-                self.endpoints.insert(leader, endpoint);
-                return (leader, epoch);
-            }
-        }
-        (-1, -1)
-    }
-
-    pub fn into_endpoints(self) -> impl Iterator<Item = Endpoint> {
-        self.endpoints.into_values()
     }
 }
 

@@ -131,17 +131,17 @@ async fn a_malformed_fetch_opens_no_session() {
 }
 
 #[tokio::test]
-async fn a_partition_error_names_a_leader_only_if_the_client_should_go_there() {
+async fn a_partition_error_never_names_a_leader() {
     let (f, _) = start_sharing().await;
     let mut log = Log(f.metadata.image());
     log.entry(&[MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }]);
     f.metadata.0.send_replace(log.0);
-    for (topic, index, error, leader) in [
-        (TopicId::default(), 0, ErrorCode::UnknownTopicId, -1),
-        (TOPIC, 9, ErrorCode::UnknownTopicOrPartition, -1),
-        (AWAY, 0, ErrorCode::NotLeaderOrFollower, OTHER.0),
+    for (topic, index, error) in [
+        (TopicId::default(), 0, ErrorCode::UnknownTopicId),
+        (TOPIC, 9, ErrorCode::UnknownTopicOrPartition),
+        (AWAY, 0, ErrorCode::NotLeaderOrFollower),
     ] {
-        let expected = (error.code(), leader, usize::from(leader >= 0));
+        let expected = (error.code(), -1, 0);
         let response = f.ask_both(2, &share_fetch(topic, index)).await;
         let data = &response.responses[0].partitions[0];
         assert_eq!((data.error_code, data.current_leader.leader_id, response.node_endpoints.len()), expected);

@@ -7,7 +7,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::memory::ENTRY_BYTES;
-use super::share_delivery::{Acknowledgements, Redirects, ShareDelivery, check_exists, invalid, session_key};
+use super::share_delivery::{Acknowledgements, NO_LEADER_HINT, ShareDelivery, check_exists, invalid, session_key};
 use crate::share::manager::{Acquired, Fetched, ShareFetch};
 use crate::share::partition::Holder;
 use crate::share::rpc::RpcError;
@@ -15,7 +15,7 @@ use crate::share::session::{INITIAL_EPOCH, SessionFetch, SessionKey, SessionUpda
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::share_acknowledge::AcknowledgementBatch;
 use rookery_protocol::messages::share_fetch::{
-    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
+    AcquiredRecords, LeaderIdAndEpoch, PartitionData, ShareFetchableTopicResponse,
 };
 use rookery_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
@@ -104,7 +104,7 @@ async fn serve(
             context.memory.hold_records(memory, partitions.values().map(|data| data.records.len()).sum());
         }
     }
-    Ok(response(Redirects::new(handlers, &context.connection.listener), partitions, share.lock_timeout_ms(&key)))
+    Ok(response(partitions, share.lock_timeout_ms(&key)))
 }
 
 /// Clients retry some errors without a backoff.
@@ -234,24 +234,15 @@ fn fetch_error(code: ErrorCode) -> ErrorCode {
     }
 }
 
-fn response(mut redirects: Redirects<'_>, partitions: Partitions, lock_timeout_ms: i32) -> ShareFetchResponse {
+fn response(partitions: Partitions, lock_timeout_ms: i32) -> ShareFetchResponse {
     let mut responses: Vec<ShareFetchableTopicResponse> = Vec::new();
     for (id, mut data) in partitions {
-        let (leader_id, leader_epoch) = redirects.leader(id, &[data.error_code, data.acknowledge_error_code]);
         data.partition_index = id.partition;
-        data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+        data.current_leader = LeaderIdAndEpoch { leader_id: NO_LEADER_HINT, leader_epoch: NO_LEADER_HINT };
         match responses.last_mut() {
             Some(topic) if topic.topic_id == id.topic_id.0 => topic.partitions.push(data),
             _ => responses.push(ShareFetchableTopicResponse { topic_id: id.topic_id.0, partitions: vec![data] }),
         }
     }
-    let endpoints = redirects.into_endpoints();
-    ShareFetchResponse {
-        acquisition_lock_timeout_ms: lock_timeout_ms,
-        responses,
-        node_endpoints: endpoints
-            .map(|e| NodeEndpoint { node_id: e.node_id, host: e.host, port: e.port, rack: e.rack })
-            .collect(),
-        ..Default::default()
-    }
+    ShareFetchResponse { acquisition_lock_timeout_ms: lock_timeout_ms, responses, ..Default::default() }
 }

@@ -101,9 +101,9 @@ fn calls_reach_other_nodes_and_follow_a_failed_coordinator_and_leader() {
     let mut misled = ShareConsumer::connect(cluster.nodes[third].kafka, "g", "a", "t");
     assert_eq!(misled.heartbeat(&cluster, 0), ErrorCode::None);
     let request = misled.fetch_request(1);
-    let port = u16::try_from(ask_on(&mut misled.stream, 2, &request).node_endpoints[0].port).unwrap();
-    assert_eq!(port, cluster.nodes[leader].kafka);
-    let mut consumer = ShareConsumer::connect(port, "g", "a", "t");
+    let response = ask_on(&mut misled.stream, 2, &request);
+    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::NotLeaderOrFollower.code());
+    let mut consumer = ShareConsumer::connect(cluster.nodes[leader].kafka, "g", "a", "t");
     consumer.take(4);
     consumer.acknowledge(&[(0, REJECT)]);
     assert_eq!(read_dead_letters(&cluster, third, 1)[0].value, Some("0".into()));
