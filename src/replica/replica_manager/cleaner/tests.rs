@@ -420,3 +420,23 @@ async fn a_pass_waits_for_no_commit_before_its_first_rewrite() {
     pass.await.unwrap();
     assert_eq!(broker.offsets(), [1]);
 }
+
+#[test]
+fn stored_lags_that_conflict_do_not_block_other_config_changes() {
+    use rookery_raft::controller::{AlterConfigsRequest, ControllerRequest, ControllerResponse};
+    let mut cluster = crate::scenario::Scenario::with_brokers(1);
+    let stored = [("log.cleaner.min.compaction.lag.ms", "10"), ("log.cleaner.max.compaction.lag.ms", "9")];
+    for (name, value) in stored {
+        let resource = ConfigResource::cluster();
+        cluster.replay(&[MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }]);
+    }
+    let accepts = |change: (&'static str, &'static str)| {
+        let configs = stored.into_iter().chain([change]).map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let resources = vec![(ConfigResource::cluster(), configs.collect())];
+        match cluster.ask(ControllerRequest::AlterConfigs(AlterConfigsRequest { resources, validate_only: true })) {
+            ControllerResponse::AlterConfigs(results) => results[0].is_ok(),
+            other => panic!("unexpected response {other:?}"),
+        }
+    };
+    assert_eq!([("log.retention.ms", "1000"), (stored[0].0, "11")].map(accepts), [true, false]);
+}
