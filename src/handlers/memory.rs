@@ -163,6 +163,8 @@ fn only_reads(key: ApiKey) -> bool {
             | DescribeTransactions
             | ListConfigResources
             | ListGroups
+            | ShareGroupDescribe
+            | DescribeShareGroupOffsets
             | StreamsGroupDescribe
             | ListPartitionReassignments
             | ListTransactions
