@@ -202,3 +202,22 @@ async fn a_dead_letter_that_only_its_leader_has_does_not_count_as_written() {
     tokio::time::pause();
     assert_eq!(writing.await.unwrap().unwrap_err().code, ErrorCode::RequestTimedOut);
 }
+
+#[tokio::test]
+async fn a_leader_with_old_metadata_does_not_make_a_topic_look_deleted() {
+    let (f, router) = start_sharing().await;
+    let new = TopicId(Uuid::from_u128(23));
+    let mut log = Log(f.metadata.image());
+    log.entry(&alone("new", new));
+    f.metadata.0.send_replace(log.0);
+    let request = Receive {
+        group: "g".into(),
+        topics: vec![new],
+        consumer: "c".into(),
+        max_records: 1,
+        max_bytes: 1,
+        wait: Duration::ZERO,
+        lock: None,
+    };
+    assert_eq!(router.receive(request).await.unwrap_err().code, ErrorCode::NotLeaderOrFollower);
+}

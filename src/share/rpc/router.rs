@@ -168,9 +168,13 @@ impl ShareRouter {
     async fn attempt<C: Call>(&self, retry: &mut Retry, target: Target<'_>, call: &C) -> Result<C::Response, RpcError> {
         let node = self.locate(&retry.image(), target)?;
         let result = retry.unless(|image| target.find(image) != Ok(node), self.send(node, call)).await;
-        result.unwrap_or_else(|| {
-            Err(RpcError::new(ErrorCode::NotLeaderOrFollower, format!("broker {node} is no longer the leader")))
-        })
+        let cause = match result {
+            None => "is no longer the leader",
+            // This node found the id in its metadata, so the topic may well exist.
+            Some(Err(error)) if error.code == ErrorCode::UnknownTopicId => "does not have the topic in its metadata",
+            Some(result) => return result,
+        };
+        Err(RpcError::new(ErrorCode::NotLeaderOrFollower, format!("broker {node} {cause}")))
     }
 
     fn locate(&self, image: &MetadataImage, target: Target<'_>) -> Result<NodeId, RpcError> {
