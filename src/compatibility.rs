@@ -73,6 +73,7 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | A dead letter has the key, value and headers by default. | It can be processed after the original is deleted. |
 | A record waits while its dead-letter topic is unwritable. | Kafka archives it, and the dead letter is lost. |
 | The fetch of a member that holds locks waits at most 250 ms. | franz-go cannot acknowledge while it prefetches. |
+| Responses do not name a new leader. | franz-go would follow an outdated hint to a dead broker, and stay there. |
 | The group configs `rookery.share.*` add [backoff, delays and key order](queues.md#configs). | Kafka has none. |
 
 ### Consumer and streams groups
