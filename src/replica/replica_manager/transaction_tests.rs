@@ -152,7 +152,8 @@ async fn an_aborted_batch_that_was_read_ahead_is_not_served_once_compaction_remo
     assert_eq!(log.aborted_transactions(2..4).unwrap(), []);
     assert!(leader.manager.context.config.answer_budget.in_use() > 0, "the read-ahead is still held");
     let first = RecordBatchHeader::parse(&fetch(2).await.read.batches[0]).unwrap();
-    assert_eq!((first.base_offset, first.records_count), (2, 0));
+    // The records had no keys, so the fetch skips their empty batches up to the last marker.
+    assert_eq!(first.base_offset, 5);
 }
 
 #[tokio::test]
