@@ -100,7 +100,6 @@ pub(crate) use consumer::compile_pattern;
 #[cfg(test)]
 pub(crate) use consumer::simulation::simulate_consumers;
 pub use group_coordinator::{GroupCoordinator, GroupElections, partition_of};
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use modern::ProtocolConfigs;
 pub(crate) use modern::{GroupError, GroupType};
 pub(crate) use offsets::{FetchedOffsets, FetchingMember};
