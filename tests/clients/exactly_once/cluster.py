@@ -112,3 +112,9 @@ def start_node(node: int) -> None:
 def leads_any(node: int) -> bool:
     topics = list_topics().values()
     return any(p.leader == node for topic in topics for p in topic.partitions.values())
+
+
+def leads_its_partitions(node: int) -> bool:
+    """Whether the node leads every partition of which it is the preferred replica."""
+    topics = list_topics().values()
+    return all(p.leader == node for topic in topics for p in topic.partitions.values() if p.replicas[:1] == [node])

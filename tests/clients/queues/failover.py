@@ -48,3 +48,5 @@ def kill(moving: Queue) -> None:
         finally:
             cluster.start_node(victim)
     cluster.await_recovery()
+    # Otherwise leaders would move during the next client's first checks.
+    wait_for(PATIENCE, "leadership returns", lambda: cluster.leads_its_partitions(victim))
