@@ -52,6 +52,7 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::SyncGroup, 0, 5),
     row(ApiKey::DescribeGroups, 0, 6),
     row(ApiKey::ListGroups, 0, 5),
+    row(ApiKey::SaslHandshake, 0, 1),
     row(ApiKey::ApiVersions, 0, 5),
     row(ApiKey::CreateTopics, 2, 7),
     row(ApiKey::DeleteTopics, 1, 6),
@@ -63,17 +64,29 @@ pub const APIS: &[ApiRow] = &[
     row(ApiKey::EndTxn, 0, 5),
     row(ApiKey::WriteTxnMarkers, 1, 2),
     row(ApiKey::TxnOffsetCommit, 0, 6),
+    row(ApiKey::DescribeAcls, 1, 3),
+    row(ApiKey::CreateAcls, 1, 3),
+    row(ApiKey::DeleteAcls, 1, 3),
     row(ApiKey::DescribeConfigs, 1, 4),
     row(ApiKey::AlterConfigs, 0, 2),
     row(ApiKey::AlterReplicaLogDirs, 1, 2),
     row(ApiKey::DescribeLogDirs, 1, 5),
+    row(ApiKey::SaslAuthenticate, 0, 2),
     row(ApiKey::CreatePartitions, 0, 3),
+    row(ApiKey::CreateDelegationToken, 1, 3),
+    row(ApiKey::RenewDelegationToken, 1, 2),
+    row(ApiKey::ExpireDelegationToken, 1, 2),
+    row(ApiKey::DescribeDelegationToken, 1, 3),
     row(ApiKey::DeleteGroups, 0, 3),
     row(ApiKey::ElectLeaders, 0, 2),
     row(ApiKey::IncrementalAlterConfigs, 0, 1),
     row(ApiKey::AlterPartitionReassignments, 0, 1),
     row(ApiKey::ListPartitionReassignments, 0, 0),
     row(ApiKey::OffsetDelete, 0, 0),
+    row(ApiKey::DescribeClientQuotas, 0, 1),
+    row(ApiKey::AlterClientQuotas, 0, 1),
+    row(ApiKey::DescribeUserScramCredentials, 0, 0),
+    row(ApiKey::AlterUserScramCredentials, 0, 0),
     row(ApiKey::DescribeQuorum, 0, 2),
     row(ApiKey::UpdateFeatures, 0, 2),
     row(ApiKey::DescribeCluster, 0, 2),
@@ -122,6 +135,6 @@ mod tests {
             assert_eq!(api(row.key), Some(row));
         }
         assert!(accepts(ApiKey::Produce, 3) && !accepts(ApiKey::Produce, 2));
-        assert_eq!(api(ApiKey::SaslHandshake), None);
+        assert_eq!(api(ApiKey::ReadShareGroupState), None);
     }
 }

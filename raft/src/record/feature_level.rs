@@ -56,6 +56,8 @@ impl FeatureLevel {
     pub const SHARE_1: Self = Self { name: "share.version", level: 1, requires: &[Self::METADATA_4] };
     /// Dead-letter topics for share groups (KIP-1191).
     pub const SHARE_2: Self = Self { level: 2, ..Self::SHARE_1 };
+    /// The formats for the balancer, maintenance mode, credentials, ACLs, quotas and the audit log.
+    pub const METADATA_5: Self = Self { name: METADATA_VERSION_FEATURE, level: 5, requires: &[] };
 
     /// Every level that this build supports, each after its lower levels and those it requires.
     pub const ALL: &[Self] = &[
@@ -69,6 +71,7 @@ impl FeatureLevel {
         Self::METADATA_4,
         Self::SHARE_1,
         Self::SHARE_2,
+        Self::METADATA_5,
     ];
 
     /// The highest supported level of each feature.
