@@ -1,9 +1,9 @@
 //! A cluster for tests: a controller that decides alone, and what it leaves in the image. Its clock stands at the time of each request.
 
 use rookery_raft::controller::{
-    AlterPartitionRequest, BrokerHeartbeatRequest, Controller, ControllerConfig, ControllerRequest, ControllerResponse,
-    CreateTopicsRequest, DiskSpace, ElectLeadersRequest, ElectionRequest, FormRequest, IsrChange, NewTopic,
-    RegisterBrokerRequest,
+    AlterPartitionRequest, Author, Batch, BrokerHeartbeatRequest, CommandResponse, Controller, ControllerCommand,
+    ControllerConfig, ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, DiskSpace,
+    ElectLeadersRequest, ElectionRequest, FormRequest, IsrChange, NewTopic, RegisterBrokerRequest,
 };
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{
@@ -57,6 +57,14 @@ impl Scenario {
         let decision = self.controller.decide(&self.image, &request, self.now);
         self.replay(&decision.records);
         decision.response.unwrap()
+    }
+
+    pub(crate) fn command(&mut self, command: ControllerCommand) -> Result<CommandResponse, ControllerError> {
+        let author = Author { controller: NodeId::NONE, term: 1, unix_ms: self.now.as_millis() as i64 };
+        let mut batch = Batch::new(author, self.image.clone());
+        let response = self.controller.handle_command(&mut batch, command, self.now);
+        self.replay(&batch.into_records());
+        response
     }
 
     pub(crate) fn replay(&mut self, records: &[MetadataRecord]) {

@@ -8,13 +8,17 @@
 //! or when its time is over.
 
 use super::Metadata;
-use super::service::{KIND_CONTROLLER, decode_answer, encode_request};
+use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER, decode_answer, encode_request};
 use crate::peer::{Lane, PeerError, PeerPool};
 use crate::replica::IsrChannel;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_raft::controller::{AlterPartitionRequest, ControllerError, ControllerRequest, ControllerResponse};
+use rookery_raft::controller::{
+    AlterPartitionRequest, CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
+};
 use rookery_raft::ids::{MetadataOffset, NodeId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -66,8 +70,28 @@ impl ControllerChannel {
         request: ControllerRequest,
         timeout: Duration,
     ) -> Result<(MetadataOffset, ControllerResponse), ChannelError> {
+        self.call(lane, request, timeout).await
+    }
+
+    /// Sends a command, and returns once this node has applied its records. A command is not sent
+    /// again after its connection fails or times out. It may be repeated after a controller change.
+    pub async fn command(
+        &self,
+        command: ControllerCommand,
+        timeout: Duration,
+    ) -> Result<CommandResponse, ChannelError> {
+        command.check_supported(&self.metadata.image())?;
+        self.call(Lane::Controller, command, timeout).await.map(|(_, response)| response)
+    }
+
+    async fn call<C: Call>(
+        &self,
+        lane: Lane,
+        request: C,
+        timeout: Duration,
+    ) -> Result<(MetadataOffset, C::Response), ChannelError> {
         let deadline = Instant::now() + timeout;
-        let repeatable = is_repeatable(&request);
+        let repeatable = request.is_repeatable();
         let mut pause = RETRY_MIN;
         let mut last = "no controller is known".to_owned();
         loop {
@@ -102,15 +126,15 @@ impl ControllerChannel {
         }
     }
 
-    async fn try_once(
+    async fn try_once<C: Call>(
         &self,
         lane: Lane,
         node: NodeId,
-        request: &ControllerRequest,
+        request: &C,
         (until, deadline): (Instant, Instant),
-    ) -> Tried {
+    ) -> Tried<C::Response> {
         if node == self.me {
-            return match timeout_at(until, self.metadata.submit(request.clone())).await {
+            return match timeout_at(until, request.submit_locally(&*self.metadata)).await {
                 Ok(Err(ControllerError::NotController)) => {
                     Tried::Again("this node is no longer the controller".to_owned())
                 }
@@ -119,13 +143,13 @@ impl ControllerChannel {
             };
         }
         let left = until.saturating_duration_since(Instant::now());
-        match self.pool.call(node, lane, KIND_CONTROLLER, vec![encode_request(request)], left).await {
+        match self.pool.call(node, lane, C::KIND, vec![encode_request(request)], left).await {
             Ok(body) => match decode_answer(&body) {
                 Ok((_, Err(ControllerError::NotController))) => {
                     Tried::Again(format!("node {node} is not the controller"))
                 }
                 Ok((applied, answer)) => {
-                    if is_change_of_clients(request) {
+                    if request.awaits_local_apply() {
                         // A node that lags for longer than the client waits answers all the same: it is done.
                         let _ = timeout_at(deadline, self.metadata.applied(applied)).await;
                     }
@@ -167,9 +191,46 @@ impl IsrChannel for ControllerChannel {
     }
 }
 
-enum Tried {
+/// What the channel carries: a request or a command.
+trait Call: Serialize {
+    type Response: DeserializeOwned;
+    const KIND: u16;
+    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, Answer<Self::Response>>;
+    fn is_repeatable(&self) -> bool;
+    fn awaits_local_apply(&self) -> bool;
+}
+
+impl Call for ControllerRequest {
+    type Response = ControllerResponse;
+    const KIND: u16 = KIND_CONTROLLER;
+    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, Answer<ControllerResponse>> {
+        metadata.submit(self.clone())
+    }
+    fn is_repeatable(&self) -> bool {
+        is_repeatable(self)
+    }
+    fn awaits_local_apply(&self) -> bool {
+        is_change_of_clients(self)
+    }
+}
+
+impl Call for ControllerCommand {
+    type Response = CommandResponse;
+    const KIND: u16 = KIND_COMMAND;
+    fn submit_locally(&self, metadata: &dyn Metadata) -> BoxFuture<'static, Answer<CommandResponse>> {
+        metadata.submit_command(self.clone())
+    }
+    fn is_repeatable(&self) -> bool {
+        false
+    }
+    fn awaits_local_apply(&self) -> bool {
+        true
+    }
+}
+
+enum Tried<T> {
     /// By somebody who had applied the log up to there.
-    Answered(MetadataOffset, Result<ControllerResponse, ControllerError>),
+    Answered(MetadataOffset, Answer<T>),
     /// Not done; try again.
     Again(String),
     /// Perhaps done.

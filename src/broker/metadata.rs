@@ -6,7 +6,9 @@
 use super::{FailureWatch, Metadata};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, pending, ready};
-use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse, VoterFeatures};
+use rookery_raft::controller::{
+    CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse, VoterFeatures,
+};
 use rookery_raft::ids::{ClusterId, MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, Report};
@@ -228,18 +230,31 @@ impl Metadata for MetadataCell {
             _ => None,
         };
         async move {
-            match quorum.submit(request).await {
-                Ok(response) => {
-                    if let Some((id, epoch)) = beat {
-                        watch.heard(id, epoch);
-                    }
-                    Ok(response)
-                }
-                Err(QuorumError::Refused(error)) => Err(error),
-                Err(QuorumError::NotController(_) | QuorumError::Stopped(_)) => Err(ControllerError::NotController),
-                Err(other) => Err(ControllerError::Internal(other.to_string())),
+            let response = quorum.submit(request).await.map_err(controller_error)?;
+            if let Some((id, epoch)) = beat {
+                watch.heard(id, epoch);
             }
+            Ok(response)
         }
         .boxed()
+    }
+
+    fn submit_command(
+        &self,
+        command: ControllerCommand,
+    ) -> BoxFuture<'static, Result<CommandResponse, ControllerError>> {
+        let Some(LocalMetadata::Voter { quorum, .. }) = self.get() else {
+            return ready(Err(ControllerError::NotController)).boxed();
+        };
+        let quorum = quorum.clone();
+        async move { quorum.submit_command(command).await.map_err(controller_error) }.boxed()
+    }
+}
+
+fn controller_error(error: QuorumError) -> ControllerError {
+    match error {
+        QuorumError::Refused(error) => error,
+        QuorumError::NotController(_) | QuorumError::Stopped(_) => ControllerError::NotController,
+        other => ControllerError::Internal(other.to_string()),
     }
 }

@@ -36,13 +36,15 @@ pub use quorum_admin::{
     Changed, KIND_CHANGE_VOTERS, KIND_TRANSFER_CONTROLLER, QuorumAdmin, QuorumChangeError, VoterChange, VoterState,
 };
 pub use quorum_lane::{KIND_QUORUM, QuorumLane, QuorumService};
-pub use service::{ControllerService, KIND_CONTROLLER};
+pub use service::{ControllerService, KIND_COMMAND, KIND_CONTROLLER};
 
 use crate::config::ServerConfig;
 use futures_util::future::BoxFuture;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse};
+use rookery_raft::controller::{
+    CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
+};
 use rookery_raft::ids::{ClusterId, MetadataOffset, NodeId};
 use rookery_raft::image::{BrokerRegistration, MetadataImage};
 use std::collections::BTreeSet;
@@ -71,6 +73,10 @@ pub trait Metadata: Send + Sync + 'static {
     fn cluster_id(&self) -> Option<ClusterId>;
     /// Ask this node's own controller; [`ControllerError::NotController`] unless it is active.
     fn submit(&self, request: ControllerRequest) -> BoxFuture<'static, Result<ControllerResponse, ControllerError>>;
+    /// [`Self::submit`] for a command. By default, this node is not the controller.
+    fn submit_command(&self, _: ControllerCommand) -> BoxFuture<'static, Result<CommandResponse, ControllerError>> {
+        Box::pin(std::future::ready(Err(ControllerError::NotController)))
+    }
 }
 
 /// What the rooms above share of this broker.
@@ -150,6 +156,15 @@ impl Broker {
         timeout: Duration,
     ) -> Result<ControllerResponse, ChannelError> {
         self.channel.ask(request, timeout).await
+    }
+
+    /// Sends a command to the active controller: see [`ControllerChannel::command`].
+    pub async fn command(
+        &self,
+        command: ControllerCommand,
+        timeout: Duration,
+    ) -> Result<CommandResponse, ChannelError> {
+        self.channel.command(command, timeout).await
     }
 
     /// The next producer id, for an idempotent producer.

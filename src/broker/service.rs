@@ -8,12 +8,16 @@
 use super::Metadata;
 use crate::peer::{PeerIdentity, PeerService, ServiceFuture};
 use bytes::Bytes;
-use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse};
+use rookery_raft::controller::{ControllerCommand, ControllerError, ControllerRequest};
 use rookery_raft::ids::MetadataOffset;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// The kind of a request to the controller, on the lanes `Controller` and `Heartbeat`.
 pub const KIND_CONTROLLER: u16 = 1;
+/// The kind of a [`ControllerCommand`], on the lane `Controller`.
+pub const KIND_COMMAND: u16 = 4;
 
 /// Answers requests of other nodes with this node's controller.
 pub struct ControllerService {
@@ -28,8 +32,16 @@ impl ControllerService {
 }
 
 impl PeerService for ControllerService {
-    fn call(&self, from: PeerIdentity, _kind: u16, body: Bytes) -> ServiceFuture<'_> {
+    fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
+            if kind == KIND_COMMAND {
+                let response = match rmp_serde::from_slice::<ControllerCommand>(&body) {
+                    Ok(command) => self.metadata.submit_command(command).await,
+                    // The decoder's message could quote a credential.
+                    Err(_) => Err(ControllerError::InvalidRequest("malformed command".to_owned())),
+                };
+                return Ok(vec![encode_answer(&response, self.metadata.image().offset)]);
+            }
             let answer = match rmp_serde::from_slice::<ControllerRequest>(&body) {
                 Ok(request) if request.speaker().is_some_and(|speaker| speaker != from.node_id) => {
                     tracing::warn!(node = from.node_id.0, speaker = ?request.speaker(), "rejected a request sent on behalf of another broker");
@@ -54,17 +66,19 @@ fn is_from_outside(request: &ControllerRequest) -> bool {
     !matches!(request, Form(_) | FenceBroker { .. } | ExpireSessions | RebalanceLeaders)
 }
 
-pub(super) fn encode_request(request: &ControllerRequest) -> Bytes {
+pub(super) fn encode_request(request: &impl Serialize) -> Bytes {
     rmp_serde::to_vec_named(request).expect("a request is plain data").into()
 }
 
-pub(super) type Answer = Result<ControllerResponse, ControllerError>;
+pub(super) type Answer<T> = Result<T, ControllerError>;
 
-fn encode_answer(answer: &Answer, applied: MetadataOffset) -> Bytes {
+fn encode_answer(answer: &Answer<impl Serialize>, applied: MetadataOffset) -> Bytes {
     rmp_serde::to_vec_named(&(applied, answer)).expect("an answer is plain data").into()
 }
 
-pub(super) fn decode_answer(body: &[u8]) -> Result<(MetadataOffset, Answer), rmp_serde::decode::Error> {
+pub(super) fn decode_answer<T: DeserializeOwned>(
+    body: &[u8],
+) -> Result<(MetadataOffset, Answer<T>), rmp_serde::decode::Error> {
     rmp_serde::from_slice(body)
 }
 
@@ -74,7 +88,7 @@ mod tests {
     use futures_util::FutureExt;
     use futures_util::future::{BoxFuture, pending, ready};
     use rookery_raft::controller::{
-        AlterPartitionRequest, BrokerHeartbeatRequest, DiskSpace, UpdateDirectoriesRequest,
+        AlterPartitionRequest, BrokerHeartbeatRequest, ControllerResponse, DiskSpace, UpdateDirectoriesRequest,
     };
     use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId};
     use rookery_raft::image::MetadataImage;

@@ -2,7 +2,8 @@
 
 use super::context::NodeContext;
 use crate::broker::{
-    ControllerService, KIND_CHANGE_VOTERS, KIND_CONTROLLER, KIND_QUORUM, KIND_TRANSFER_CONTROLLER, QuorumService,
+    ControllerService, KIND_CHANGE_VOTERS, KIND_COMMAND, KIND_CONTROLLER, KIND_QUORUM, KIND_TRANSFER_CONTROLLER,
+    QuorumService,
 };
 use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
 use crate::peer::{Lane, PeerServices};
@@ -18,6 +19,7 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
         .with(Lane::Control, KIND_QUORUM..=KIND_QUORUM, Arc::new(QuorumService::new(metadata.clone())))
         .with(Lane::Controller, KIND_CONTROLLER..=KIND_CONTROLLER, controller.clone())
         .with(Lane::Controller, KIND_CHANGE_VOTERS..=KIND_TRANSFER_CONTROLLER, Arc::new(node.quorum_admin.clone()))
+        .with(Lane::Controller, KIND_COMMAND..=KIND_COMMAND, controller.clone())
         .with(Lane::Heartbeat, KIND_CONTROLLER..=KIND_CONTROLLER, controller)
         .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))
         .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())

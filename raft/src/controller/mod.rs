@@ -40,6 +40,7 @@
 
 mod assignment;
 mod cluster_control;
+mod command;
 mod config;
 mod config_control;
 mod election;
@@ -58,6 +59,7 @@ pub mod reassignment_plan;
 mod request;
 mod topic_control;
 
+pub use command::{CommandResponse, ControllerCommand};
 pub use config::ControllerConfig;
 pub use election::{Candidates, Election, Suitability, Winner};
 pub use error::ControllerError;

@@ -46,6 +46,10 @@ impl ConfigsDelta {
         self.changed.insert(resource.clone());
     }
 
+    pub(super) fn set_table_entry(&mut self, resource: &ConfigResource, key: &str, value: Option<&str>) {
+        self.image.set_table_entry(&resource.name, key, value);
+    }
+
     pub(super) fn clear_topic(&mut self, topic: &str) {
         let resource = ConfigResource::topic(topic);
         if self.image.of(&resource).is_some() {

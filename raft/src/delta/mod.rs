@@ -268,6 +268,9 @@ impl MetadataDelta {
                 self.configs.clear_topic(&name);
                 open.topic_deleted(&name);
             }
+            MetadataRecord::Config { resource, name, value } if resource.is_state_table() => {
+                self.configs.set_table_entry(resource, name, value.as_deref());
+            }
             MetadataRecord::Config { resource, name, value } => {
                 open.config_changed(self.configs.image(), resource, name, value.as_deref());
                 self.configs.set(resource, name, value.as_deref());

@@ -13,6 +13,8 @@ pub(crate) type ResourceConfigs = Arc<BTreeMap<String, String>>;
 pub struct ConfigsImage {
     pub(crate) topics: RedBlackTreeMapSync<String, ResourceConfigs>,
     pub(crate) others: RedBlackTreeMapSync<ConfigResource, ResourceConfigs>,
+    /// The state tables that have entries, by resource name.
+    pub(crate) tables: RedBlackTreeMapSync<String, super::TableImage>,
 }
 
 impl ConfigsImage {

@@ -15,6 +15,7 @@ pub mod events;
 mod features;
 mod security;
 mod snapshot;
+mod state_table;
 pub mod topic_configs;
 mod topics;
 
@@ -26,6 +27,7 @@ pub use features::{FeaturesImage, supported_features};
 pub(crate) use features::{SupportedFeatures, first_release_features, supports};
 pub use security::{AclsImage, ClientQuotasImage, ScramImage};
 pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};
+pub use state_table::TableImage;
 pub use topics::{TopicImage, TopicsImage};
 
 use crate::ids::{MetadataOffset, NodeId, TopicIdPartition};

@@ -114,15 +114,19 @@ pub fn write_snapshot(image: &MetadataImage, to: impl Write) -> Result<(), Snaps
 }
 
 fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W>) -> Result<(), SnapshotError> {
+    let mut write_config = |kind: ConfigResourceType, resource: &str, name: &str, value: &str| {
+        out.item(tag::CONFIG, |e| {
+            e.u8(kind as u8);
+            e.string(resource);
+            e.string(name);
+            e.string(value);
+        })
+    };
     for (resource, configs) in image.configs.iter() {
-        for (name, value) in configs {
-            out.item(tag::CONFIG, |e| {
-                e.u8(resource.kind as u8);
-                e.string(&resource.name);
-                e.string(name);
-                e.string(value);
-            })?;
-        }
+        configs.iter().try_for_each(|(name, value)| write_config(resource.kind, &resource.name, name, value))?;
+    }
+    for (resource, table) in &image.configs.tables {
+        table.iter().try_for_each(|(key, value)| write_config(ConfigResourceType::Broker, resource, key, value))?;
     }
     for (name, level) in image.features.iter() {
         out.item(tag::FEATURE, |e| {
@@ -356,6 +360,10 @@ impl Builder {
         let kind = input.known("config resource type", ConfigResourceType::from_id)?;
         let resource = ConfigResource { kind, name: input.string()? };
         let (name, value) = (input.string()?, input.string()?);
+        if resource.is_state_table() {
+            self.image.configs.set_table_entry(&resource.name, &name, Some(&value));
+            return Ok(());
+        }
         if self.configs.as_ref().is_none_or(|(current, _)| *current != resource) {
             self.finish_configs();
             self.configs = Some((resource, BTreeMap::new()));

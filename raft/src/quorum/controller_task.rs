@@ -29,7 +29,8 @@ use super::raft_handle::Raft;
 use super::status::Leadership;
 use super::types::Decision;
 use crate::controller::{
-    Author, Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, FormRequest,
+    Author, Batch, CommandResponse, Controller, ControllerCommand, ControllerError, ControllerRequest,
+    ControllerResponse, FormRequest,
 };
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
@@ -52,7 +53,16 @@ const BATCH_REQUESTS: usize = 1024;
 /// Before trying again after a batch failed in an office that was kept.
 const PAUSE: Duration = Duration::from_millis(50);
 
-type Outcome = Result<ControllerResponse, QuorumError>;
+/// Where the outcome of a [`Call`] goes.
+pub(crate) type Responder<T> = oneshot::Sender<Result<T, QuorumError>>;
+
+/// Sends the outcome of a call, given the result of writing its batch.
+type PendingResponse = Box<dyn FnOnce(Result<(), QuorumError>) + Send>;
+
+/// A refusal, too, may depend on earlier records of its batch, so it waits for the write.
+fn after_write<T: Send + 'static>(responder: Responder<T>, outcome: Result<T, ControllerError>) -> PendingResponse {
+    Box::new(|written| drop(responder.send(written.and(outcome.map_err(QuorumError::Refused)))))
+}
 
 /// A request, with the poll of the voters that it needs.
 pub(crate) struct QueuedRequest {
@@ -84,10 +94,15 @@ impl QueuedRequest {
     }
 }
 
+/// A submission that gets a response.
+pub(crate) enum Call {
+    Request(Box<QueuedRequest>, Responder<ControllerResponse>),
+    Command(Box<ControllerCommand>, Responder<CommandResponse>),
+}
+
 /// What waits for the task.
 pub(crate) enum Submission {
-    /// A request and where its answer goes.
-    Request(Box<QueuedRequest>, oneshot::Sender<Outcome>),
+    Call(Call),
     /// The connection a broker sends its heartbeats on has closed.
     HeartbeatConnectionClosed(NodeId, BrokerEpoch),
     /// Soft evidence for the event log.
@@ -155,9 +170,9 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     }
 
     /// Takes in what is only evidence, and gives a request back.
-    fn sift(&mut self, submission: Submission) -> Option<(Box<QueuedRequest>, oneshot::Sender<Outcome>)> {
+    fn sift(&mut self, submission: Submission) -> Option<Call> {
         match submission {
-            Submission::Request(request, answer) => return Some((request, answer)),
+            Submission::Call(call) => return Some(call),
             Submission::HeartbeatConnectionClosed(id, epoch) => self.controller.heartbeat_connection_closed(id, epoch),
             Submission::Observed(observations) => self.controller.observed(&observations, self.now()),
         }
@@ -165,8 +180,10 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     }
 
     fn refuse(&mut self, submission: Submission) {
-        if let Some((_, answer)) = self.sift(submission) {
-            let _ = answer.send(Err(self.not_controller()));
+        match self.sift(submission) {
+            Some(Call::Request(_, responder)) => drop(responder.send(Err(self.not_controller()))),
+            Some(Call::Command(_, responder)) => drop(responder.send(Err(self.not_controller()))),
+            None => {}
         }
     }
 
@@ -262,7 +279,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     async fn own_request(&mut self, request: ControllerRequest) -> Result<(), Lost> {
         let (answer, result) = oneshot::channel();
         let request = QueuedRequest::prepare(request, &self.peers, &self.raft, &self.changing).await;
-        self.batch(Some(Submission::Request(request, answer))).await?;
+        self.batch(Some(Submission::Call(Call::Request(request, answer)))).await?;
         match result.await {
             // Without the lease it is asked again with the next tick.
             Ok(Ok(_) | Err(QuorumError::NotController(_))) => Ok(()),
@@ -288,12 +305,17 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         // Released when this function returns, after the write.
         let mut voter_change_locks = Vec::new();
         while let Some(submission) = next.take() {
-            if let Some((queued, answer)) = self.sift(submission) {
-                let QueuedRequest { request, poll } = *queued;
-                // A refusal, too, may rest on earlier records of this batch: it waits like the rest.
-                let outcome = self.controller.handle_polled(&mut batch, &request, &poll.voters, now);
-                voter_change_locks.extend(poll.voter_changes);
-                answers.push((answer, outcome.map_err(QuorumError::Refused)));
+            match self.sift(submission) {
+                Some(Call::Request(queued, responder)) => {
+                    let QueuedRequest { request, poll } = *queued;
+                    let outcome = self.controller.handle_polled(&mut batch, &request, &poll.voters, now);
+                    voter_change_locks.extend(poll.voter_changes);
+                    answers.push(after_write(responder, outcome));
+                }
+                Some(Call::Command(command, responder)) => {
+                    answers.push(after_write(responder, self.controller.handle_command(&mut batch, *command, now)));
+                }
+                None => {}
             }
             if answers.len() < BATCH_REQUESTS && !batch.is_full() {
                 next = self.queue.try_recv().ok();
@@ -303,12 +325,12 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         let records = batch.into_records();
         match self.write(term, &records).await {
             Ok(()) => {
-                answers.into_iter().for_each(|(answer, outcome)| drop(answer.send(outcome)));
+                answers.into_iter().for_each(|respond| respond(Ok(())));
                 Ok(())
             }
             // Only the lease was missing, and nothing rests on what was not to be written.
             Err(error) if records.is_empty() => {
-                answers.into_iter().for_each(|(answer, _)| drop(answer.send(Err(error.clone()))));
+                answers.into_iter().for_each(|respond| respond(Err(error.clone())));
                 Ok(())
             }
             Err(error) => {
@@ -321,7 +343,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                 } else {
                     tracing::warn!(%error, requests = answers.len(), "metadata write failed");
                 }
-                answers.into_iter().for_each(|(answer, _)| drop(answer.send(Err(error.clone()))));
+                answers.into_iter().for_each(|respond| respond(Err(error.clone())));
                 Err(Lost)
             }
         }

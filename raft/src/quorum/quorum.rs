@@ -18,7 +18,7 @@
 //! begins only after the one before has ended to its last task, so there are never two that answer for one identity.
 
 use super::config::QuorumConfig;
-use super::controller_task::{QUEUE, QueuedRequest, Submission};
+use super::controller_task::{Call, QUEUE, QueuedRequest, Responder, Submission};
 use super::description;
 use super::error::QuorumError;
 use super::formation_task::FormationStatus;
@@ -33,7 +33,9 @@ use super::storage::{QuorumStorage, QuorumStorageError};
 use super::transport::QuorumTransport;
 use super::types::TokioRuntime;
 use super::wire::{Refused, Reply};
-use crate::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse};
+use crate::controller::{
+    CommandResponse, Controller, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
+};
 use crate::delta::MetadataPublisher;
 use crate::ids::{BrokerEpoch, ClusterId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::MetadataImage;
@@ -344,6 +346,25 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     ///
     /// Dropping the future leaves the outcome unknown.
     pub async fn submit(&self, request: ControllerRequest) -> Result<ControllerResponse, QuorumError> {
+        self.check_active()?;
+        let run = self.run();
+        let request = QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.changing).await;
+        match Self::call(&run.submissions, |responder| Call::Request(request, responder)).await? {
+            // The controller knows the brokers, and Raft the voters.
+            ControllerResponse::DescribeQuorum(brokers) => {
+                Ok(ControllerResponse::DescribeQuorum(description::complete(brokers, &self.status())))
+            }
+            response => Ok(response),
+        }
+    }
+
+    /// [`Self::submit`] for a command.
+    pub async fn submit_command(&self, command: ControllerCommand) -> Result<CommandResponse, QuorumError> {
+        self.check_active()?;
+        Self::call(&self.run().submissions, |responder| Call::Command(Box::new(command), responder)).await
+    }
+
+    fn check_active(&self) -> Result<(), QuorumError> {
         let leadership = self.inner.surroundings.leadership.borrow().clone();
         if let Some(failure) = leadership.failure {
             return Err(QuorumError::Stopped(failure));
@@ -351,24 +372,21 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         if !leadership.active {
             return Err(QuorumError::NotController(leadership.leader));
         }
-        let (answer, result) = oneshot::channel();
-        let run = self.run();
-        let request = QueuedRequest::prepare(request, &run.service.peers, &run.service.raft, &run.changing).await;
-        match run.submissions.try_send(Submission::Request(request, answer)) {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => {
-                let busy = ControllerError::NotReady("the controller's queue is full".into());
-                return Err(QuorumError::Refused(busy));
+        Ok(())
+    }
+
+    async fn call<T>(
+        queue: &mpsc::Sender<Submission>,
+        call: impl FnOnce(Responder<T>) -> Call,
+    ) -> Result<T, QuorumError> {
+        let (responder, result) = oneshot::channel();
+        queue.try_send(Submission::Call(call(responder))).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => {
+                QuorumError::Refused(ControllerError::NotReady("the controller's queue is full".into()))
             }
-            Err(mpsc::error::TrySendError::Closed(_)) => return Err(QuorumError::NotController(None)),
-        }
-        match result.await.unwrap_or(Err(QuorumError::NotController(None))) {
-            // The controller knows the brokers, and Raft the voters.
-            Ok(ControllerResponse::DescribeQuorum(brokers)) => {
-                Ok(ControllerResponse::DescribeQuorum(description::complete(brokers, &self.status())))
-            }
-            outcome => outcome,
-        }
+            mpsc::error::TrySendError::Closed(_) => QuorumError::NotController(None),
+        })?;
+        result.await.unwrap_or(Err(QuorumError::NotController(None)))
     }
 
     /// Tells the active controller, if it is this node, that a broker's heartbeat connection has closed.

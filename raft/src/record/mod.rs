@@ -26,6 +26,7 @@ mod observation;
 mod partition;
 mod provenance;
 mod security;
+mod state_table;
 mod version;
 
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub use security::{
     AccessControlEntry, AclOperation, AclPermission, PatternType, QuotaEntity, ResourceType, ScramMechanism,
     UserScramCredential,
 };
+pub use state_table::StateTable;
 pub use version::MetadataVersion;
 
 use crate::ids::{BrokerEpoch, ClusterId, NodeId, QuorumNodeId, TopicId, TopicName};
