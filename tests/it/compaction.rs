@@ -99,6 +99,6 @@ fn a_key_stays_deleted_on_a_replica_that_was_away_and_on_a_new_copy() {
     }
 
     let lags = ["--config", "min.compaction.lag.ms=2", "--config", "max.compaction.lag.ms=1"];
-    let refused = cluster.rookery_fallible(&[&["topic", "create", "invalid"], &lags[..]].concat(), "");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("exceeds max.compaction.lag.ms"), "{refused:?}");
+    let created = cluster.rookery_fallible(&[&["topic", "create", "conflicting"], &lags[..]].concat(), "");
+    assert!(created.status.success(), "release 0.1.0 accepted these lags: {created:?}");
 }

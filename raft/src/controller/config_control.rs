@@ -86,10 +86,6 @@ impl ConfigControl<'_> {
             set(name, None);
         }
         config_def::validate_together(|name| wanted.get(name).cloned())?;
-        // The first release stored conflicting lags, and they must not block other changes.
-        if wanted.iter().any(|(name, value)| name.ends_with("compaction.lag.ms") && present.get(name) != Some(value)) {
-            config_def::validate_compaction_lags(|name| wanted.get(name).cloned())?;
-        }
         if validate_only || records.is_empty() {
             return Ok(());
         }

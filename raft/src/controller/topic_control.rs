@@ -74,12 +74,6 @@ impl TopicControl<'_> {
                 value: Some(value.clone()),
             });
         }
-        config_def::validate_compaction_lags(|wanted| {
-            configs.iter().rev().find_map(|record| match record {
-                MetadataRecord::Config { name, value, .. } if name == wanted => value.clone(),
-                _ => None,
-            })
-        })?;
         let replicas = if topic.assignments.is_empty() {
             self.assign_automatically(&image, topic, *budget)?
         } else {

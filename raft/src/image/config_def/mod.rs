@@ -213,9 +213,6 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
     if resource.kind == ConfigResourceType::Broker && !resource.name.is_empty() && is_cluster_wide(name) {
         return Err(Config(format!("{name} can be set for a topic or for the whole cluster, not for one broker")));
     }
-    if name == "log.cleaner.threads" && value == "0" {
-        return Err(Request(format!("{name} must be at least 1 when it is set dynamically")));
-    }
     let illegal = |why| format!("Invalid value {value} for configuration {name}: {why}");
     // `__consumer_offsets` has always accepted this value; see `MetadataImage::durability`.
     if resource.name == super::TRANSACTION_STATE_TOPIC && name == DURABILITY && value.trim() == DURABILITY_OS {
@@ -236,17 +233,6 @@ pub fn validate_together(set: impl Fn(&str) -> Option<String>) -> Result<(), Con
         return Err(ConfigRefusal::Config(why));
     }
     Ok(())
-}
-
-/// Checks that the minimum compaction lag of a topic or broker does not exceed its maximum.
-pub(crate) fn validate_compaction_lags(set: impl Fn(&str) -> Option<String>) -> Result<(), ConfigRefusal> {
-    let conflict = |prefix: &str| {
-        let lag = |bound: &str| set(&format!("{prefix}{bound}.compaction.lag.ms"))?.parse::<i64>().ok();
-        let (min, max) = lag("min").zip(lag("max")).filter(|(min, max)| min > max)?;
-        Some(format!("{prefix}min.compaction.lag.ms ({min}) exceeds {prefix}max.compaction.lag.ms ({max})"))
-    };
-    let of_topic = conflict("").map(ConfigRefusal::Config);
-    of_topic.or_else(|| conflict("log.cleaner.").map(ConfigRefusal::Request)).map_or(Ok(()), Err)
 }
 
 #[cfg(test)]
@@ -291,22 +277,6 @@ mod tests {
         ] {
             assert_eq!(normalize(ConfigResourceType::Broker, name, given), stored, "{name}={given}");
         }
-    }
-
-    #[test]
-    fn invalid_cleaner_configs_are_refused() {
-        let lags = |prefix: &str, min: &str, max: &str| {
-            validate_compaction_lags(|name| match name.strip_prefix(prefix)? {
-                "min.compaction.lag.ms" => Some(min.to_owned()),
-                "max.compaction.lag.ms" => Some(max.to_owned()),
-                _ => None,
-            })
-        };
-        assert_eq!(lags("", "10", "10"), Ok(()));
-        assert!(matches!(lags("", "10", "9"), Err(ConfigRefusal::Config(_))));
-        assert!(matches!(lags("log.cleaner.", "10", "9"), Err(ConfigRefusal::Request(_))));
-        let no_threads = validate(&ConfigResource::cluster(), "log.cleaner.threads", "0");
-        assert!(matches!(no_threads, Err(ConfigRefusal::Request(_))));
     }
 
     #[test]

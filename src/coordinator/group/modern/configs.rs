@@ -3,7 +3,8 @@
 //! A group config such as `consumer.session.timeout.ms` defaults to the broker's
 //! `group.consumer.session.timeout.ms`. The broker's `group.consumer.min.session.timeout.ms` and
 //! `group.consumer.max.session.timeout.ms` bound it: a new value outside them is refused, and a
-//! stored one is clamped, because the bounds can change with a restart.
+//! stored one is clamped, because the bounds can change with a restart. Release 0.1.0 ignored these
+//! bounds, so a value that it accepted is still accepted, and clamped.
 
 use super::{GroupError, GroupType};
 use rookery_protocol::error::ErrorCode;
@@ -71,7 +72,11 @@ impl ProtocolConfigs {
         match set_on_group(image, group_id, name).and_then(|value| value.parse::<i64>().ok()) {
             Some(value) => {
                 let bounds = self.bounds(image, name);
-                value.max(*bounds.start()).min(*bounds.end())
+                let value = value.max(*bounds.start()).min(*bounds.end());
+                let session = name
+                    .strip_suffix(".heartbeat.interval.ms")
+                    .map(|group_type| self.group_number(image, group_id, &format!("{group_type}.session.timeout.ms")));
+                session.filter(|session| value >= *session).map_or(value, |session| (session / 3).max(1))
             }
             None => {
                 let default = self.group_default(image, name).parse();
@@ -102,15 +107,15 @@ impl ProtocolConfigs {
         changes: &[(&str, Option<&str>)],
     ) -> Result<(), String> {
         let mut numbers = BTreeMap::new();
+        let mut is_all_released = true;
         for &(name, value) in changes {
             let Some(def) = config_def::definition(ConfigResourceType::Group, name) else { continue };
             let text = def.normalize(value.unwrap_or_else(|| self.group_default(image, name)));
-            if name == "streams.assignor.name" && !matches!(&*text, "" | "sticky") {
-                return Err(format!("{name} must be sticky"));
-            }
             let (config_def::Effect::Does(_), Ok(number)) = (def.effect, text.parse::<i64>()) else { continue };
             let bounds = self.bounds(image, name);
-            if value.is_some() && !bounds.contains(&number) {
+            let is_released = value.is_none() || released_range(name).is_some_and(|range| range.contains(&number));
+            is_all_released &= is_released;
+            if !is_released && !bounds.contains(&number) {
                 return Err(format!("{name} must be between {} and {}", bounds.start(), bounds.end()));
             }
             numbers.insert(name, number);
@@ -121,7 +126,7 @@ impl ProtocolConfigs {
             let value =
                 |name: &str| numbers.get(name).copied().unwrap_or_else(|| self.group_number(image, group_id, name));
             let is_changed = numbers.contains_key(&*heartbeat) || numbers.contains_key(&*session);
-            if is_changed && value(&heartbeat) >= value(&session) {
+            if is_changed && !is_all_released && value(&heartbeat) >= value(&session) {
                 return Err(format!("{session} must be greater than {heartbeat}"));
             }
         }
@@ -152,6 +157,21 @@ impl ProtocolConfigs {
     }
 }
 
+/// The values of a group config that release 0.1.0 accepted, whatever the broker's bounds.
+fn released_range(name: &str) -> Option<RangeInclusive<i64>> {
+    Some(match name.split_once('.')?.1 {
+        "assignment.interval.ms" => 0..=15_000,
+        "heartbeat.interval.ms" => 5_000..=15_000,
+        "session.timeout.ms" => 45_000..=60_000,
+        "delivery.count.limit" => 2..=10,
+        "partition.max.record.locks" => 100..=4_000,
+        "record.lock.duration.ms" => 15_000..=60_000,
+        "initial.rebalance.delay.ms" => 0..=i32::MAX.into(),
+        "num.standby.replicas" => 0..=2,
+        _ => return None,
+    })
+}
+
 fn definition(name: &str) -> Option<&'static ConfigDef> {
     config_def::definition(ConfigResourceType::Broker, name)
 }
@@ -159,4 +179,33 @@ fn definition(name: &str) -> Option<&'static ConfigDef> {
 fn set_on_group<'a>(image: &'a MetadataImage, group_id: &str, name: &str) -> Option<&'a str> {
     let resource = ConfigResource { kind: ConfigResourceType::Group, name: group_id.to_owned() };
     image.configs.of(&resource)?.get(name).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Scenario;
+    use rookery_raft::record::MetadataRecord;
+
+    #[test]
+    fn values_that_the_first_release_accepted_are_accepted_and_clamped() {
+        let settings = [
+            ("group.consumer.session.timeout.ms", "6000"),
+            ("group.share.max.delivery.count.limit", "5"),
+            ("group.streams.max.standby.replicas", "1"),
+        ];
+        let configs = ProtocolConfigs::new(NodeId(1), settings);
+        let mut cluster = Scenario::with_brokers(1);
+        for (name, value, effective) in [
+            ("consumer.heartbeat.interval.ms", "15000", 2000),
+            ("share.delivery.count.limit", "10", 5),
+            ("streams.num.standby.replicas", "2", 1),
+        ] {
+            assert_eq!(configs.validate_changes(&cluster.image, "g", &[(name, Some(value))]), Ok(()));
+            let resource = ConfigResource { kind: ConfigResourceType::Group, name: "g".into() };
+            cluster.replay(&[MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }]);
+            assert_eq!(configs.group_number(&cluster.image, "g", name), effective, "{name}");
+        }
+        assert_eq!(configs.validate_changes(&cluster.image, "g", &[("streams.assignor.name", Some("other"))]), Ok(()));
+    }
 }

@@ -422,7 +422,7 @@ async fn a_pass_waits_for_no_commit_before_its_first_rewrite() {
 }
 
 #[test]
-fn stored_lags_that_conflict_do_not_block_other_config_changes() {
+fn cleaner_configs_that_the_first_release_accepted_are_accepted() {
     use rookery_raft::controller::{AlterConfigsRequest, ControllerRequest, ControllerResponse};
     let mut cluster = crate::scenario::Scenario::with_brokers(1);
     let stored = [("log.cleaner.min.compaction.lag.ms", "10"), ("log.cleaner.max.compaction.lag.ms", "9")];
@@ -438,5 +438,8 @@ fn stored_lags_that_conflict_do_not_block_other_config_changes() {
             other => panic!("unexpected response {other:?}"),
         }
     };
-    assert_eq!([("log.retention.ms", "1000"), (stored[0].0, "11")].map(accepts), [true, false]);
+    assert_eq!(
+        [("log.cleaner.threads", "0"), (stored[0].0, "11"), (stored[0].0, "-1")].map(accepts),
+        [true, true, false]
+    );
 }

@@ -103,9 +103,11 @@ fn a_group_cannot_outgrow_one_batch() {
 #[test]
 fn group_configs_must_be_within_the_brokers_bounds() {
     for group_type in ["consumer", "share", "streams"] {
-        for (name, min, max) in
-            [("heartbeat.interval.ms", 200, 300), ("session.timeout.ms", 7000, 8000), ("assignment.interval.ms", 5, 9)]
-        {
+        for (name, min, max) in [
+            ("heartbeat.interval.ms", 200, 300),
+            ("session.timeout.ms", 7000, 8000),
+            ("assignment.interval.ms", 20_000, 30_000),
+        ] {
             let bound = |which: &str| format!("group.{group_type}.{which}.{name}");
             let f = Fixture::new(&[(&bound("min"), &min.to_string()), (&bound("max"), &max.to_string())]);
             let name = format!("{group_type}.{name}");
@@ -117,12 +119,10 @@ fn group_configs_must_be_within_the_brokers_bounds() {
         }
     }
     let f =
-        Fixture::new(&[("group.consumer.min.session.timeout.ms", "1"), ("group.streams.max.standby.replicas", "1")]);
-    for (name, valid, invalid) in [
-        ("consumer.session.timeout.ms", "6s", "5s"),
-        ("streams.num.standby.replicas", "1", "2"),
-        ("streams.assignor.name", "sticky", "other"),
-    ] {
+        Fixture::new(&[("group.consumer.min.session.timeout.ms", "1"), ("group.streams.max.standby.replicas", "3")]);
+    for (name, valid, invalid) in
+        [("consumer.session.timeout.ms", "6s", "5s"), ("streams.num.standby.replicas", "3", "4")]
+    {
         let is_valid =
             |value| f.bench.protocol_configs.validate_changes(&f.bench.image, GROUP, &[(name, Some(value))]).is_ok();
         assert!(is_valid(valid) && !is_valid(invalid), "{name}");
