@@ -97,7 +97,13 @@ fn end_at(log: &PartitionLog, offset: i64) -> StateEnd {
 
 /// The offset up to which the log has the records that the state describes. After an unclean
 /// election, the offsets above it belong to other records (KIP-320).
+///
+/// The state has only its last epoch. A log without that epoch can diverge at any earlier offset,
+/// so the group starts again: a repeated record is better than one that is never delivered.
 fn valid_end(log: &PartitionLog, end: StateEnd) -> i64 {
-    let epoch_end = end.epoch.and_then(|epoch| log.end_offset_for_epoch(epoch));
-    epoch_end.map_or(log.offsets().log_end, |found| found.end_offset)
+    match end.epoch.and_then(|epoch| log.end_offset_for_epoch(epoch)) {
+        Some(found) if Some(found.epoch) == end.epoch => found.end_offset,
+        Some(_) => log.offsets().log_start,
+        None => log.offsets().log_end,
+    }
 }

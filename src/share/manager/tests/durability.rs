@@ -189,3 +189,17 @@ async fn only_one_large_state_loads_across_the_memory_limit() {
     sleep(2 * IDLE_MAX).await;
     assert_eq!(receive(&new, "b").await, Ok(vec![0]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_record_is_skipped_if_the_new_leader_never_saw_the_stored_epoch() {
+    let old = Leader::start();
+    old.produce("a");
+    old.apply(testing::change_of(1, ME));
+    old.produce("bc");
+    assert_eq!(old.consume("m").await, [0, 1, 2]);
+    let unclean = Leader::with(old.backend.clone(), usize::MAX);
+    unclean.produce("a");
+    unclean.produce("xy");
+    unclean.apply(testing::change_of(2, ME));
+    assert_eq!(unclean.consume("m").await, [0, 1, 2]);
+}
