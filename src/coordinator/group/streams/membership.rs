@@ -77,6 +77,11 @@ impl StreamsGroup {
         if metadata == *previous {
             return Ok(false);
         }
+        if metadata.process_id != previous.process_id {
+            // The new process may already hold copies of the member's tasks. A join drops them.
+            let message = "The process id has changed. Drop the assignment and rejoin.";
+            return Err(GroupError::new(ErrorCode::FencedMemberEpoch, message));
+        }
         cx.admit(self.metadata_growth(cx, id, id, &metadata)?)?;
         let needs_assignment = affects_assignment(previous, &metadata);
         records::put_member(cx, &self.id, id, &metadata);

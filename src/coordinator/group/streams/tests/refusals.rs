@@ -142,3 +142,13 @@ fn a_full_memory_budget_stops_growth_but_not_the_takeover_of_tasks() {
     assert!(has_status(&f.heartbeat(&mut clients[0]), StatusCode::AssignmentDelayed));
     assert_eq!(clients[0].owned.len(), 6);
 }
+
+#[test]
+fn a_member_that_changes_its_process_must_drop_its_tasks_and_rejoin() {
+    let mut f = Fixture::new(&[]);
+    let [mut client, _] = f.stable();
+    let moved = Request { process_id: Some("process-1".into()), ..client.request() };
+    assert_eq!(f.refusal(moved), ErrorCode::FencedMemberEpoch);
+    let unchanged = Request { process_id: Some("process-0".into()), ..client.request() };
+    assert_eq!(f.send(unchanged).member_epoch, client.epoch);
+}
