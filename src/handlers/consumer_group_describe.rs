@@ -3,40 +3,28 @@
 use super::Handlers;
 use super::authorized_operations::ON_GROUP;
 use super::context::RequestContext;
-use crate::coordinator::group::{GroupError, GroupType};
+use super::groups::describe_each;
+use crate::coordinator::group::GroupType;
 use rookery_protocol::messages::consumer_group_describe::DescribedGroup;
 use rookery_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
-use std::collections::BTreeSet;
 
 pub async fn handle(
     handlers: &Handlers,
     _context: &mut RequestContext,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let mut seen = BTreeSet::new();
-    let mut groups = Vec::new();
-    for id in &request.group_ids {
-        // A repeated id would multiply the size of the response.
-        if !seen.insert(id) {
-            continue;
+    let describe = |id| handlers.groups.describe_consumer_group(id);
+    let refused = |group_id, error_code, error_message| DescribedGroup {
+        group_id,
+        error_code,
+        error_message,
+        ..Default::default()
+    };
+    let mut groups = describe_each(handlers, GroupType::Consumer, &request.group_ids, describe, refused).await;
+    for group in groups.iter_mut().filter(|group| group.error_code == 0) {
+        if request.include_authorized_operations {
+            group.authorized_operations = ON_GROUP;
         }
-        groups.push(match describe(handlers, id).await {
-            Ok(group) if request.include_authorized_operations => {
-                DescribedGroup { authorized_operations: ON_GROUP, ..group }
-            }
-            Ok(group) => group,
-            Err(error) => DescribedGroup {
-                group_id: id.clone(),
-                error_code: error.code.code(),
-                error_message: error.message.map(Into::into),
-                ..Default::default()
-            },
-        });
     }
     ConsumerGroupDescribeResponse { groups, ..Default::default() }
-}
-
-async fn describe(handlers: &Handlers, id: &str) -> Result<DescribedGroup, GroupError> {
-    handlers.groups.check_enabled(&handlers.broker.image(), GroupType::Consumer)?;
-    handlers.groups.describe_consumer_group(id).await
 }

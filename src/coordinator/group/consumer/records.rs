@@ -6,26 +6,24 @@
 use super::group::ConsumerGroup;
 use super::member::{Assignment, ClassicMetadata, MemberMetadata, Partitions, TopicNames, by_topic, of_topic};
 use crate::coordinator::DecodeError;
-use crate::coordinator::group::modern::{GroupContext, GroupKind, ModernGroup, ModernRecord};
+use crate::coordinator::group::modern::{
+    GroupContext, GroupKind, MembershipRecords, ModernGroup, ModernRecord, group_key, member_key,
+};
 use crate::coordinator::group::types::{GroupId, JoinProtocol, MemberId};
 use crate::planted::planted;
 use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::consumer_group_current_member_assignment_value::TopicPartitions;
 use rookery_protocol::messages::data::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
-use rookery_protocol::messages::data::consumer_group_target_assignment_member_value::TopicPartition;
 use rookery_protocol::messages::data::{
-    ConsumerGroupCurrentMemberAssignmentValue as CurrentValue, ConsumerGroupMemberMetadataKey as MemberKey,
-    ConsumerGroupMemberMetadataValue as MemberValue, ConsumerGroupMetadataKey as GroupKey,
+    ConsumerGroupCurrentMemberAssignmentValue as CurrentValue, ConsumerGroupMemberMetadataValue as MemberValue,
     ConsumerGroupMetadataValue as EpochValue, ConsumerGroupRegularExpressionKey as PatternKey,
-    ConsumerGroupRegularExpressionValue as PatternValue, ConsumerGroupTargetAssignmentMemberValue as TargetValue,
-    ConsumerGroupTargetAssignmentMetadataValue as AssignmentEpochValue, Versioned,
+    ConsumerGroupRegularExpressionValue as PatternValue, Versioned,
 };
 use rookery_raft::ids::{MetadataOffset, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-// Types 3 and 6 have the same key fields, and so have types 5, 7 and 8.
 const GROUP_EPOCH: i16 = 3;
 const MEMBER: i16 = 5;
 const ASSIGNMENT_EPOCH: i16 = 6;
@@ -38,6 +36,14 @@ const STABLE: i8 = 0;
 const UNREVOKED_PARTITIONS: i8 = 1;
 const UNRELEASED_PARTITIONS: i8 = 2;
 
+const RECORDS: MembershipRecords = MembershipRecords {
+    group_epoch: GROUP_EPOCH,
+    assignment_epoch: ASSIGNMENT_EPOCH,
+    member: MEMBER,
+    target: TARGET,
+    current: CURRENT,
+};
+
 pub(in crate::coordinator::group) const KIND: GroupKind = GroupKind {
     record_types: &[GROUP_EPOCH, MEMBER, ASSIGNMENT_EPOCH, TARGET, CURRENT, PATTERN],
     validate: |record| Decoded::new(record).map(drop),
@@ -46,10 +52,10 @@ pub(in crate::coordinator::group) const KIND: GroupKind = GroupKind {
 
 enum Decoded {
     GroupEpoch(EpochValue),
-    Member(MemberKey, MemberValue),
-    AssignmentEpoch(AssignmentEpochValue),
-    Target(MemberKey, TargetValue),
-    Current(MemberKey, CurrentValue),
+    Member(MemberId, MemberValue),
+    AssignmentEpoch(i32),
+    Target(MemberId, Arc<Partitions>),
+    Current(MemberId, CurrentValue),
     Pattern(PatternKey, PatternValue),
 }
 
@@ -57,10 +63,10 @@ impl Decoded {
     fn new(record: &ModernRecord) -> Result<Self, DecodeError> {
         Ok(match record.record_type() {
             GROUP_EPOCH => Self::GroupEpoch(record.value()?),
-            MEMBER => Self::Member(record.key()?, record.value()?),
-            ASSIGNMENT_EPOCH => Self::AssignmentEpoch(record.value()?),
-            TARGET => Self::Target(record.key()?, record.value()?),
-            CURRENT => Self::Current(record.key()?, record.value()?),
+            MEMBER => Self::Member(record.member_id()?, record.value()?),
+            ASSIGNMENT_EPOCH => Self::AssignmentEpoch(record.assignment_epoch()?),
+            TARGET => Self::Target(record.member_id()?, record.target()?),
+            CURRENT => Self::Current(record.member_id()?, record.value()?),
             _ => Self::Pattern(record.key()?, record.value()?),
         })
     }
@@ -75,14 +81,10 @@ fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>
                 group.epoch = value.epoch;
                 group.metadata_hash = value.metadata_hash;
             }
-            Decoded::Member(key, value) => group.roster.set_metadata(&shared(&key.member_id), decode_metadata(value)),
-            Decoded::AssignmentEpoch(value) => group.assignment_epoch = value.assignment_epoch,
-            Decoded::Target(key, value) => {
-                let topics = value.topic_partitions.iter();
-                let partitions = topics.flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
-                group.roster.set_target(&key.member_id, Arc::new(partitions.collect()));
-            }
-            Decoded::Current(key, value) => group.roster.set_current(&key.member_id, decode_current(&value)),
+            Decoded::Member(id, value) => group.roster.set_metadata(&id, decode_metadata(value)),
+            Decoded::AssignmentEpoch(epoch) => group.assignment_epoch = epoch,
+            Decoded::Target(id, target) => group.roster.set_target(&id, target),
+            Decoded::Current(id, value) => group.roster.set_current(&id, decode_current(&value)),
             Decoded::Pattern(key, value) => {
                 let topics = Arc::new(value.topics.iter().map(shared).collect());
                 group.roster.set_matches(&shared(&key.regular_expression), Some(topics));
@@ -94,30 +96,28 @@ fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>
 
 impl ConsumerGroup {
     pub(super) fn store_epoch(&mut self, cx: &mut GroupContext<'_>, epoch: i32, metadata_hash: i64) {
-        cx.put(GROUP_EPOCH, &self.group_key(), &EpochValue { epoch, metadata_hash });
+        cx.put(GROUP_EPOCH, &group_key(&self.id), &EpochValue { epoch, metadata_hash });
         self.epoch = epoch;
         self.metadata_hash = metadata_hash;
     }
 
     pub(super) fn store_assignment_epoch(&mut self, cx: &mut GroupContext<'_>, assignment_epoch: i32) {
-        let value = AssignmentEpochValue { assignment_epoch, assignment_timestamp: cx.now.unix_ms };
-        cx.put(ASSIGNMENT_EPOCH, &self.group_key(), &value);
+        RECORDS.put_assignment_epoch(cx, &self.id, assignment_epoch);
         self.assignment_epoch = assignment_epoch;
     }
 
     pub(super) fn store_metadata(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, metadata: MemberMetadata) {
-        cx.put(MEMBER, &self.member_key(id), &encode_metadata(&metadata));
+        cx.put(MEMBER, &member_key(&self.id, id), &encode_metadata(&metadata));
         self.roster.set_metadata(id, metadata);
     }
 
     pub(super) fn store_target(&mut self, cx: &mut GroupContext<'_>, id: &str, target: Arc<Partitions>) {
-        let topics = by_topic(&*target).map(|(topic_id, partitions)| TopicPartition { topic_id, partitions });
-        cx.put(TARGET, &self.member_key(id), &TargetValue { topic_partitions: topics.collect() });
+        RECORDS.put_target(cx, &self.id, id, &target);
         self.roster.set_target(id, target);
     }
 
     pub(super) fn store_current(&mut self, cx: &mut GroupContext<'_>, id: &str, current: Assignment) {
-        cx.put(CURRENT, &self.member_key(id), &encode_current(&current));
+        cx.put(CURRENT, &member_key(&self.id, id), &encode_current(&current));
         self.roster.set_current(id, current);
     }
 
@@ -143,23 +143,12 @@ impl ConsumerGroup {
     }
 
     pub(super) fn delete_member_records(&mut self, cx: &mut GroupContext<'_>, id: &MemberId) {
-        for record_type in [CURRENT, TARGET, MEMBER] {
-            cx.tombstone(record_type, &self.member_key(id));
-        }
+        RECORDS.delete_member(cx, &self.id, id);
         self.roster.remove(id);
     }
 
     pub(super) fn delete_epoch_records(&self, cx: &mut GroupContext<'_>) {
-        cx.tombstone(ASSIGNMENT_EPOCH, &self.group_key());
-        cx.tombstone(GROUP_EPOCH, &self.group_key());
-    }
-
-    fn group_key(&self) -> GroupKey {
-        GroupKey { group_id: SmolStr::new(&self.id) }
-    }
-
-    fn member_key(&self, id: &str) -> MemberKey {
-        MemberKey { group_id: SmolStr::new(&self.id), member_id: id.into() }
+        RECORDS.delete_epochs(cx, &self.id);
     }
 
     fn pattern_key(&self, pattern: &str) -> PatternKey {

@@ -31,9 +31,11 @@ mod configs;
 mod context;
 mod counts;
 mod current_assignment;
+mod membership_records;
 mod partitions;
 mod progress;
 mod records;
+mod schedule;
 
 #[cfg(test)]
 pub(super) mod fixture;
@@ -43,11 +45,13 @@ pub(crate) use configs::ProtocolConfigs;
 pub(super) use context::{DELIVERY_BYTES_MAX, GroupContext};
 pub(super) use counts::Counts;
 pub(super) use current_assignment::CurrentAssignment;
+pub(super) use membership_records::{MembershipRecords, group_key, member_key};
 pub(super) use partitions::{
     Partitions, TopicNames, by_topic, of_topic, partition_count, topic_names_bytes, whole_topic,
 };
 pub(super) use progress::{Computation, Progress};
 pub(super) use records::{GroupKind, LoadedRecords, ModernRecord, fits_in_key, record_bytes};
+pub(super) use schedule::AssignmentSchedule;
 
 use super::offset_rules::Committer;
 use super::types::{GroupId, LeftMember, MemberId, MemberIdentity};

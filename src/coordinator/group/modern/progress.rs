@@ -5,7 +5,7 @@
 //! computed for, even if that is outdated: otherwise a group that keeps changing would never get an
 //! assignment.
 
-use super::{GroupContext, GroupTimer, partition_count};
+use super::{AssignmentSchedule, GroupContext, GroupTimer, partition_count};
 use crate::planted::planted;
 use rookery_raft::ids::{MetadataOffset, TopicName};
 use std::time::Duration;
@@ -27,8 +27,7 @@ pub(in crate::coordinator::group) struct Progress {
     pub changed_at: Option<Duration>,
     /// The image with which the metadata hash was last compared.
     hashed_image: Option<MetadataOffset>,
-    assigned_at: Option<Duration>,
-    is_assigning: bool,
+    schedule: AssignmentSchedule,
 }
 
 /// When and where to compute a target assignment.
@@ -63,7 +62,7 @@ impl Progress {
         members: usize,
         topics: impl ExactSizeIterator<Item = &'t TopicName>,
     ) -> Computation {
-        if self.is_assigning {
+        if self.schedule.is_computing {
             return Computation::Later;
         }
         let interval = cx.group_millis(interval_config);
@@ -74,18 +73,17 @@ impl Progress {
         {
             return Computation::Inline;
         }
-        let due = self.assigned_at.map_or(Duration::ZERO, |at| at + interval);
-        if due > cx.now.monotonic {
-            cx.schedule(GroupTimer::Assignment, due - cx.now.monotonic);
+        if let Some(remaining) = self.schedule.remaining(interval, cx.now.monotonic) {
+            cx.schedule(GroupTimer::Assignment, remaining);
             return Computation::Later;
         }
-        self.is_assigning = true;
+        self.schedule.is_computing = true;
         Computation::Background
     }
 
     pub fn assigned(&mut self, cx: &GroupContext<'_>) {
-        self.is_assigning = false;
-        self.assigned_at = Some(cx.now.monotonic);
+        self.schedule.is_computing = false;
+        self.schedule.assigned_at = Some(cx.now.monotonic);
     }
 
     /// The heartbeat interval to return, in milliseconds.

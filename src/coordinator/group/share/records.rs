@@ -8,21 +8,18 @@ use super::members::{Assignment, MemberMetadata, assignment};
 use super::state::records::{HEAD, PAGE, TOPIC};
 use crate::coordinator::DecodeError;
 use crate::coordinator::group::modern::{
-    GroupContext, GroupKind, ModernGroup, ModernRecord, Partitions, by_topic, of_topic,
+    GroupContext, GroupKind, MembershipRecords, ModernGroup, ModernRecord, Partitions, by_topic, group_key, member_key,
+    of_topic,
 };
 use crate::coordinator::group::types::{GroupId, MemberId};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::share_group_current_member_assignment_value::TopicPartitions;
-use rookery_protocol::messages::data::share_group_target_assignment_member_value::TopicPartition;
 use rookery_protocol::messages::data::{
-    ShareGroupCurrentMemberAssignmentValue as CurrentValue, ShareGroupMemberMetadataKey as MemberKey,
-    ShareGroupMemberMetadataValue as MemberValue, ShareGroupMetadataKey as GroupKey,
-    ShareGroupMetadataValue as EpochValue, ShareGroupTargetAssignmentMemberValue as TargetValue,
-    ShareGroupTargetAssignmentMetadataValue as AssignmentEpochValue, Versioned,
+    ShareGroupCurrentMemberAssignmentValue as CurrentValue, ShareGroupMemberMetadataValue as MemberValue,
+    ShareGroupMetadataValue as EpochValue, Versioned,
 };
 use std::sync::Arc;
 
-// Types 11 and 12 have the same key fields, and so have types 10, 13 and 14.
 const MEMBER: i16 = 10;
 const GROUP_EPOCH: i16 = 11;
 const ASSIGNMENT_EPOCH: i16 = 12;
@@ -31,6 +28,14 @@ const CURRENT: i16 = 14;
 
 /// The only member state in a share group.
 const STABLE: i8 = 0;
+
+const RECORDS: MembershipRecords = MembershipRecords {
+    group_epoch: GROUP_EPOCH,
+    assignment_epoch: ASSIGNMENT_EPOCH,
+    member: MEMBER,
+    target: TARGET,
+    current: CURRENT,
+};
 
 pub(in crate::coordinator::group) const KIND: GroupKind = GroupKind {
     record_types: &[MEMBER, GROUP_EPOCH, ASSIGNMENT_EPOCH, TARGET, CURRENT, TOPIC, HEAD, PAGE],
@@ -48,29 +53,27 @@ fn restore(id: GroupId, records: &[ModernRecord]) -> Result<Box<dyn ModernGroup>
 
 impl ShareGroup {
     fn replay(&mut self, record: &ModernRecord) -> Result<(), DecodeError> {
-        let member_id = || record.key().map(|key: MemberKey| MemberId::from(&*key.member_id));
         match record.record_type() {
             MEMBER => {
                 let metadata = decode_metadata(&record.value()?);
-                self.members.update(&member_id()?, |member| member.metadata = metadata);
+                self.members.update(&record.member_id()?, |member| member.metadata = metadata);
             }
             GROUP_EPOCH => {
                 let value: EpochValue = record.value()?;
                 self.epoch = value.epoch;
                 self.metadata_hash = value.metadata_hash;
             }
-            ASSIGNMENT_EPOCH => self.assignment_epoch = record.value::<AssignmentEpochValue>()?.assignment_epoch,
+            ASSIGNMENT_EPOCH => self.assignment_epoch = record.assignment_epoch()?,
             TARGET => {
-                let topics = record.value::<TargetValue>()?.topic_partitions;
-                let partitions = topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
-                self.members.update(&member_id()?, |member| member.target = Arc::new(partitions.collect()));
+                let target = record.target()?;
+                self.members.update(&record.member_id()?, |member| member.target = target);
             }
             CURRENT => {
                 let value: CurrentValue = record.value()?;
                 let topics = value.assigned_partitions.iter();
                 let partitions = topics.flat_map(|topic| of_topic(topic.topic_id, &topic.partitions));
                 let current = assignment(value.member_epoch, value.previous_member_epoch, partitions);
-                self.members.update(&member_id()?, |member| member.current = current);
+                self.members.update(&record.member_id()?, |member| member.current = current);
             }
             _ => self.state.replay(record)?,
         }
@@ -78,25 +81,23 @@ impl ShareGroup {
     }
 
     pub fn store_epoch(&mut self, cx: &mut GroupContext<'_>, epoch: i32, metadata_hash: i64) {
-        cx.put(GROUP_EPOCH, &self.group_key(), &EpochValue { epoch, metadata_hash });
+        cx.put(GROUP_EPOCH, &group_key(&self.id), &EpochValue { epoch, metadata_hash });
         self.epoch = epoch;
         self.metadata_hash = metadata_hash;
     }
 
     pub fn store_assignment_epoch(&mut self, cx: &mut GroupContext<'_>, assignment_epoch: i32) {
-        let value = AssignmentEpochValue { assignment_epoch, assignment_timestamp: cx.now.unix_ms };
-        cx.put(ASSIGNMENT_EPOCH, &self.group_key(), &value);
+        RECORDS.put_assignment_epoch(cx, &self.id, assignment_epoch);
         self.assignment_epoch = assignment_epoch;
     }
 
     pub fn store_metadata(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, metadata: MemberMetadata) {
-        cx.put(MEMBER, &self.member_key(id), &encode_metadata(&metadata));
+        cx.put(MEMBER, &member_key(&self.id, id), &encode_metadata(&metadata));
         self.members.update(id, |member| member.metadata = metadata);
     }
 
     pub fn store_target(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, target: Arc<Partitions>) {
-        let topics = by_topic(&*target).map(|(topic_id, partitions)| TopicPartition { topic_id, partitions });
-        cx.put(TARGET, &self.member_key(id), &TargetValue { topic_partitions: topics.collect() });
+        RECORDS.put_target(cx, &self.id, id, &target);
         self.members.update(id, |member| member.target = target);
     }
 
@@ -110,28 +111,17 @@ impl ShareGroup {
                 .map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions })
                 .collect(),
         };
-        cx.put(CURRENT, &self.member_key(id), &value);
+        cx.put(CURRENT, &member_key(&self.id, id), &value);
         self.members.update(id, |member| member.current = current);
     }
 
     pub fn delete_member_records(&mut self, cx: &mut GroupContext<'_>, id: &str) {
-        for record_type in [CURRENT, TARGET, MEMBER] {
-            cx.tombstone(record_type, &self.member_key(id));
-        }
+        RECORDS.delete_member(cx, &self.id, id);
         self.members.remove(id);
     }
 
     pub fn delete_epoch_records(&self, cx: &mut GroupContext<'_>) {
-        cx.tombstone(ASSIGNMENT_EPOCH, &self.group_key());
-        cx.tombstone(GROUP_EPOCH, &self.group_key());
-    }
-
-    fn group_key(&self) -> GroupKey {
-        GroupKey { group_id: SmolStr::new(&self.id) }
-    }
-
-    fn member_key(&self, id: &str) -> MemberKey {
-        MemberKey { group_id: SmolStr::new(&self.id), member_id: id.into() }
+        RECORDS.delete_epochs(cx, &self.id);
     }
 }
 

@@ -3,10 +3,11 @@
 use super::layout::Layout;
 use super::members::{Member, Members};
 use super::records;
-use super::target::AssignmentSchedule;
 use super::task::{Role, Task, TaskId};
 use super::topology::Topology;
-use crate::coordinator::group::modern::{GroupContext, GroupTimer, GroupType, ModernGroup, record_bytes};
+use crate::coordinator::group::modern::{
+    AssignmentSchedule, FIRST_EPOCH, GroupContext, GroupTimer, GroupType, ModernGroup, record_bytes,
+};
 use crate::coordinator::group::offset_rules::Committer;
 use crate::coordinator::group::types::{GroupId, MemberId};
 use crate::planted::planted;
@@ -17,8 +18,6 @@ use rookery_protocol::messages::data::StreamsGroupMetadataValue;
 use rookery_raft::ids::MetadataOffset;
 use std::time::Duration;
 
-/// Epoch 0 means "join", so members that wait for the first assignment need a higher one.
-const FIRST_EPOCH: i32 = 1;
 /// The first version of OffsetCommit that carries a member epoch.
 const COMMIT_VERSION_MIN: i16 = 9;
 
@@ -38,6 +37,8 @@ pub(super) struct StreamsGroup {
     /// The image that `layout` and `metadata` were last compared with.
     pub checked_image: Option<MetadataOffset>,
     pub schedule: AssignmentSchedule,
+    /// No assignment is computed before this monotonic time.
+    pub initial_delay_end: Duration,
     /// The tasks that the memory budget has admitted. They stay counted while they change owners.
     pub reserved_tasks: usize,
     /// Changes whenever the partitions of an endpoint do; `None` until a response needs it.
@@ -59,6 +60,7 @@ impl StreamsGroup {
             layout: Layout::default(),
             checked_image: None,
             schedule: AssignmentSchedule::default(),
+            initial_delay_end: Duration::ZERO,
             reserved_tasks: 0,
             endpoint_epoch: None,
             shutdown_requested_by: None,

@@ -47,7 +47,7 @@ impl StreamsGroup {
             records::put_topology(cx, self);
         }
         if self.members.is_empty() {
-            self.schedule.delay_first_assignment(cx);
+            self.initial_delay_end = cx.now.monotonic + cx.group_millis("streams.initial.rebalance.delay.ms");
         }
         let mut member = self.take_member(cx, &previous_id).unwrap_or_default();
         if member.metadata.process_id != metadata.process_id && !planted!(CarryTasksToOtherProcess) {

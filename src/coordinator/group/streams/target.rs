@@ -21,20 +21,6 @@ const INLINE_WORK_MAX: usize = if cfg!(test) { 64 } else { 8192 };
 const STANDBYS: &str = "streams.num.standby.replicas";
 const TAGS: &str = "streams.rack.aware.assignment.tags";
 
-/// What delays the next assignment. Times are monotonic.
-#[derive(Debug, Default)]
-pub(super) struct AssignmentSchedule {
-    initial_delay_end: Duration,
-    last_assigned_at: Option<Duration>,
-    pub is_computing: bool,
-}
-
-impl AssignmentSchedule {
-    pub fn delay_first_assignment(&mut self, cx: &GroupContext<'_>) {
-        self.initial_delay_end = cx.now.monotonic + cx.group_millis("streams.initial.rebalance.delay.ms");
-    }
-}
-
 /// Why the target assignment is behind the group epoch.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Delay {
@@ -85,14 +71,14 @@ impl StreamsGroup {
         if self.assignment_epoch >= self.metadata.epoch {
             return None;
         }
-        if now < self.schedule.initial_delay_end {
-            return Some(Delay::Initial { remaining: self.schedule.initial_delay_end - now });
+        if now < self.initial_delay_end {
+            return Some(Delay::Initial { remaining: self.initial_delay_end - now });
         }
         let standbys = standbys(cx).min(self.members.len().saturating_sub(1));
         let tasks = self.layout.task_copies(standbys);
         let is_large = tasks.saturating_mul(self.members.len()) > INLINE_WORK_MAX;
         let interval = cx.group_millis("streams.assignment.interval.ms");
-        let is_too_soon = self.schedule.last_assigned_at.is_some_and(|at| now < at + interval);
+        let is_too_soon = self.schedule.remaining(interval, now).is_some();
         if is_large && (is_too_soon || self.schedule.is_computing) {
             return Some(Delay::LargeGroup);
         }
@@ -140,7 +126,7 @@ impl StreamsGroup {
             }
         }
         self.assignment_epoch = self.metadata.epoch;
-        self.schedule.last_assigned_at = Some(cx.now.monotonic);
+        self.schedule.assigned_at = Some(cx.now.monotonic);
         self.changed_at = Some(cx.now.monotonic);
         records::put_assignment_epoch(cx, self);
     }
