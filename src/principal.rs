@@ -3,27 +3,61 @@
 use std::fmt;
 use std::sync::Arc;
 
+const USER_PREFIX: &str = "User:";
+const NODE: &str = "Node:internal";
+const ANONYMOUS: &str = "ANONYMOUS";
+
 /// A user, like Kafka's `KafkaPrincipal`. It displays as `User:NAME` and is cheap to clone.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
-    name: Arc<str>,
+    /// With the prefix, as ACLs name it.
+    text: Arc<str>,
 }
 
 impl Principal {
     /// The principal of a client that has not authenticated: `User:ANONYMOUS`.
     pub fn anonymous() -> Self {
-        Self::user("ANONYMOUS")
+        Self::user(ANONYMOUS)
     }
 
     /// The principal `User:NAME`. Names are case-sensitive.
     pub(crate) fn user(name: &str) -> Self {
-        Self { name: name.into() }
+        Self { text: [USER_PREFIX, name].concat().into() }
+    }
+
+    /// A node of this cluster, which passes every ACL check. No login yields it, and
+    /// [`parse`](Self::parse) refuses it, because its type is not `User`.
+    pub(crate) fn node() -> Self {
+        Self { text: NODE.into() }
+    }
+
+    pub(crate) fn is_node(&self) -> bool {
+        &*self.text == NODE
+    }
+
+    /// Parses `User:NAME`. Returns `None` for another type or an empty name.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        text.strip_prefix(USER_PREFIX).filter(|name| !name.is_empty()).map(Self::user)
+    }
+
+    /// The name, without `User:`.
+    pub(crate) fn name(&self) -> &str {
+        self.text.strip_prefix(USER_PREFIX).unwrap_or(&self.text)
+    }
+
+    /// `User:NAME`.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.name() == ANONYMOUS
     }
 }
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "User:{}", self.name)
+        f.write_str(&self.text)
     }
 }
 

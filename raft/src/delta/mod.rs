@@ -328,11 +328,11 @@ impl MetadataDelta {
                 }
             }
             MetadataRecord::AccessControlEntry(entry) => {
-                self.acls.entries.insert_mut(entry.id, Arc::new(entry.clone()));
+                self.acls.insert(entry.clone());
                 self.acls_changed = true;
             }
             MetadataRecord::RemoveAccessControlEntry { id } => {
-                if !self.acls.entries.remove_mut(id) {
+                if !self.acls.remove(id) {
                     return Err(Impossible::UnknownRule);
                 }
                 self.acls_changed = true;

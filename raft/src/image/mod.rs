@@ -7,6 +7,8 @@
 //! In: deltas, or a snapshot ([`read_snapshot`]). Out: look-ups, or a snapshot ([`write_snapshot`]). Never: a
 //! decision, soft state, a clock.
 
+mod acl_filter;
+mod acls;
 pub mod broker_configs;
 mod cluster;
 pub mod config_def;
@@ -20,12 +22,14 @@ pub mod topic_configs;
 mod topics;
 
 pub use crate::record::{LeaderRecoveryState, PartitionRegistration};
+pub use acl_filter::{AclFilter, PatternFilter};
+pub use acls::{AclsImage, AclsRevision};
 pub use cluster::{BrokerRegistration, ClusterImage};
 pub use configs::ConfigsImage;
 pub use events::EventsImage;
 pub use features::{FeaturesImage, supported_features};
 pub(crate) use features::{SupportedFeatures, first_release_features, supports};
-pub use security::{AclsImage, ClientQuotasImage, ScramImage};
+pub use security::{ClientQuotasImage, ScramImage};
 pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};
 pub use state_table::TableImage;
 pub use topics::{TopicImage, TopicsImage};

@@ -1,10 +1,9 @@
-//! Quotas, access rules, credentials.
+//! Client quotas and SCRAM credentials.
 
-use crate::record::{AccessControlEntry, QuotaEntity, ScramMechanism, UserScramCredential};
+use crate::record::{QuotaEntity, ScramMechanism, UserScramCredential};
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use uuid::Uuid;
 
 /// Client quotas by entity.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,23 +19,6 @@ impl ClientQuotasImage {
     /// All entities with quotas.
     pub fn iter(&self) -> impl Iterator<Item = (&[QuotaEntity], &BTreeMap<String, f64>)> {
         self.entities.iter().map(|(entity, quotas)| (entity.as_slice(), quotas.as_ref()))
-    }
-}
-
-/// Access rules by id.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AclsImage {
-    pub(crate) entries: RedBlackTreeMapSync<Uuid, Arc<AccessControlEntry>>,
-}
-
-impl AclsImage {
-    /// All rules, by id.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<AccessControlEntry>> {
-        self.entries.values()
-    }
-    /// Whether there is no rule at all.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
     }
 }
 

@@ -295,7 +295,7 @@ impl Builder {
             }
             tag::ACL => {
                 let acl = AccessControlEntry::decode(input)?;
-                self.image.acls.entries.insert_mut(acl.id, Arc::new(acl));
+                self.image.acls.insert(acl);
             }
             tag::SCRAM => {
                 let credential = UserScramCredential::decode(input)?;

@@ -14,7 +14,7 @@ const ANY_INT: ConfigType = Int(i32::MIN, INT);
 const ANY_LONG: ConfigType = Long(i64::MIN, LONG);
 const ANY_DOUBLE: ConfigType = Double(f64::MIN, f64::MAX);
 
-pub(super) const ACLS: &str = "there are no ACLs yet; every client has full access";
+pub(super) const ACLS: &str = "the authorizer has no setting of this name";
 const JVM: &str = "there is no JVM to load plugin classes; metrics are at /metrics";
 const ONE_DIRECTORY: &str = "a node has one data directory";
 const PARKED: &str = "a request waits in the coordinator until the previous transaction is complete";
@@ -56,7 +56,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("alter.config.policy.class.name", Class, "", Nothing(UNENFORCED)),
     fixed("alter.log.dirs.replication.quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
     fixed("alter.log.dirs.replication.quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
-    fixed("authorizer.class.name", Text, "", Nothing(UNENFORCED)),
+    fixed("authorizer.class.name", Text, "", Does("`standard`, or the class name of Kafka's StandardAuthorizer, turns on ACLs; empty allows everything")),
     fixed("auto.create.topics.enable", Boolean, "true", Does("create a topic automatically when a client requests one that does not exist")),
     fixed("auto.leader.rebalance.enable", Boolean, "true", Does("move leadership back to the preferred replica once it is in sync; the active controller's value applies")),
     live("background.threads", Int(1, INT), "10", Nothing(THREADS)),
