@@ -31,6 +31,9 @@
 //! - **Lonely**: if more than half of the watched brokers are silent at once, it is rather this node that is cut off.
 //!   Silence convicts nobody then. (A refused connection and another incarnation are answers of the other host, not
 //!   silence; they convict still.)
+//!   Brokers that are cut off together fall silent, and return, up to an interval apart. So a
+//!   broker counts as silent unless it was heard after the suspect's first missed heartbeat, and
+//!   when the guard ends, every suspect is pinged again.
 //! - **One proposal at a time**: a controller without a majority waits for as long as that lasts until its log has taken a fence.
 //!   The same life is not convicted again before the proposal was answered, nor soon after the answer: 50 ms, then twice as long each
 //!   time, up to a second.
@@ -216,6 +219,8 @@ pub struct FailureWatcher {
     own_id: NodeId,
     brokers: BTreeMap<NodeId, Watched>,
     last_tick: Duration,
+    /// Whether most brokers were silent at the last tick.
+    was_lonely: bool,
     findings: Findings,
 }
 
@@ -236,7 +241,14 @@ impl Findings {
 impl FailureWatcher {
     /// A watcher for a controller that has just become active; `own_id` is its own node, which it never judges.
     pub fn new(config: FailureWatcherConfig, own_id: NodeId, now: Duration) -> Self {
-        Self { config, own_id, brokers: BTreeMap::new(), last_tick: now, findings: Findings::default() }
+        Self {
+            config,
+            own_id,
+            brokers: BTreeMap::new(),
+            last_tick: now,
+            was_lonely: false,
+            findings: Findings::default(),
+        }
     }
 
     /// Takes over what the log says about the brokers; call after every metadata update that changed one.
@@ -393,9 +405,12 @@ impl FailureWatcher {
         }
         let silent = |w: &Watched| now.saturating_sub(w.last_heartbeat) > silence;
         let judged = |id: &NodeId, w: &Watched| w.unfenced && *id != self.own_id;
-        let all = self.brokers.values().filter(|w| w.unfenced).count();
-        let quiet = self.brokers.iter().filter(|(id, w)| judged(id, w) && silent(w)).count();
-        let lonely = quiet * 2 > all;
+        let lonely = self.are_most(silent);
+        if std::mem::replace(&mut self.was_lonely, lonely) && !lonely {
+            for watched in self.brokers.values_mut() {
+                watched.case.take_if(|case| !case.refused);
+            }
+        }
         let mut verdicts = Vec::new();
         let ids: Vec<NodeId> = self.brokers.iter().filter(|(id, w)| judged(id, w)).map(|(id, _)| *id).collect();
         for id in ids {
@@ -425,9 +440,19 @@ impl FailureWatcher {
         verdicts
     }
 
+    /// Whether more than half of the unfenced brokers are `silent`. This node never is.
+    fn are_most(&self, silent: impl Fn(&Watched) -> bool) -> bool {
+        let unfenced = || self.brokers.iter().filter(|(_, watched)| watched.unfenced);
+        unfenced().filter(|(id, watched)| **id != self.own_id && silent(watched)).count() * 2 > unfenced().count()
+    }
+
     /// A case nobody answered.
     fn judge_silence(&mut self, id: NodeId, now: Duration, silence: Duration, lonely: bool) -> Option<Verdict> {
-        let FailureWatcherConfig { refence_after, really_away, .. } = self.config;
+        let FailureWatcherConfig { refence_after, really_away, heartbeat_interval, .. } = self.config;
+        // Half an interval allows for late heartbeats.
+        let missed = self.brokers.get(&id)?.last_heartbeat + heartbeat_interval * 3 / 2;
+        let silent_before = missed.max(now.saturating_sub(silence));
+        let lonely = lonely || self.are_most(|other| other.last_heartbeat < silent_before);
         let watched = self.brokers.get_mut(&id)?;
         watched.case = None;
         if now.saturating_sub(watched.last_heartbeat) <= silence {
@@ -771,6 +796,39 @@ mod tests {
         assert_eq!(fences(&run(&mut w, 0, 3000, 5, &[2, 3, 4])), []);
         let mut w = watcher(5);
         assert_eq!(fences(&run(&mut w, 0, 3000, 5, &[2, 3])), [NodeId(2), NodeId(3)]);
+    }
+
+    #[test]
+    fn brokers_that_are_cut_off_together_are_not_fenced_whatever_their_heartbeat_phases() {
+        let fenced = |cut: &[i32], phase: u64| {
+            let config = FailureWatcherConfig { heartbeat_interval: ms(2000), ..Default::default() };
+            let mut w = FailureWatcher::new(config, NodeId(1), ms(0));
+            w.on_cluster(&cluster(1..=3, &[]), ms(0));
+            let mut verdicts = Vec::new();
+            for at in (0..14_000).step_by(20) {
+                for (id, phase) in [(2, 0), (3, phase)] {
+                    if at % 2000 == phase && (at < 4000 || !cut.contains(&id)) {
+                        w.on_heartbeat(NodeId(id), BrokerEpoch(i64::from(id)), ms(at));
+                    }
+                }
+                verdicts.extend(w.tick(ms(at)).into_iter().map(|verdict| (at, verdict)));
+            }
+            fences(&verdicts)
+        };
+        for phase in (0..2000).step_by(180) {
+            assert_eq!(fenced(&[2, 3], phase), [], "{phase}");
+            assert_eq!(fenced(&[2], phase), [NodeId(2)], "{phase}");
+        }
+    }
+
+    #[test]
+    fn the_first_broker_to_return_does_not_get_the_others_fenced() {
+        for healed in (1000..2000).step_by(100) {
+            let mut w = watcher(3);
+            run(&mut w, 0, healed, 3, &[2, 3]);
+            assert_eq!(fences(&run(&mut w, healed, healed + 300, 3, &[3])), [], "{healed}");
+            assert_eq!(fences(&run(&mut w, healed + 300, healed + 500, 3, &[3])), [NodeId(3)], "it stays away");
+        }
     }
 
     #[test]
