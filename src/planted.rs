@@ -311,6 +311,28 @@ mod switch {
         ContinuePassAfterRepair,
         /// A store that was opened anew without some of its synced data goes on under the same broker epoch.
         LossyReopenKeepsEpoch,
+        /// Produces keep waiting on an isolated leader.
+        KeepWaitersWithoutLease,
+        /// An isolated broker names itself as leader.
+        AdvertiseStaleLeader,
+        /// An isolated broker stays in its own broker list.
+        ListIsolatedBroker,
+        /// A broker ignores a peer that reports its fencing.
+        IgnoreReportedFencing,
+        /// An unreachable follower stays in the ISR until it lags.
+        KeepUnreachableFollower,
+        /// A dropped follower keeps its fetch session.
+        KeepSessionOfDroppedFollower,
+        /// A leader without a controller drops followers.
+        ShrinkWhileUnconfirmed,
+        /// A broker is isolated although its peers respond.
+        IsolateWithoutQuorum,
+        /// A follower serves consumers up to its log end.
+        FollowerServesLogEnd,
+        /// A follower serves consumers after it has left the ISR.
+        ServeOutsideIsr,
+        /// A follower does not report its consumers to the leader.
+        DelayHighWatermarkOfFollower,
         /// Metadata from before this life is acted on.
         ActOnEarlierLifesMetadata,
     }

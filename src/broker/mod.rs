@@ -10,15 +10,18 @@
 //! - [`Departures`]: brokers that have just gone, for what clients are told meanwhile
 //! - [`FailureWatch`]: evidence about other brokers, and verdicts, while this node is the active controller
 //! - [`Lifecycle`]: registers, heartbeats, leaves
+//! - `links`, `connectivity`: partial network failures, and what an isolated broker advertises
 //! - [`ProducerIds`]: blocks of producer ids
 //! - [`topics`]: internal topics, and topics that clients ask for
 
 mod channel;
+mod connectivity;
 mod departures;
 mod failure_watch;
 #[cfg(any(feature = "rocksdb", test))]
 mod internal_growth;
 mod lifecycle;
+pub(crate) mod links;
 mod metadata;
 mod producer_ids;
 mod quorum_admin;
@@ -27,6 +30,7 @@ mod service;
 pub mod topics;
 
 pub use channel::{ChannelError, ControllerChannel};
+pub(crate) use connectivity::Advertising;
 pub use departures::Departures;
 pub use failure_watch::FailureWatch;
 pub use lifecycle::{BrokerHooks, BrokerState, Lifecycle, LifecycleConfig, Registration, RegistrationRefused};
@@ -39,7 +43,9 @@ pub use quorum_lane::{KIND_QUORUM, QuorumLane, QuorumService};
 pub use service::{ControllerService, KIND_COMMAND, KIND_CONTROLLER};
 
 use crate::config::ServerConfig;
+use connectivity::Connectivity;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::{
@@ -90,6 +96,9 @@ pub struct Broker {
     producer_ids: Arc<ProducerIds>,
     asked_topics: topics::AskedTopics,
     departures: Arc<Departures>,
+    connectivity: Mutex<Connectivity>,
+    /// Followers that this broker cannot reach, although the controller can.
+    unreachable: Mutex<Vec<NodeId>>,
 }
 
 impl Broker {
@@ -103,7 +112,17 @@ impl Broker {
         departures: Arc<Departures>,
     ) -> Arc<Self> {
         let asked_topics = topics::AskedTopics::new(channel.clone());
-        Arc::new(Self { config, quorum, metadata, channel, producer_ids, asked_topics, departures })
+        Arc::new(Self {
+            config,
+            quorum,
+            metadata,
+            channel,
+            producer_ids,
+            asked_topics,
+            departures,
+            connectivity: Mutex::default(),
+            unreachable: Mutex::default(),
+        })
     }
 
     /// Everything applied here.
@@ -125,7 +144,11 @@ impl Broker {
         loop {
             let image = images.borrow_and_update().clone();
             doubts.borrow_and_update();
-            let Some(until) = self.departures.doubted_until(&image, || leaders(&image)) else { return image };
+            // Connections also time out on a cut link, and then no election is about to arrive.
+            let may_have_crashed =
+                |id: &NodeId| !self.advertising().is_isolated() && !self.unreachable.lock().contains(id);
+            let named = || leaders(&image).into_iter().filter(may_have_crashed).collect();
+            let Some(until) = self.departures.doubted_until(&image, named) else { return image };
             if !std::mem::replace(&mut is_held, true) {
                 metrics::counter!("rookery_broker_answers_held_total").increment(1);
             }

@@ -95,6 +95,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         | "offsets.commit.timeout.ms"
         | "offsets.topic.replication.factor"
         | "replica.lag.time.max.ms" => &["effects sessions"],
+        "replica.selector.class" => &["racks leader-only"],
         "cleanup.policy" => &["effects cleanup-policy", "effects compact-and-delete"],
         "compression.gzip.level" => &["effects gzip-level"],
         "compression.type" => &["effects compression-type"],

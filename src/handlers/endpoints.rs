@@ -1,5 +1,6 @@
 //! Which address of a broker a client is told: that of the listener it came through.
 
+use crate::broker::Advertising;
 use rookery_protocol::codec::SmolStr;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration};
@@ -31,8 +32,8 @@ pub fn alive_endpoint(image: &MetadataImage, id: NodeId, listener: &str) -> Opti
 }
 
 /// A partition's leader with its epoch, for the hints of KIP-951; -1 and -1 where there is none.
-pub fn leader_of(image: &MetadataImage, id: TopicIdPartition) -> (i32, i32) {
-    image.partition(id).map_or((-1, -1), |p| (p.leader.0, p.leader_epoch.0))
+pub fn leader_of(image: &MetadataImage, advertising: Advertising, id: TopicIdPartition) -> (i32, i32) {
+    image.partition(id).map_or((-1, -1), |p| (advertising.leader(p).0, p.leader_epoch.0))
 }
 
 /// Replicas that no client can reach: on brokers that are fenced or gone.

@@ -1,10 +1,13 @@
-//! Fetch (key 1): records for consumers, with incremental sessions (KIP-227).
+//! Fetch (key 1): records for consumers, with incremental sessions (KIP-227), from the leader or
+//! from a follower in the consumer's rack (KIP-392).
 
 use super::Handlers;
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
+use crate::broker::Advertising;
 use crate::replica::{
-    ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic, PartitionResult,
+    ClientLocation, ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic,
+    PartitionResult,
 };
 use bytes::Bytes;
 use rookery_protocol::batch::HEADER_BYTES;
@@ -17,6 +20,7 @@ use rookery_protocol::messages::fetch::{
 use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::record::FeatureLevel;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use uuid::Uuid;
@@ -29,6 +33,7 @@ const HINTS_FROM: i16 = 12;
 const ENDPOINTS_FROM: i16 = 16;
 /// A fetch is never parked longer than this, whatever it asks for.
 const WAIT_MAX: Duration = Duration::from_secs(300);
+const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: FetchRequest) -> FetchResponse {
     let refused = |error_code| FetchResponse { error_code, ..Default::default() };
@@ -62,18 +67,20 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(handlers.broker.config.limits.fetch_bytes),
     };
     let isolation = IsolationLevel::from_wire(request.isolation_level);
-    let answer = handlers.replicas.fetch_isolated(&fetch, bounds, isolation).await;
+    let location = client_location(handlers, context, &request.rack_id);
+    let answer = handlers.replicas.fetch_isolated(&fetch, bounds, isolation, location).await;
+    let advertising = handlers.broker.advertising();
     let image = handlers.broker.image();
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     let mut leaders = BTreeSet::new();
     for read in answer.reads {
         let (slot, topic) = (read.asked.slot, read.asked.name.topic.clone());
-        let data = partition_data(&image, context.version, read);
+        let data = partition_data(&image, advertising, context.version, read);
         let news = FetchNews {
             high_watermark: data.high_watermark,
             log_start: data.log_start_offset,
             has_records: data.records.as_ref().is_some_and(|r| !r.is_empty()),
-            must_say: data.error_code != 0 || data.diverging_epoch.epoch >= 0,
+            must_say: data.error_code != 0 || data.diverging_epoch.epoch >= 0 || data.preferred_read_replica >= 0,
         };
         if !fetch.must_mention_isolated(slot, news, data.last_stable_offset) {
             continue;
@@ -98,6 +105,15 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     response
 }
 
+/// `None` if the consumer must read from leaders.
+fn client_location(handlers: &Handlers, context: &RequestContext, rack: &SmolStr) -> Option<ClientLocation> {
+    let broker = &handlers.broker;
+    let is_rack_aware = !rack.is_empty()
+        && matches!(broker.config.settings.text("replica.selector.class").trim(), "" | RACK_AWARE_SELECTOR)
+        && broker.image().features.is_finalized(FeatureLevel::METADATA_5);
+    is_rack_aware.then(|| ClientLocation { rack: rack.clone(), listener: SmolStr::new(&context.connection.listener) })
+}
+
 /// The bytes of records in a response.
 fn record_bytes(response: &FetchResponse) -> usize {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -113,12 +129,17 @@ fn consumer_fetch(p: &FetchPartition) -> ConsumerFetch {
     }
 }
 
-fn partition_data(image: &MetadataImage, version: i16, read: PartitionResult) -> PartitionData {
+fn partition_data(
+    image: &MetadataImage,
+    advertising: Advertising,
+    version: i16,
+    read: PartitionResult,
+) -> PartitionData {
     let PartitionResult { asked, id, result } = read;
     let refused = |code: i16| {
         let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code).contains(&code);
         let (leader_id, leader_epoch) = match id {
-            Some(id) if moved && version >= HINTS_FROM => leader_of(image, id),
+            Some(id) if moved && version >= HINTS_FROM => leader_of(image, advertising, id),
             _ => (-1, -1),
         };
         PartitionData {
@@ -132,7 +153,8 @@ fn partition_data(image: &MetadataImage, version: i16, read: PartitionResult) ->
     };
     match result {
         Err(error) => refused(error.kafka_code()),
-        Ok(IsolatedRead { read, isolation, last_stable_offset, aborted }) => PartitionData {
+        Ok(IsolatedRead { read, isolation, last_stable_offset, aborted, preferred_replica }) => PartitionData {
+            preferred_read_replica: preferred_replica.unwrap_or(NodeId::NONE).0,
             partition_index: asked.name.partition,
             high_watermark: read.high_watermark,
             last_stable_offset,

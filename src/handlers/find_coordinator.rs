@@ -4,6 +4,7 @@
 use super::Handlers;
 use super::context::RequestContext;
 use super::endpoints::alive_endpoint;
+use crate::broker::Advertising;
 use crate::coordinator::group::partition_of;
 use crate::net::ConnectionInfo;
 use rookery_protocol::codec::SmolStr;
@@ -31,9 +32,12 @@ pub async fn handle(
     let version = context.version;
     let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
     let topic = state_topic(handlers, version, request.key_type);
-    let named = |image: &MetadataImage| keys.iter().filter_map(|key| leader(image, topic.ok()?, key)).collect();
+    let advertising = handlers.broker.advertising();
+    let named =
+        |image: &MetadataImage| keys.iter().filter_map(|key| leader(image, advertising, topic.ok()?, key)).collect();
     let image = handlers.broker.settled_image(named).await;
-    let mut coordinators: Vec<_> = keys.into_iter().map(|key| find(&image, &context.connection, topic, key)).collect();
+    let mut coordinators: Vec<_> =
+        keys.into_iter().map(|key| find(&image, advertising, &context.connection, topic, key)).collect();
     if version >= 4 {
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
@@ -71,10 +75,10 @@ fn state_topic(handlers: &Handlers, version: i16, key_type: i8) -> StateTopic {
 }
 
 /// The leader of the partition that holds the key.
-fn leader(image: &MetadataImage, topic: &str, key: &str) -> Option<NodeId> {
+fn leader(image: &MetadataImage, advertising: Advertising, topic: &str, key: &str) -> Option<NodeId> {
     let topic = image.topics.by_name(topic)?;
     let partitions = i32::try_from(topic.partitions.len()).expect("partition numbers are i32");
-    topic.partition(partition_of(key, partitions)).map(|p| p.leader)
+    topic.partition(partition_of(key, partitions)).map(|p| advertising.leader(p))
 }
 
 /// A code on which the client fails at once and prints the message. librdkafka (up to version 2)
@@ -83,7 +87,13 @@ fn no_transactions(version: i16) -> ErrorCode {
     if version >= 4 { ErrorCode::UnsupportedVersion } else { ErrorCode::TransactionalIdAuthorizationFailed }
 }
 
-fn find(image: &MetadataImage, connection: &ConnectionInfo, topic: StateTopic, key: SmolStr) -> Coordinator {
+fn find(
+    image: &MetadataImage,
+    advertising: Advertising,
+    connection: &ConnectionInfo,
+    topic: StateTopic,
+    key: SmolStr,
+) -> Coordinator {
     let refused = |error: ErrorCode, message: &str| Coordinator {
         key: key.clone(),
         node_id: -1,
@@ -97,7 +107,7 @@ fn find(image: &MetadataImage, connection: &ConnectionInfo, topic: StateTopic, k
         Err((error, message)) => return refused(error, message),
     };
     let unavailable = || refused(ErrorCode::CoordinatorNotAvailable, ErrorCode::CoordinatorNotAvailable.message());
-    let coordinator = leader(image, topic, &key);
+    let coordinator = leader(image, advertising, topic, &key);
     match coordinator.and_then(|id| alive_endpoint(image, id, &connection.listener)) {
         None => unavailable(),
         Some(endpoint) => Coordinator {

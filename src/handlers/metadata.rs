@@ -5,6 +5,7 @@ use super::authorized_operations::{ON_CLUSTER, ON_TOPIC};
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, endpoint, numbers, offline_replicas};
 use super::request::controller;
+use crate::broker::Broker;
 use crate::net::ConnectionInfo;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -88,7 +89,33 @@ pub async fn handle(
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = ON_CLUSTER;
     }
+    withhold_stale_leaders(&handlers.broker, &image, &mut response);
     response
+}
+
+/// An isolated broker sends its clients to the other brokers.
+fn withhold_stale_leaders(broker: &Broker, image: &MetadataImage, response: &mut MetadataResponse) {
+    let advertising = broker.advertising();
+    if !advertising.is_isolated() {
+        return;
+    }
+    for topic in &mut response.topics {
+        let Some(known) = image.topics.by_id(TopicId(topic.topic_id)) else { continue };
+        for partition in &mut topic.partitions {
+            if known.partition(partition.partition_index).is_some_and(|p| advertising.leader(p) == NodeId::NONE) {
+                partition.error_code = ErrorCode::LeaderNotAvailable.code();
+                partition.leader_id = NodeId::NONE.0;
+            }
+        }
+    }
+    let leaders = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| NodeId(p.leader_id));
+    if response.brokers.len() > 1 && !advertising.lists_self(leaders) {
+        let me = broker.config.node_id.0;
+        response.brokers.retain(|listed| listed.node_id != me);
+        if response.controller_id == me {
+            response.controller_id = response.brokers.first().map_or(NodeId::NONE.0, |other| other.node_id);
+        }
+    }
 }
 
 /// Whom the answer will name as leaders.

@@ -351,7 +351,8 @@ fn hint(broker: &Broker, version: i16, id: Option<TopicId>, index: i32, code: i1
         [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code).contains(&code);
     match id {
         Some(topic_id) if asks_elsewhere && version >= HINTS_FROM => {
-            let (leader_id, leader_epoch) = leader_of(&broker.image(), TopicIdPartition { topic_id, partition: index });
+            let (leader_id, leader_epoch) =
+                leader_of(&broker.image(), broker.advertising(), TopicIdPartition { topic_id, partition: index });
             LeaderIdAndEpoch { leader_id, leader_epoch }
         }
         _ => LeaderIdAndEpoch::default(),

@@ -93,6 +93,8 @@ struct Confirmations {
     broker_epoch: BrokerEpoch,
     heartbeat: Option<Duration>,
     fetches: BTreeMap<NodeId, FollowerFetch>,
+    /// No confirmation counts while the broker knows that it is isolated.
+    is_isolated: bool,
 }
 
 impl ReplicaContext {
@@ -103,7 +105,8 @@ impl ReplicaContext {
         clock: Arc<dyn Clock>,
         events: Arc<dyn PartitionEvents>,
     ) -> Self {
-        let confirmations = Confirmations { broker_epoch, heartbeat: None, fetches: BTreeMap::new() };
+        let confirmations =
+            Confirmations { broker_epoch, heartbeat: None, fetches: BTreeMap::new(), is_isolated: false };
         Self {
             node,
             config,
@@ -162,9 +165,24 @@ impl ReplicaContext {
         self.confirmations.lock().fetches.insert(from, fetch);
     }
 
+    /// When the last confirmed heartbeat was sent.
+    pub(super) fn last_heartbeat(&self) -> Option<Duration> {
+        self.confirmations.lock().heartbeat
+    }
+
+    /// A lower bound of when the newest fetch of any follower was sent.
+    pub(super) fn last_fetch(&self) -> Option<Duration> {
+        self.confirmations.lock().fetches.values().map(|fetch| fetch.sent).max()
+    }
+
+    pub(super) fn set_isolated(&self, is_isolated: bool) {
+        self.confirmations.lock().is_isolated = is_isolated;
+    }
+
     /// Whether the controller has confirmed this broker within the lease: every leader here stands then.
     pub(super) fn is_heard(&self, now: Duration) -> bool {
-        let heartbeat = self.confirmations.lock().heartbeat;
+        let confirmations = self.confirmations.lock();
+        let heartbeat = confirmations.heartbeat.filter(|_| !confirmations.is_isolated);
         heartbeat.is_some_and(|sent| now.saturating_sub(sent) <= self.config.lease)
     }
 
@@ -175,6 +193,9 @@ impl ReplicaContext {
     /// Whether it led at `since`, as somebody has said since.
     pub(super) fn is_confirmed(&self, term: &LeaderState, since: Duration, now: Duration) -> bool {
         let confirmations = self.confirmations.lock();
+        if confirmations.is_isolated {
+            return term.follower_ids().next().is_none();
+        }
         term.has_standing(confirmations.heartbeat, &confirmations.fetches, now, now.saturating_sub(since))
     }
 }

@@ -10,8 +10,10 @@
 //! A reader bounds every count by the bytes that are left, so a hostile peer cannot make it reserve memory.
 
 mod compaction;
+mod consumed;
 
 pub(crate) use compaction::CompactionStates;
+pub(crate) use consumed::ConsumedPartitions;
 
 use super::error::ReplicaError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -67,6 +67,7 @@ pub(crate) fn simulate(seed: u64) -> Result<(), crate::simulation::invariants::V
 pub use answer_budget::AnswerBudget;
 pub(crate) use consumer::fetch::PartitionResult;
 pub use consumer::fetch::{ConsumerFetchAnswer, FetchBounds, PartitionRead};
+pub(crate) use consumer::replica_selector::ClientLocation;
 pub use consumer_read::{ConsumerRead, FoundOffset, OffsetSpec};
 pub(crate) use consumer_read::{IsolatedRead, IsolationLevel, VisibleOffsets};
 pub use error::ReplicaError;
@@ -80,6 +81,7 @@ pub use producer_admission::ProducerAdmission;
 pub use replica_lane::ReplicaLane;
 pub(crate) use replica_manager::cleaner::CompactionProblem;
 pub use replica_manager::delete_records::RecordsDeleted;
+pub(crate) use replica_manager::links::ReplicaLinks;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};
 pub use replica_manager::{ReplicaCounts, ReplicaManager, ReplicaManagerConfig};

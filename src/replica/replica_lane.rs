@@ -3,7 +3,8 @@
 use super::error::ReplicaError;
 use super::follower::fetch_task::{KIND_FETCH, KIND_PROGRESS};
 use super::message::{
-    BatchRequest, BatchResponse, CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
+    BatchRequest, BatchResponse, CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse,
+    ReplicaProgress,
 };
 use super::replica_manager::ReplicaManager;
 use super::replica_manager::repair::KIND_BATCH;
@@ -30,10 +31,13 @@ impl PeerService for ReplicaLane {
             let service = self.manager.get().and_then(|manager| manager.service());
             match kind {
                 KIND_FETCH => {
-                    let response = match (CompactionStates::decode(body, ReplicaFetchRequest::decode), service) {
+                    let decoded = ConsumedPartitions::decode(body).and_then(|(consumed, body)| {
+                        Ok((CompactionStates::decode(body, ReplicaFetchRequest::decode)?, consumed))
+                    });
+                    let response = match (decoded, service) {
                         // A broker speaks for itself only.
-                        (Ok((request, states)), Some(service)) if request.broker == from.node_id => {
-                            let (response, states) = service.fetch_with(request, states).await;
+                        (Ok(((request, states), consumed)), Some(service)) if request.broker == from.node_id => {
+                            let (response, states) = service.fetch_with(request, states, consumed).await;
                             return Ok(states.encode(response.encode()));
                         }
                         (Ok(_), _) => ReplicaFetchResponse::refused(&ReplicaError::InconsistentClusterId),

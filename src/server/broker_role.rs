@@ -12,6 +12,7 @@ use super::room::Room;
 use super::settings;
 use super::store_keeper::StoreKeeper;
 use super::tasks::{CLOSE_MAX, TaskGroup};
+use crate::broker::links::LinkMonitor;
 use crate::broker::topics::InternalTopic;
 use crate::broker::{Broker, BrokerState, ControllerChannel, Lifecycle, Metadata, ProducerIds, Registration};
 use crate::coordinator::group::GroupCoordinator;
@@ -122,6 +123,8 @@ impl BrokerRole {
             replicas.clone().run(Arc::new(wiring.channel.clone()), tasks.stop_token()),
         );
         tasks.spawn_vital("the producer id counter", producers.clone().run(replicas.clone(), tasks.stop_token()));
+        let links = LinkMonitor::new(broker.clone(), replicas.links(), node.pool.clone());
+        tasks.spawn_vital("the link monitor", links.run(tasks.stop_token()));
         wiring.start_store_keeper(log_config);
         let state = wiring.start_lifecycle(cluster_id);
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone())

@@ -10,15 +10,20 @@ use super::answer_budget;
 use super::fetch_clock::FetchClock;
 use super::fetch_session::{Asked, FetchContext};
 use super::read_ahead::Served;
+use super::replica_selector::ClientLocation;
 use crate::memory::Held;
 use crate::replica::context::ReplicaContext;
 use crate::replica::error::ReplicaError;
-use crate::replica::partition::consumer_read::{ConsumerRead, DiskRead, IsolatedRead, IsolationLevel, ReadOutcome};
+use crate::replica::leader::replica_service::FollowerSessions;
+use crate::replica::partition::Partition;
+use crate::replica::partition::consumer_read::{
+    ConsumerRead, DiskRead, IsolatedRead, IsolationLevel, ReadFrom, ReadOutcome,
+};
 use crate::replica::table::PartitionTable;
 use crate::replica::traffic::TopicTraffic;
 use crate::storage::{self, ReadLimit};
 use rookery_protocol::batch::RecordBatchHeader;
-use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::ids::{NodeId, TopicIdPartition};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +64,10 @@ impl PartitionResult {
         self.result.as_ref().ok().map(|result| &result.read)
     }
 
+    fn preferred_replica(&self) -> Option<NodeId> {
+        self.result.as_ref().ok()?.preferred_replica
+    }
+
     /// Whether the consumer may read more than it gets.
     fn has_backlog(&self) -> bool {
         let Ok(result) = &self.result else { return false };
@@ -92,8 +101,8 @@ impl From<FetchResult> for ConsumerFetchAnswer {
 }
 
 /// What all partitions share in one pass over them.
-#[derive(Clone, Copy)]
 struct Pass {
+    location: Option<ClientLocation>,
     incremental: bool,
     isolation: IsolationLevel,
     max_bytes: usize,
@@ -104,6 +113,7 @@ pub(in crate::replica) struct ConsumerFetches {
     pub context: Arc<ReplicaContext>,
     pub table: Arc<PartitionTable>,
     pub traffic: Arc<TopicTraffic>,
+    pub followers: Arc<FollowerSessions>,
 }
 
 impl ConsumerFetches {
@@ -113,6 +123,7 @@ impl ConsumerFetches {
         fetch: &FetchContext,
         bounds: FetchBounds,
         isolation: IsolationLevel,
+        location: Option<ClientLocation>,
     ) -> FetchResult {
         fetch.set_isolation(isolation);
         let mut clock = FetchClock::start();
@@ -129,8 +140,8 @@ impl ConsumerFetches {
             let mut is_over = asked.is_none();
             let asked = asked.unwrap_or_default();
             let count = asked.len();
-            let pass = Pass { incremental: fetch.incremental, isolation, max_bytes: room };
-            let reads = match self.read_all(asked, pass, |_| Break(())) {
+            let pass = Pass { location: location.clone(), incremental: fetch.incremental, isolation, max_bytes: room };
+            let reads = match self.read_all(asked, &pass, |_| Break(())) {
                 Ok(reads) => reads,
                 Err(asked) => self.read_from_disk(asked, pass).await,
             };
@@ -142,7 +153,9 @@ impl ConsumerFetches {
                 least = size;
                 continue;
             }
-            let is_news = |read: &PartitionResult| read.read().is_none_or(|read| read.diverging.is_some());
+            let is_news = |read: &PartitionResult| {
+                read.read().is_none_or(|read| read.diverging.is_some()) || read.preferred_replica().is_some()
+            };
             let is_due = timed_out || is_over || size >= bounds.min_bytes || reads.iter().any(is_news);
             // The log may have more than was read ahead.
             let short_read_aheads = found().filter(|(of, read)| {
@@ -169,6 +182,8 @@ impl ConsumerFetches {
                 for (of, read) in found().filter(|(_, read)| read.size > 0) {
                     of.id.iter().for_each(|id| self.traffic.sent(id.topic_id, &read.batches));
                 }
+                // A follower without consumers may not have received the high watermark yet.
+                self.followers.call_back(reads.iter().filter_map(PartitionResult::preferred_replica));
                 self.read_ahead(&reads, room);
                 clock.stop();
                 return FetchResult { reads, memory };
@@ -196,7 +211,7 @@ impl ConsumerFetches {
 
     async fn read_from_disk(self: &Arc<Self>, asked: Vec<Asked>, pass: Pass) -> Vec<PartitionResult> {
         let (this, of) = (Arc::clone(self), asked.clone());
-        let read = storage::blocking(move || this.read_all(of, pass, |disk| Continue(disk.run()))).await;
+        let read = storage::blocking(move || this.read_all(of, &pass, |disk| Continue(disk.run()))).await;
         let gone = |asked| PartitionResult { asked, id: None, result: Err(ReplicaError::NotLeaderOrFollower) };
         read.and_then(Result::ok).unwrap_or_else(|| asked.into_iter().map(gone).collect())
     }
@@ -206,20 +221,23 @@ impl ConsumerFetches {
     fn read_all(
         &self,
         asked: Vec<Asked>,
-        pass: Pass,
+        pass: &Pass,
         on_miss: impl Fn(DiskRead<'_>) -> ControlFlow<(), Result<IsolatedRead, ReplicaError>>,
     ) -> Result<Vec<PartitionResult>, Vec<Asked>> {
-        let Pass { incremental, isolation, max_bytes: room } = pass;
+        let Pass { incremental, isolation, max_bytes: room, .. } = *pass;
         let (table, image) = (self.table.load(), self.table.image.load());
         let (mut left, mut nothing_yet) = (room, true);
         let mut reads = Vec::with_capacity(asked.len());
         for Asked { name, fetch, .. } in &asked {
             let limit = ReadLimit { max_bytes: fetch.max_bytes.min(left), at_least_one: nothing_yet };
             let id = name.find(&image);
+            let from = |partition: &Partition| {
+                pass.location.as_ref().map_or(ReadFrom::Leader, |client| client.select(&image, partition, fetch.offset))
+            };
             let read = match id.as_ref().map(|id| table.get(id)) {
                 Err(unknown) => Err(unknown.clone()),
                 Ok(None) => Err(ReplicaError::NotLeaderOrFollower),
-                Ok(Some(partition)) => match partition.try_consumer_read(fetch, limit, isolation) {
+                Ok(Some(partition)) => match partition.try_read_from(from(partition), fetch, limit, isolation) {
                     Ok(ReadOutcome::Ready(read)) => Ok(read),
                     Ok(ReadOutcome::NeedsDisk(disk)) => match on_miss(disk) {
                         Continue(read) => read,
@@ -228,7 +246,9 @@ impl ConsumerFetches {
                     Err(error) => Err(error),
                 },
             };
-            if let Ok(result) = &read {
+            if let Ok(result) = &read
+                && result.preferred_replica.is_none()
+            {
                 let read = &result.read;
                 let is_cut = read.size == 0 && fetch.offset < result.upper_bound() && left < fetch.max_bytes;
                 if incremental && is_cut && !nothing_yet {

@@ -8,6 +8,7 @@
 //! | [`read_ahead`] | prefetches from disk for consumers that are catching up |
 //! | [`answer_budget`] | bounds the memory of all fetch responses |
 //! | `list_offsets` | ListOffsets, with a limit on concurrent searches by time |
+//! | `replica_selector` | refers a consumer to a follower in its rack (KIP-392) |
 //! | `fetch_clock` | metrics for the time a fetch reads and waits |
 //!
 //! Nothing here decides which records a consumer may see:
@@ -20,3 +21,4 @@ pub mod fetch_session;
 pub(super) mod list_offsets;
 pub mod read_ahead;
 pub mod readers;
+pub(super) mod replica_selector;

@@ -36,7 +36,7 @@ pub const KEPT: Duration = Duration::from_secs(2);
 pub struct Place {
     /// The partition.
     pub id: TopicIdPartition,
-    /// In which this broker leads it.
+    /// The leader epoch of the read.
     pub leader_epoch: LeaderEpoch,
     /// The offset asked for.
     pub offset: i64,

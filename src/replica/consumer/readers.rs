@@ -50,8 +50,7 @@ impl Readers {
     }
 
     /// How many watch.
-    #[cfg(test)]
-    pub fn watching(&self) -> usize {
+    pub(crate) fn watching(&self) -> usize {
         self.0.lock().watching.len()
     }
 }

@@ -15,7 +15,9 @@ use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::peer::{Lane, PeerPool};
 use crate::replica::context::Clock;
 use crate::replica::error::ReplicaError;
-use crate::replica::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use crate::replica::message::{
+    CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
+};
 use crate::replica::partition::Partition;
 use crate::replica::replicas::Replicas;
 use crate::storage::{self, StorageError};
@@ -196,8 +198,11 @@ impl Stream {
         request.max_bytes = request.max_bytes.min(u32::try_from(room).unwrap_or(u32::MAX));
         let patience = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
         let replicas = request.changed.iter().filter_map(|asked| self.surroundings.replicas.replica(asked.id));
+        let mut consumed = ConsumedPartitions::default();
+        let replicas =
+            replicas.inspect(|replica| consumed.0.extend(replica.has_follower_consumers().then(|| replica.id())));
         let states: CompactionStates = replicas.map(|replica| (replica.id(), replica.compaction_state())).collect();
-        let body = states.encode(vec![request.encode()]);
+        let body = consumed.encode(states.encode(vec![request.encode()]));
         match self.surroundings.pool.call(self.source, Lane::Replication, KIND_FETCH, body, patience).await {
             Ok(body) => match CompactionStates::decode(body, ReplicaFetchResponse::decode) {
                 Ok(response) => Some(response),

@@ -13,12 +13,13 @@
 
 use super::replica_session::ReplicaSession;
 use super::state::FollowerFetch;
+use crate::planted::planted;
 use crate::replica::consumer::answer_budget;
 use crate::replica::context::ReplicaContext;
 use crate::replica::error::ReplicaError;
 use crate::replica::message::{
-    CompactionStates, DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse,
-    ReplicaProgress,
+    CompactionStates, ConsumedPartitions, DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest,
+    ReplicaFetchResponse, ReplicaProgress,
 };
 use crate::replica::partition::horizon::FollowerLog;
 use crate::storage::{self, ReadLimit};
@@ -26,7 +27,7 @@ use parking_lot::Mutex;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -46,6 +47,8 @@ pub struct SessionSlot {
     opened: Duration,
     /// When the newest answer was made. The next fetch is sent after that, however long it waits to be read here.
     answered: Mutex<Option<Duration>>,
+    /// Whether a fetch has arrived since then.
+    is_serving: AtomicBool,
     /// The partition whose turn to be copied it was last.
     copied: Mutex<Option<TopicIdPartition>>,
     wake: Notify,
@@ -59,6 +62,21 @@ pub(crate) struct FollowerSessions(Mutex<BTreeMap<NodeId, Arc<SessionSlot>>>);
 impl FollowerSessions {
     fn get(&self, broker: NodeId) -> Option<Arc<SessionSlot>> {
         self.0.lock().get(&broker).cloned()
+    }
+
+    /// Whether `broker` has no session, or has sent no fetch after a response older than `since`.
+    pub fn is_silent_since(&self, broker: NodeId, since: Duration) -> bool {
+        self.get(broker)
+            .is_none_or(|slot| !slot.is_serving.load(Ordering::Acquire) && *slot.answered.lock() < Some(since))
+    }
+
+    /// Makes `broker` open a new session, in which it reports all its positions.
+    pub fn close(&self, broker: NodeId) {
+        if !planted!(KeepSessionOfDroppedFollower)
+            && let Some(slot) = self.0.lock().remove(&broker)
+        {
+            slot.wake.notify_one();
+        }
     }
 
     /// See [`ReplicaService::wake`].
@@ -75,8 +93,10 @@ impl FollowerSessions {
     /// See [`ReplicaService::mark_quiet`].
     pub fn mark_quiet(&self, id: TopicIdPartition, followers: impl IntoIterator<Item = NodeId>) {
         for broker in followers {
-            if let Some(slot) = self.get(broker) {
-                slot.session.lock().mark_quiet(id);
+            if let Some(slot) = self.get(broker)
+                && slot.session.lock().high_watermark_moved(id)
+            {
+                slot.wake.notify_one();
             }
         }
     }
@@ -159,6 +179,7 @@ impl ReplicaService {
         if !opens {
             slot.session.lock().resume_with(request, states)?;
         }
+        slot.is_serving.store(true, Ordering::Release);
         for id in &request.forgotten {
             if let Some(partition) = self.replicas.replica(*id) {
                 partition.follower_left(request.broker);
@@ -198,6 +219,7 @@ impl ReplicaService {
             session: Mutex::new(ReplicaSession::open_with(id, request, states)),
             opened: self.context.clock.now(),
             answered: Mutex::new(None),
+            is_serving: AtomicBool::new(true),
             copied: Mutex::new(None),
             wake: Notify::new(),
         });
@@ -259,6 +281,7 @@ impl ReplicaService {
             session.told(answer);
         }
         *slot.answered.lock() = Some(self.context.clock.now());
+        slot.is_serving.store(false, Ordering::Release);
         Collected::Answer(answers)
     }
 
@@ -384,7 +407,7 @@ impl ReplicaService {
 
     /// Serves one fetch, however long it waits. Not cancelled half-way: what was collected would be lost for the session.
     pub async fn fetch(self: &Arc<Self>, request: ReplicaFetchRequest) -> ReplicaFetchResponse {
-        self.fetch_with(request, CompactionStates::default()).await.0
+        self.fetch_with(request, CompactionStates::default(), ConsumedPartitions::default()).await.0
     }
 
     /// [`fetch`](Self::fetch) with the compaction states of both sides.
@@ -392,12 +415,14 @@ impl ReplicaService {
         self: &Arc<Self>,
         request: ReplicaFetchRequest,
         states: CompactionStates,
+        consumed: ConsumedPartitions,
     ) -> (ReplicaFetchResponse, CompactionStates) {
         let refuse = |error| (ReplicaFetchResponse::refused(&error), CompactionStates::default());
         let slot = match self.begin_with(&request, &states) {
             Ok(slot) => slot,
             Err(error) => return refuse(error),
         };
+        consumed.0.into_iter().for_each(|id| slot.session.lock().set_consumed(id));
         let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(self.max_wait);
         let bytes = request.max_bytes as usize;
         drop((request, states));

@@ -8,6 +8,7 @@
 //!   a parked fetch;
 //! * **quiet**: only its high watermark, log start or compaction state changed: goes along with the
 //!   next response, and does not wake a parked fetch.
+//!   If the follower has consumers of the partition, a new high watermark makes it ready instead.
 //!
 //! A partition whose records were sent waits until the follower mentions it again; new records meanwhile need no mark,
 //! because mentioning it makes it ready. Request order is checked by the session epoch, so a fetch or a progress message
@@ -32,6 +33,8 @@ struct Known {
     answered: bool,
     /// Why this mention did not count when it came: the answer, whatever a later read would find.
     refused: Option<ReplicaError>,
+    /// Consumers read this partition from the follower.
+    is_consumed: bool,
 }
 
 /// The leader's memory of one follower broker.
@@ -104,6 +107,8 @@ impl ReplicaSession {
         }
         for asked in &request.changed {
             let told = self.known.get(&asked.id).filter(|known| known.asked.leader_epoch == asked.leader_epoch);
+            // A follower that has not advanced may have truncated, or dropped the last response.
+            let told = told.filter(|known| asked.wanted > known.asked.wanted || asked.synced > known.asked.synced);
             let told = told.and_then(|known| known.told);
             let known = Known {
                 asked: *asked,
@@ -112,6 +117,7 @@ impl ReplicaSession {
                 told,
                 answered: false,
                 refused: None,
+                is_consumed: false,
             };
             self.known.insert(asked.id, known);
             self.ready.insert(asked.id);
@@ -180,6 +186,25 @@ impl ReplicaSession {
         }
     }
 
+    /// Sends each new high watermark at once, until the follower mentions the partition again.
+    pub(super) fn set_consumed(&mut self, id: TopicIdPartition) {
+        if let Some(known) = self.known.get_mut(&id) {
+            known.is_consumed = true;
+        }
+    }
+
+    /// Marks the partition as quiet or ready. Returns whether to wake a parked fetch.
+    pub(super) fn high_watermark_moved(&mut self, id: TopicIdPartition) -> bool {
+        match self.known.get(&id) {
+            Some(known) if known.is_consumed => self.mark_ready(id),
+            Some(_) => {
+                self.quiet.insert(id);
+                false
+            }
+            None => false,
+        }
+    }
+
     /// Takes the partitions to read now.
     pub fn take_ready(&mut self) -> Vec<FetchPartition> {
         let ready = std::mem::take(&mut self.ready);
@@ -198,10 +223,11 @@ impl ReplicaSession {
     }
 
     /// Whether this read is worth an answer by itself. A changed high watermark or log start alone is not: it is kept as
-    /// a quiet mark.
+    /// a quiet mark, unless consumers on the follower wait for that high watermark.
     pub fn is_news(&mut self, read: &FetchedPartition) -> bool {
         let Some(known) = self.known.get(&read.id) else { return false };
-        let speaks = read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
+        let is_awaited = known.is_consumed && known.told.is_none_or(|(sent, ..)| sent != read.high_watermark);
+        let speaks = is_awaited || read.error != 0 || read.diverging.is_some() || !read.batches.is_empty();
         if !speaks && known.told != Some((read.high_watermark, read.log_start, known.read_in)) {
             self.quiet.insert(read.id);
         }
@@ -311,6 +337,27 @@ mod tests {
         assert!(!session.knows(&read(A, b"", 3)));
         session.told(&read(A, b"", 3));
         assert!(session.knows(&read(A, b"", 3)));
+    }
+
+    #[test]
+    fn a_high_watermark_causes_a_response_only_while_the_follower_has_consumers() {
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 3), (B, 3)]));
+        session.set_consumed(A);
+        session.take_ready();
+        [A, B].into_iter().for_each(|id| session.told(&read(id, b"", 0)));
+        assert!(!session.is_news(&read(A, b"", 0)));
+        assert_eq!([A, B].map(|id| session.high_watermark_moved(id)), [true, false]);
+        assert_eq!([A, B].map(|id| session.is_news(&read(id, b"", 3))), [true, false]);
+        session.resume(&request(1, &[(A, 4)])).expect("in turn");
+        assert!(!session.is_news(&read(A, b"", 4)), "the consumers have left");
+    }
+
+    #[test]
+    fn a_follower_that_truncates_gets_the_high_watermark_again() {
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 5)]));
+        session.told(&read(A, b"", 3));
+        session.resume(&request(1, &[(A, 3)])).expect("in turn");
+        assert!(!session.knows(&read(A, b"", 3)));
     }
 
     #[test]

@@ -16,6 +16,7 @@
 //! * **A leader that was elected uncleanly** says that it has recovered as soon as it leads: what is in its log is the truth then, and
 //!   there is nothing to repair. Until that is committed nobody else joins.
 //! * **It is to leave** when it has not synced yet what the leader had `replica.lag.time.max` ago.
+//!   An unreachable follower leaves at once, if min ISR allows it.
 //!
 //! A new leader epoch, or a new broker epoch of the follower, forgets what it said: it must fetch again.
 
@@ -460,6 +461,34 @@ impl LeaderState {
         }
     }
 
+    /// Forgets the positions of unreachable followers, so that they lag until they fetch again.
+    /// Returns whether the high watermark may have waited for one. Keeps ISR members that min ISR
+    /// needs, because removing them would let no write through.
+    pub(crate) fn drop_followers(&mut self, unreachable: &[NodeId]) -> bool {
+        let reachable = self.isr.committed().iter().filter(|id| !unreachable.contains(id)).count();
+        let may_shrink = reachable >= self.effective_min_insync();
+        let mut dropped = false;
+        for (id, follower) in self.followers.iter_mut().filter(|(id, _)| unreachable.contains(id)) {
+            let is_dropped = if self.isr.in_maximal(*id) { may_shrink } else { follower.fetched.is_some() };
+            if is_dropped {
+                follower.fetched = None;
+                follower.last_caught_up = None;
+                follower.goal = None;
+                dropped = true;
+            }
+        }
+        dropped
+    }
+
+    /// The in-sync followers that can serve a consumer at `offset`, with their synced offsets.
+    pub(crate) fn read_replicas(&self, offset: i64) -> impl Iterator<Item = (NodeId, i64)> {
+        self.followers.iter().filter_map(move |(id, follower)| {
+            let synced = follower.fetched?.synced;
+            let is_in_sync = self.isr.committed().contains(id) && follower.is_eligible();
+            (is_in_sync && (follower.log_start..=synced).contains(&offset)).then_some((*id, synced))
+        })
+    }
+
     /// Whether this leader may still speak for the partition (architecture, "Failure"): confirmed within the lease by a
     /// heartbeat answer, or by fetches in this epoch from every other member of the maximal ISR. One that is alone in its
     /// ISR although others are assigned needs heartbeats; one without other replicas needs nobody.
@@ -739,6 +768,26 @@ mod tests {
         assert!(leader.isr().is_pending(), "an answer to an older proposal");
         leader.proposal_refused(LeaderEpoch(4), PartitionEpoch(7), at(20));
         assert!(!leader.isr().is_pending());
+    }
+
+    #[test]
+    fn an_unreachable_follower_leaves_at_once_unless_min_isr_needs_it() {
+        let mut leader = leader(&[1, 2, 3], 2);
+        [2, 3].into_iter().for_each(|id| leader.follower_fetched(NodeId(id), 5, 5, 5, at(1)));
+        assert!(!leader.drop_followers(&[NodeId(2), NodeId(3)]));
+        assert_eq!(leader.propose_shrink(5, at(1)), None);
+        assert!(leader.drop_followers(&[NodeId(3)]));
+        assert_eq!(leader.propose_shrink(5, at(1)).expect("3 leaves").isr, [ME, (NodeId(2), BrokerEpoch(12))]);
+        leader.update(&PartitionState { partition_epoch: PartitionEpoch(8), ..state(&[1, 2], 2) }, &brokers(), at(1));
+        assert_eq!(leader.propose_expand(HighWatermark::within(5, 0, 5), 5, at(1)), None, "it must fetch first");
+    }
+
+    #[test]
+    fn a_read_replica_is_in_sync_and_holds_the_offset() {
+        let mut leader = leader(&[1, 2], 2);
+        [2, 3].into_iter().for_each(|id| leader.follower_fetched(NodeId(id), 9, 7, 9, at(1)));
+        leader.follower_starts_at(NodeId(2), 4);
+        assert_eq!([3, 4, 7, 8].map(|offset| leader.read_replicas(offset).count()), [0, 1, 1, 0]);
     }
 
     #[test]

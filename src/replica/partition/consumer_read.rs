@@ -1,4 +1,4 @@
-//! A consumer's read of one partition, on its leader.
+//! A consumer's read of one partition, on its leader or on a follower (`follower_read`).
 //!
 //! `IsolatedRead::upper_bound` decides how far a consumer may read. A read first tries memory (the
 //! tail cache, then read-ahead) and never blocks. On a miss it returns `ReadOutcome::NeedsDisk`,
@@ -20,7 +20,7 @@ use crate::replica::message::DivergingEpoch;
 use crate::storage::{AbortedTransaction, LogRead, PartitionLog, ReadLimit};
 use bytes::Bytes;
 use rookery_protocol::batch::HEADER_BYTES;
-use rookery_raft::ids::LeaderEpoch;
+use rookery_raft::ids::{LeaderEpoch, NodeId};
 use std::sync::Arc;
 
 pub use super::offset_spec::{FoundOffset, OffsetSpec};
@@ -68,6 +68,15 @@ impl IsolationLevel {
     }
 }
 
+/// Which replicas may serve a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadFrom {
+    Leader,
+    AnyReplica,
+    /// The leader validates the position and refers the consumer to this follower.
+    Preferred(NodeId),
+}
+
 /// A [`ConsumerRead`] with what transactions add to it.
 #[derive(Debug)]
 pub(crate) struct IsolatedRead {
@@ -76,6 +85,8 @@ pub(crate) struct IsolatedRead {
     pub last_stable_offset: i64,
     /// The transactions whose batches the consumer must drop. Empty for `read_uncommitted`.
     pub aborted: Vec<AbortedTransaction>,
+    /// The follower from which the consumer should fetch. Such a read has no records.
+    pub preferred_replica: Option<NodeId>,
 }
 
 impl IsolatedRead {
@@ -211,23 +222,41 @@ impl Partition {
         }
     }
 
-    /// Validates a consumer's position, and reads from memory.
+    /// Validates a consumer's position on the leader, and reads from memory.
     pub(crate) fn try_consumer_read(
         &self,
         fetch: &ConsumerFetch,
         limit: ReadLimit,
         isolation: IsolationLevel,
     ) -> Result<ReadOutcome<'_>, ReplicaError> {
+        self.try_read_from(ReadFrom::Leader, fetch, limit, isolation)
+    }
+
+    /// The same on the replicas that `from` allows.
+    pub(crate) fn try_read_from(
+        &self,
+        from: ReadFrom,
+        fetch: &ConsumerFetch,
+        limit: ReadLimit,
+        isolation: IsolationLevel,
+    ) -> Result<ReadOutcome<'_>, ReplicaError> {
         let now = self.context.clock.now();
         let seen = self.readers.look();
-        let (log, leader_epoch) = {
+        let (log, leader_epoch, as_follower) = {
             let role = self.role.read();
-            self.check_leads(&role, LeaderEpoch(fetch.current_leader_epoch), now)?;
-            (Arc::clone(&role.log), role.leader_epoch)
+            let as_follower = from == ReadFrom::AnyReplica && role.role != Role::Leader;
+            if as_follower {
+                self.admit_follower_read(&role, LeaderEpoch(fetch.current_leader_epoch), now)?;
+            } else {
+                self.check_leads(&role, LeaderEpoch(fetch.current_leader_epoch), now)?;
+            }
+            (Arc::clone(&role.log), role.leader_epoch, as_follower)
         };
         // The offsets first: what is below the high watermark read afterwards is in the log for good.
         let offsets = log.offsets();
         let high_watermark = self.high_watermark();
+        let high_watermark =
+            if as_follower && planted!(FollowerServesLogEnd) { offsets.log_end } else { high_watermark };
         let read = ConsumerRead {
             batches: Vec::new(),
             size: 0,
@@ -239,14 +268,20 @@ impl Partition {
         };
         // After the high watermark, so that every transaction that begins below it is seen.
         let last_stable_offset = log.last_stable_offset(high_watermark);
-        let result = IsolatedRead { read, isolation, last_stable_offset, aborted: Vec::new() };
+        let result = IsolatedRead { read, isolation, last_stable_offset, aborted: Vec::new(), preferred_replica: None };
         let ready = |result| self.confirm_read(leader_epoch, result).map(ReadOutcome::Ready);
         if result.read.diverging.is_some() {
-            return ready(result);
+            return if as_follower { Err(ReplicaError::NotLeaderOrFollower) } else { ready(result) };
         }
         let offset = fetch.offset;
+        if as_follower && offset > offsets.log_end && offset <= self.replication.lock().told_high_watermark {
+            return Err(ReplicaError::OffsetNotAvailable);
+        }
         if !(offsets.log_start..=offsets.log_end).contains(&offset) {
             return Err(ReplicaError::OffsetOutOfRange { offset, log_start: offsets.log_start, end: high_watermark });
+        }
+        if let ReadFrom::Preferred(follower) = from {
+            return ready(IsolatedRead { preferred_replica: Some(follower), ..result });
         }
         if offset >= result.upper_bound() || (limit.max_bytes == 0 && !limit.at_least_one) {
             return ready(result);
@@ -274,7 +309,15 @@ impl Partition {
     fn confirm_read(&self, leader_epoch: LeaderEpoch, read: IsolatedRead) -> Result<IsolatedRead, ReplicaError> {
         match self.role() {
             (Role::Leader, epoch) if epoch == leader_epoch => Ok(read),
+            (Role::Follower(_), epoch) if epoch == leader_epoch && self.is_still_visible(&read) => Ok(read),
             _ => Err(ReplicaError::NotLeaderOrFollower),
         }
+    }
+
+    /// A follower's log can restart within a leader epoch, which lowers its bounds.
+    fn is_still_visible(&self, read: &IsolatedRead) -> bool {
+        let high_watermark = self.high_watermark();
+        let upper_bound = read.isolation.upper_bound(high_watermark, self.log().last_stable_offset(high_watermark));
+        read.upper_bound() <= upper_bound || planted!(FollowerServesLogEnd)
     }
 }

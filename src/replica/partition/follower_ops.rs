@@ -51,7 +51,14 @@ impl Partition {
         }
         let mut replication = self.replication.lock();
         replication.told_high_watermark = high_watermark;
+        replication.matches_leader = true;
+        let before = replication.high_watermark;
         replication.high_watermark.follow(high_watermark, position.log_start, position.wanted);
+        let moved = replication.high_watermark != before;
+        drop(replication);
+        if moved {
+            self.readers.tell();
+        }
         Ok(position)
     }
 

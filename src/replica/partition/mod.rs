@@ -6,6 +6,8 @@
 //! | `follower_ops` | appends and truncations on a follower |
 //! | `horizon`, `cleaning` | compacted logs: consistency between replicas; cleaning and repair |
 //! | [`consumer_read`] | a consumer's read, and its upper bound |
+//! | `follower_read` | when a follower may serve consumers |
+//! | `links` | reactions to partial network failures |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
 //! | `transactions` | markers, verification guards, and the oldest open transaction |
 //! | [`purgatory`] | produces that wait for the high watermark |
@@ -48,15 +50,17 @@
 //! * Within one leader epoch and one open of the store, a leader's log only grows. A resigned epoch
 //!   is never led again, even after the store is reopened (architecture, invariant 5).
 //! * Every waiting append is completed: by the high watermark, by a committed ISR below
-//!   `min.insync.replicas` (whichever of the two changed), or by the end of the leadership. Both
-//!   values change only under the `role` write lock, so an append that checked them earlier is in
-//!   the purgatory by then.
+//!   `min.insync.replicas` (whichever of the two changed), or by the end of the leadership or
+//!   lease. Both values change only under the `role` write lock, so an append that checked them
+//!   earlier is in the purgatory by then.
 
 mod cleaning;
 pub mod consumer_read;
 mod follower_ops;
+mod follower_read;
 pub(super) mod horizon;
 pub mod leader_ops;
+mod links;
 mod offset_lookup;
 pub(super) mod offset_spec;
 pub mod purgatory;
@@ -131,6 +135,7 @@ pub(super) struct RoleState {
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
     pub leader: NodeId,
+    is_in_isr: bool,
     /// Terms up to this one cannot be led (any more) by this replica: it led them before its store failed, or an
     /// earlier open of the store already held records of them.
     resigned: Option<LeaderEpoch>,
@@ -153,6 +158,8 @@ pub(super) struct Replication {
     low_watched: Option<watch::Sender<i64>>,
     /// The last high watermark that a leader told, wherever this log ends.
     pub told_high_watermark: i64,
+    /// Whether a follower has received a high watermark in this leader epoch.
+    matches_leader: bool,
     #[cfg(test)]
     earlier: Option<LeaderState>,
 }
@@ -179,6 +186,7 @@ pub struct Partition {
     unknown_producers: UnknownProducers,
     compaction: Mutex<horizon::Compaction>,
     truncation: Mutex<()>,
+    consumed_until: follower_read::ConsumedUntil,
 }
 
 impl Partition {
@@ -197,6 +205,7 @@ impl Partition {
                 watched: None,
                 low_watched: None,
                 told_high_watermark: 0,
+                matches_leader: false,
                 #[cfg(test)]
                 earlier: None,
             }),
@@ -207,6 +216,7 @@ impl Partition {
                 partition_epoch: PartitionEpoch(-1),
                 leader: NodeId::NONE,
                 resigned: log.latest_epoch().map(|entry| entry.epoch),
+                is_in_isr: false,
                 closed: false,
                 given_up: None,
             }),
@@ -216,6 +226,7 @@ impl Partition {
             unknown_producers: UnknownProducers::default(),
             compaction: Mutex::default(),
             truncation: Mutex::default(),
+            consumed_until: Default::default(),
         });
         partition.listen(&log);
         partition
@@ -307,6 +318,7 @@ impl Partition {
         let same_term = role.leader_epoch == state.leader_epoch;
         (role.leader_epoch, role.partition_epoch) = (state.leader_epoch, state.partition_epoch);
         role.leader = state.leader;
+        role.is_in_isr = state.isr.contains(&self.context.node);
         if role.closed {
             return Ok(Applied::Waits);
         }
@@ -339,6 +351,8 @@ impl Partition {
         let followed = matches!(role.role, Role::Follower(_));
         role.role = Role::Follower(FollowerState { leader: state.leader });
         if same_term && followed {
+            // It may have left the ISR.
+            self.readers.tell();
             return Ok(Applied::Nothing);
         }
         let position = position(&role.log);
@@ -527,6 +541,7 @@ impl Partition {
         replication.leading = None;
         (replication.watched, replication.low_watched) = (None, None);
         replication.following = following;
+        replication.matches_leader = false;
         if planted!(KeepWaitersOfEndedTerm) { Vec::new() } else { self.produces.lock().drain() }
     }
 

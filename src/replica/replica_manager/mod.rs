@@ -17,6 +17,7 @@
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
 //! | `ConsumerFetches`, `OffsetFinder` | `../consumer/` | Fetch and ListOffsets |
 //! | `OpenTransactions` | `open_transactions.rs` | gauges of transactions that hold back partitions |
+//! | `ReplicaLinks` | `links.rs` | reacts to partial network failures |
 //! | `RecordDeleter` | [`delete_records`] | DeleteRecords |
 //!
 //! Ownership runs one way: manager → jobs → table → partitions → context → event router. A running
@@ -38,6 +39,7 @@ pub mod delete_records;
 #[cfg(test)]
 mod deletion_race_tests;
 mod events;
+pub(super) mod links;
 mod logs;
 mod maintenance;
 mod open_transactions;
@@ -65,6 +67,7 @@ use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::fetch::{ConsumerFetchAnswer, ConsumerFetches, FetchBounds, FetchResult};
 use super::consumer::fetch_session::FetchContext;
 use super::consumer::list_offsets::OffsetFinder;
+use super::consumer::replica_selector::ClientLocation;
 use super::context::{Clock, ReplicaConfig, ReplicaContext};
 use super::error::ReplicaError;
 use super::follower::fetch_task::FetchSurroundings;
@@ -222,7 +225,12 @@ impl ReplicaManager {
         };
 
         Arc::new(Self {
-            fetches: Arc::new(ConsumerFetches { context: context.clone(), table: table.clone(), traffic }),
+            fetches: Arc::new(ConsumerFetches {
+                context: context.clone(),
+                table: table.clone(),
+                traffic,
+                followers: events.sessions.clone(),
+            }),
             offsets: OffsetFinder::new(table.clone(), config.replica.unpackers.clone()),
             deleter: Arc::new(RecordDeleter { node, table: table.clone(), sessions: events.sessions.clone() }),
             service: OnceLock::new(),
@@ -306,17 +314,18 @@ impl ReplicaManager {
 
     /// Serves a `read_uncommitted` fetch, waiting for records within `bounds`.
     pub async fn consumer_fetch(self: &Arc<Self>, fetch: &FetchContext, bounds: FetchBounds) -> ConsumerFetchAnswer {
-        self.fetch_isolated(fetch, bounds, IsolationLevel::ReadUncommitted).await.into()
+        self.fetch_isolated(fetch, bounds, IsolationLevel::ReadUncommitted, None).await.into()
     }
 
-    /// The same at either isolation level.
+    /// The same at either isolation level. Followers serve only a consumer with a `location`.
     pub(crate) async fn fetch_isolated(
         &self,
         fetch: &FetchContext,
         bounds: FetchBounds,
         isolation: IsolationLevel,
+        location: Option<ClientLocation>,
     ) -> FetchResult {
-        self.fetches.serve(fetch, bounds, isolation).await
+        self.fetches.serve(fetch, bounds, isolation, location).await
     }
 
     /// ListOffsets for one partition, at `read_uncommitted`.

@@ -51,7 +51,7 @@ impl Leader {
         max_wait: Duration,
     ) -> Option<IsolatedRead> {
         let bounds = FetchBounds { max_wait, min_bytes: 1, max_bytes: 1 << 20 };
-        self.manager.fetch_isolated(context, bounds, isolation).await.reads.pop().map(|read| read.result.unwrap())
+        self.manager.fetch_isolated(context, bounds, isolation, None).await.reads.pop().map(|read| read.result.unwrap())
     }
 
     async fn offset(&self, spec: OffsetSpec, isolation: IsolationLevel) -> i64 {

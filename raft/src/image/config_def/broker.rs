@@ -260,7 +260,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("replica.fetch.wait.max.ms", ANY_INT, "500", Does("maximum time that a replica fetch waits for new records, in milliseconds")),
     fixed("replica.high.watermark.checkpoint.interval.ms", ANY_LONG, "5000", Nothing(SYNCED)),
     fixed("replica.lag.time.max.ms", Long(0, LONG), "10000", Does("how long a replica may lag before it leaves the ISR, in milliseconds")),
-    fixed("replica.selector.class", Text, "", Nothing("fetching from followers is not supported yet")),
+    fixed("replica.selector.class", Text, "", Does("empty or Kafka's RackAwareReplicaSelector: a consumer with `client.rack` reads from a replica in its rack; any other value, such as `leader`: from the leader")),
     fixed("replica.socket.receive.buffer.bytes", ANY_INT, "65536", Nothing(SOCKETS)),
     fixed("replica.socket.timeout.ms", ANY_INT, "30000", Nothing(PEERS)),
     fixed("replication.quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),

@@ -1,0 +1,98 @@
+//! The probe with which a broker tests a link, and learns whether it has been fenced.
+//!
+//! The request is empty, because the connection identifies the broker. Before `metadata.version` 5
+//! it is a plain ping. It uses the probe lane, where no other traffic can delay it.
+
+use crate::broker::{Metadata, MetadataCell};
+use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use rookery_raft::ids::{MetadataOffset, NodeId};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::FeatureLevel;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+pub(crate) const KIND_FENCING_STATUS: u16 = 0x500;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, Deserialize)]
+struct FencingStatus {
+    /// The offset of the responder's metadata, unless the caller's epoch is unfenced in it.
+    fenced_at: Option<MetadataOffset>,
+}
+
+/// Serves probes from this node's metadata.
+pub(crate) struct FencingStatusService(pub MetadataCell);
+
+impl PeerService for FencingStatusService {
+    fn call(&self, from: PeerIdentity, _kind: u16, _body: Bytes) -> ServiceFuture<'_> {
+        let image = self.0.image();
+        let caller = image.cluster.broker(from.node_id);
+        let is_fenced = caller.is_none_or(|broker| broker.fenced || broker.epoch() != from.broker_epoch);
+        let status = FencingStatus { fenced_at: is_fenced.then_some(image.offset) };
+        Box::pin(async move { Ok(message::encode(&status)) })
+    }
+}
+
+/// The result of one probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Probed {
+    Responded {
+        fenced_at: Option<MetadataOffset>,
+    },
+    /// The host is reachable, but refuses the connection.
+    Refused,
+    Silent,
+}
+
+impl From<PeerError> for Probed {
+    fn from(error: PeerError) -> Self {
+        match error {
+            PeerError::BackingOff(cause) => Self::from(*cause),
+            PeerError::Connect { kind: ErrorKind::ConnectionRefused, .. } | PeerError::Refused { .. } => Self::Refused,
+            _ => Self::Silent,
+        }
+    }
+}
+
+/// Keeps at most one probe per node in flight.
+pub(super) struct Prober {
+    pool: PeerPool,
+    nodes: BTreeSet<NodeId>,
+    in_flight: FuturesUnordered<BoxFuture<'static, (NodeId, Probed)>>,
+}
+
+impl Prober {
+    pub fn new(pool: PeerPool) -> Self {
+        Self { pool, nodes: BTreeSet::new(), in_flight: FuturesUnordered::new() }
+    }
+
+    pub fn start(&mut self, node: NodeId, image: &MetadataImage) {
+        if self.nodes.insert(node) {
+            let probed = probe(self.pool.clone(), node, image.features.is_finalized(FeatureLevel::METADATA_5));
+            self.in_flight.push(probed.map(move |result| (node, result.unwrap_or_else(Probed::from))).boxed());
+        }
+    }
+
+    /// Drives the probes until one ends. Cancel-safe.
+    pub async fn next(&mut self) -> (NodeId, Probed) {
+        let Some((node, probed)) = self.in_flight.next().await else { return pending().await };
+        self.nodes.remove(&node);
+        (node, probed)
+    }
+}
+
+async fn probe(pool: PeerPool, node: NodeId, with_status: bool) -> Result<Probed, PeerError> {
+    if !with_status {
+        return pool.ping(node, Lane::Probe, TIMEOUT).await.map(|()| Probed::Responded { fenced_at: None });
+    }
+    let body = pool.call(node, Lane::Probe, KIND_FENCING_STATUS, Vec::new(), TIMEOUT).await?;
+    let FencingStatus { fenced_at } = message::decode(&body)?;
+    Ok(Probed::Responded { fenced_at })
+}
