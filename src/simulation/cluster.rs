@@ -7,6 +7,7 @@
 //! | `operator` | the topic and its configs, elections that are asked for, voters that have lost their vote |
 //! | `clients` | producers |
 //! | `kafka` | sends Kafka requests to the handlers of a node |
+//! | `links` | runs with partial network failures, and with reads from followers |
 //! | `offsets` | a run in which a group member commits offsets while its coordinator fails |
 //! | `transactions` | a run with transactional producers and `read_committed` consumers |
 //! | `queues` | a run with share consumers and a dead-letter topic |
@@ -18,6 +19,7 @@
 mod clients;
 mod faults;
 mod kafka;
+pub(super) mod links;
 mod machine;
 mod offsets;
 mod operator;
@@ -111,6 +113,8 @@ struct World {
     /// The next event to be looked at.
     events: u64,
     gossip: bool,
+    /// Overrides of node settings. `{node}` stands for the node's id.
+    settings: Vec<(&'static str, &'static str)>,
     topic: Option<TopicId>,
     creating: Option<JoinHandle<()>>,
     partitions: BTreeMap<TopicIdPartition, PartitionInvariants>,
@@ -176,6 +180,7 @@ impl World {
             wishes: Wishes::default(),
             events: 0,
             gossip,
+            settings: Vec::new(),
             topic: None,
             creating: None,
             partitions: BTreeMap::new(),
@@ -360,6 +365,7 @@ impl World {
             now: self.now,
             seed,
             gossip: self.gossip,
+            settings: self.settings.clone(),
             room: machine.room.clone(),
         }));
         machine.left.clear();

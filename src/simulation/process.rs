@@ -59,6 +59,7 @@ pub(super) struct Start {
     pub now: u64,
     pub seed: u64,
     pub gossip: bool,
+    pub settings: Vec<(&'static str, &'static str)>,
     pub room: Arc<DiskRoom>,
 }
 
@@ -341,6 +342,9 @@ fn config(start: &Start) -> ServerConfig {
     set("transaction.state.log.num.partitions", "3");
     set("group.initial.rebalance.delay.ms", "0");
     set("group.share.min.record.lock.duration.ms", "1000");
+    for (name, value) in &start.settings {
+        set(name, &value.replace("{node}", &start.id.0.to_string()));
+    }
     let mut config = ServerConfig::new(settings).expect("the settings are valid");
     // Most reads must come from the disk.
     config.limits.memory.log_cache = CACHED_BYTES;

@@ -39,6 +39,8 @@ pub mod delete_records;
 #[cfg(test)]
 mod deletion_race_tests;
 mod events;
+#[cfg(test)]
+mod follower_read_tests;
 pub(super) mod links;
 mod logs;
 mod maintenance;

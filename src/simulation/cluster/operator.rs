@@ -236,7 +236,7 @@ impl World {
     }
 
     /// Asks the active controller, if there is one.
-    fn submit(&mut self, request: ControllerRequest) -> Option<JoinHandle<()>> {
+    pub(super) fn submit(&mut self, request: ControllerRequest) -> Option<JoinHandle<()>> {
         let now = self.now;
         let active = self.machines.iter_mut().filter_map(Machine::running);
         let mut active = active.filter_map(|p| Some((p.quorum().filter(|q| q.is_active())?.clone(), p)));
