@@ -78,6 +78,14 @@ mod switch {
         MoveBeforeCaughtUp,
         /// A replica that leaves the assignment does not end the leader epoch: what it said counts if it is added again.
         RemovedReplicaIsBelieved,
+        /// The balancer's move is accepted at any partition epoch.
+        SkipPartitionEpochOfMove,
+        /// An operator's reassignment leaves the balancer's mark unchanged.
+        OperatorDoesNotOverride,
+        /// The stop check counts on other brokers that are in maintenance.
+        StopCheckIgnoresMaintenance,
+        /// A broker in maintenance is elected like any other.
+        MaintenanceKeepsLeaders,
         /// An answer without records does not need the lease.
         AnswerWithoutLease,
         /// A voter answers a request that means another directory: a wiped voter votes.

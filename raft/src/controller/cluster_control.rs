@@ -44,6 +44,7 @@
 //! What follows is looked for when a broker's disk changes and every few seconds
 //! ([`ClusterControl::relieve_impaired`]), from the conditions and the image alone: it does not matter which change made it possible.
 
+use super::balancer_control::{end_of_maintenance, maintenance_deadline};
 use super::observations::Observations;
 use super::partition_change_builder::PartitionChangeBuilder;
 use super::partition_control::{self, PartitionControl};
@@ -69,6 +70,10 @@ const LISTENERS_MAX: usize = 64;
 const DIRECTORIES_MAX: usize = 256;
 const FEATURES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 1024;
+
+/// One session check fences no further broker after this many replicas; the rest wait for the next
+/// check. An entry must fit into a peer frame, and be applied within an election timeout.
+const EXPIRED_REPLICAS_MAX: usize = 20_000;
 
 /// Who has been silent for so long follows the log no more, as far as people are told (Kafka's observers go by the same time).
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
@@ -199,6 +204,9 @@ impl ClusterControl {
             // A leader whom nobody could replace stays: no leader at all would be no better.
             true if disk.stalled && !leads => Suitability::Unable,
             true if disk.is_out() => Suitability::ReadOnly,
+            true if maintenance_deadline(image, id).is_some() && !planted!(MaintenanceKeepsLeaders) => {
+                Suitability::LastResort
+            }
             true if disk == DiskCondition::default() => Suitability::Good,
             true => Suitability::LastResort,
         }
@@ -210,10 +218,11 @@ impl ClusterControl {
     }
 
     /// How well a broker could take a new partition.
-    pub(super) fn fitness(&self, broker: &BrokerRegistration) -> Fitness {
+    pub(super) fn fitness(&self, image: &MetadataImage, broker: &BrokerRegistration) -> Fitness {
         match broker.is_active() && broker.record.directories.iter().any(|d| d.state.is_usable()) {
             false => Fitness::Inactive,
             true if self.disk(broker.id()) != DiskCondition::default() => Fitness::Impaired,
+            true if maintenance_deadline(image, broker.id()).is_some() => Fitness::Impaired,
             true => Fitness::Fit,
         }
     }
@@ -274,6 +283,7 @@ impl ClusterControl {
             );
         }
         batch.push(Cause::Registration, records)?;
+        batch.examined += image.topics.hosted_by(&[request.id]).len();
         self.sessions.insert(request.id, Session::new(epoch, now));
         tracing::info!(broker = request.id.0, epoch = epoch.0, incarnation = %request.incarnation, "broker registered");
         Ok(ControllerResponse::RegisterBroker { epoch })
@@ -417,10 +427,17 @@ impl ClusterControl {
         self.relieve(batch, None, Cause::DisksImpaired)
     }
 
+    /// Repeats the elections of a broker's partitions, after its suitability has changed.
+    pub(super) fn reelect(&self, batch: &mut Batch, id: NodeId, cause: Cause) -> Result<(), ControllerError> {
+        let records =
+            self.change_replicas_of(batch.image(), id, |partition, builder| partition.has_leader().then_some(builder));
+        batch.push(cause, records)
+    }
+
     /// Also looks at every partition of `changed`, whose disk may be in order again.
     fn relieve(&self, batch: &mut Batch, changed: Option<NodeId>, cause: Cause) -> Result<(), ControllerError> {
         let impaired = |id: &NodeId| self.disk(*id) != DiskCondition::default();
-        let concerned: BTreeSet<NodeId> = self.sessions.keys().copied().filter(impaired).chain(changed).collect();
+        let concerned: Vec<NodeId> = self.sessions.keys().copied().filter(impaired).chain(changed).collect();
         if concerned.is_empty() {
             return Ok(());
         }
@@ -437,8 +454,7 @@ impl ClusterControl {
         }
         let must_go =
             |disk: DiskCondition| (disk.stalled && !most_stall) || (disk.space == DiskSpace::Reserve && !most_are_full);
-        let has_one = |partition: &PartitionRegistration| partition.replicas.iter().any(|r| concerned.contains(r));
-        let records = self.change_partitions(&image, has_one, |partition, mut builder| {
+        let records = self.change_partitions(&image, &concerned, |_, partition, mut builder| {
             for id in partition.isr.iter().copied().filter(|id| must_go(self.disk(*id))) {
                 let other = |r: &NodeId| {
                     let suits = self.suitability(&image, partition, *r);
@@ -462,6 +478,7 @@ impl ClusterControl {
         let after = batch.preview(&records)?;
         records.extend(self.elect_leaderless_of(&after, id));
         batch.push(Cause::CaughtUp, records)?;
+        batch.examined += after.topics.hosted_by(&[id]).len();
         tracing::info!(broker = id.0, epoch = epoch.0, "broker unfenced");
         Ok(())
     }
@@ -487,11 +504,10 @@ impl ClusterControl {
         let fence = |(id, epoch): &(NodeId, BrokerEpoch)| MetadataRecord::FenceBroker { id: *id, epoch: *epoch };
         let mut records: Vec<MetadataRecord> = brokers.iter().map(fence).collect();
         let after = batch.preview(&records)?;
-        let concerned =
-            |partition: &PartitionRegistration| brokers.iter().any(|(id, _)| partition.replicas.contains(id));
-        records.extend(self.change_partitions(&after, concerned, |_, builder| {
-            let leaving = brokers.iter().filter(|_| !planted!(FenceKeepsIsr));
-            Some(leaving.fold(builder, |builder, (id, _)| builder.leave_isr(*id)))
+        let ids: Vec<NodeId> = brokers.iter().map(|(id, _)| *id).collect();
+        records.extend(self.change_partitions(&after, &ids, |_, partition, builder| {
+            let leaving = partition.isr.iter().filter(|id| ids.contains(id) && !planted!(FenceKeepsIsr));
+            Some(leaving.fold(builder, |builder, id| builder.leave_isr(*id)))
         }));
         let partitions = records.len() - brokers.len();
         batch.push(cause, records)?;
@@ -529,9 +545,11 @@ impl ClusterControl {
         }
         let image = batch.image().clone();
         let mut expired = Vec::new();
+        let mut replicas = 0;
         for broker in image.cluster.brokers().filter(|b| !b.fenced) {
             let session = self.sessions.entry(broker.id()).or_insert_with(|| Session::new(broker.epoch(), now));
-            if now.saturating_sub(session.last_contact) > timeout {
+            if now.saturating_sub(session.last_contact) > timeout && replicas < EXPIRED_REPLICAS_MAX {
+                replicas += image.topics.hosted_by(&[broker.id()]).len();
                 expired.push((broker.id(), broker.epoch()));
             }
         }
@@ -554,6 +572,7 @@ impl ClusterControl {
         if image.configs.of(&resource).is_some_and(|set| set.contains_key(CORDONED_LOG_DIRS)) {
             records.push(MetadataRecord::Config { resource, name: CORDONED_LOG_DIRS.to_owned(), value: None });
         }
+        records.extend(end_of_maintenance(&image, id));
         let after = batch.preview(&records)?;
         records.extend(self.change_replicas_of(&after, id, |_, builder| Some(builder.leave_isr(id))));
         batch.push(Cause::UnregistrationRequested, records)?;
@@ -635,9 +654,13 @@ impl ClusterControl {
             return Vec::new();
         }
         let listed: BTreeSet<TopicIdPartition> = listed.iter().copied().collect();
-        let is_listed =
-            |id, partition: &PartitionRegistration| listed.contains(&id) && partition.replicas.contains(&broker);
-        self.change_identified(image, is_listed, change)
+        self.change_partitions(
+            image,
+            &[broker],
+            |id, partition, builder| {
+                if listed.contains(&id) { change(partition, builder) } else { None }
+            },
+        )
     }
 
     /// Changes every partition the broker has a replica of, as `change` says; `None` leaves one alone.
@@ -647,34 +670,29 @@ impl ClusterControl {
         broker: NodeId,
         change: impl Fn(&'i PartitionRegistration, PartitionChangeBuilder<'i>) -> Option<PartitionChangeBuilder<'i>>,
     ) -> Vec<MetadataRecord> {
-        self.change_partitions(image, |partition| partition.replicas.contains(&broker), change)
+        self.change_partitions(image, &[broker], |_, partition, builder| change(partition, builder))
     }
 
+    /// Changes every partition that has a replica on one of `brokers`.
     fn change_partitions<'i>(
         &self,
         image: &'i MetadataImage,
-        concerned: impl Fn(&PartitionRegistration) -> bool,
-        change: impl Fn(&'i PartitionRegistration, PartitionChangeBuilder<'i>) -> Option<PartitionChangeBuilder<'i>>,
-    ) -> Vec<MetadataRecord> {
-        self.change_identified(image, |_, partition| concerned(partition), change)
-    }
-
-    fn change_identified<'i>(
-        &self,
-        image: &'i MetadataImage,
-        concerned: impl Fn(TopicIdPartition, &PartitionRegistration) -> bool,
-        change: impl Fn(&'i PartitionRegistration, PartitionChangeBuilder<'i>) -> Option<PartitionChangeBuilder<'i>>,
+        brokers: &[NodeId],
+        change: impl Fn(
+            TopicIdPartition,
+            &'i PartitionRegistration,
+            PartitionChangeBuilder<'i>,
+        ) -> Option<PartitionChangeBuilder<'i>>,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         let control = PartitionControl { cluster: self };
-        for topic in image.topics.iter() {
+        for of_topic in image.topics.hosted_by(brokers).chunk_by(|(a, ..), (b, ..)| a.id == b.id) {
             let mut rules = None;
-            let of_topic = |number| TopicIdPartition { topic_id: topic.id, partition: number };
-            for (number, partition) in topic.iter().filter(|(number, p)| concerned(of_topic(*number), p)) {
+            for &(topic, number, partition) in of_topic {
                 let rules = rules.get_or_insert_with(|| partition_control::TopicRules::of(image, &topic.name));
-                let id = of_topic(number);
+                let id = TopicIdPartition { topic_id: topic.id, partition: number };
                 let builder = control.builder(id, partition, rules);
-                records.extend(change(partition, builder).and_then(|b| control.build(image, id, partition, b)));
+                records.extend(change(id, partition, builder).and_then(|b| control.build(image, id, partition, b)));
             }
         }
         records

@@ -75,11 +75,7 @@ impl ConfigControl<'_> {
                 return Err(ControllerError::InvalidConfig("a config name or value is too long".into()));
             }
             config_def::validate(resource, name, value)?;
-            if name.starts_with("rookery.share.") && !batch.image().features.is_finalized(FeatureLevel::METADATA_4) {
-                return Err(ControllerError::InvalidConfig(format!(
-                    "{name} is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`"
-                )));
-            }
+            check_finalized(batch.image(), name)?;
             set(name, Some(value));
         }
         for name in present.keys().filter(|name| !wanted.contains_key(*name) && *name != SUSPENDED) {
@@ -97,6 +93,17 @@ impl ConfigControl<'_> {
         tracing::info!(kind = ?resource.kind, name = %resource.name, "configs changed");
         Ok(())
     }
+}
+
+/// Refuses a config that a node of an earlier release would not know.
+pub(super) fn check_finalized(image: &MetadataImage, name: &str) -> Result<(), ControllerError> {
+    let gates = [("rookery.share.", FeatureLevel::METADATA_4), (config_def::BALANCER_PREFIX, FeatureLevel::METADATA_5)];
+    if gates.into_iter().any(|(prefix, level)| name.starts_with(prefix) && !image.features.is_finalized(level)) {
+        return Err(ControllerError::InvalidConfig(format!(
+            "{name} is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`"
+        )));
+    }
+    Ok(())
 }
 
 fn apply_change(

@@ -39,6 +39,7 @@
 //! - A feature level is finalized only if every broker and voter supports it (`feature_control`).
 
 mod assignment;
+pub mod balancer_control;
 mod cluster_control;
 mod command;
 mod config;
@@ -95,7 +96,7 @@ pub struct Author {
     pub controller: NodeId,
     /// Its term.
     pub term: u64,
-    /// Its wall clock, in milliseconds since 1970. Told to people, never compared.
+    /// Its wall clock, in milliseconds since 1970. For events and deadlines.
     pub unix_ms: i64,
 }
 
@@ -106,6 +107,8 @@ pub struct Batch {
     records: Vec<MetadataRecord>,
     /// Of the last records.
     cause: Option<Cause>,
+    /// Partitions that registrations and unfencings examined. They take time without a record.
+    examined: usize,
 }
 
 /// How often it is looked for who could take over from brokers whose disk hangs or fills up.
@@ -117,7 +120,7 @@ const FULL_BATCH_RECORDS: usize = 10_000;
 impl Batch {
     /// Begins with the applied image and no records.
     pub fn new(author: Author, applied: Arc<MetadataImage>) -> Self {
-        Self { author, image: applied, records: Vec::new(), cause: None }
+        Self { author, image: applied, records: Vec::new(), cause: None, examined: 0 }
     }
 
     /// The applied image plus the batch's records. Its offset stays the applied one until the entry has an index.
@@ -142,7 +145,7 @@ impl Batch {
 
     /// Whether further requests should wait for the next batch.
     pub fn is_full(&self) -> bool {
-        self.records.len() >= FULL_BATCH_RECORDS
+        self.records.len().max(self.examined) >= FULL_BATCH_RECORDS
     }
 
     /// The epoch of a broker that registers in this batch.
@@ -340,6 +343,7 @@ impl Controller {
     }
 
     fn rebalance(&mut self, batch: &mut Batch, now: Duration) -> Answer {
+        self.cluster.expire_maintenance(batch)?;
         // A disk that cannot take records does not wait for an operator's idea of balance.
         if now.saturating_sub(self.last_relief) >= RELIEF_INTERVAL {
             self.last_relief = now;

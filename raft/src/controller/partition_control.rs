@@ -296,10 +296,11 @@ impl PartitionControl<'_> {
     }
 }
 
-/// Brokers that lead less of what they are preferred for than they should, by more than this many percent.
+/// Active brokers that do not lead more than `percent` of the partitions that prefer them.
 fn imbalanced(image: &MetadataImage, percent: u8) -> BTreeSet<NodeId> {
     let mut of_broker: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    for (_, partition) in image.topics.partitions() {
+    // At 0 percent only the missing partitions matter, which saves a lookup for each other one.
+    for (_, partition) in image.topics.partitions().filter(|(_, p)| percent > 0 || !p.has_preferred_leader()) {
         if let Some(preferred) = partition.replicas.first() {
             let (meant, missing) = of_broker.entry(*preferred).or_default();
             *meant += 1;
@@ -307,7 +308,8 @@ fn imbalanced(image: &MetadataImage, percent: u8) -> BTreeSet<NodeId> {
         }
     }
     let lacks = |(meant, missing): &(usize, usize)| missing * 100 > meant * usize::from(percent);
-    of_broker.into_iter().filter(|(_, counts)| lacks(counts)).map(|(id, _)| id).collect()
+    let lacking = of_broker.into_iter().filter(|(_, counts)| lacks(counts)).map(|(id, _)| id);
+    lacking.filter(|id| image.cluster.is_active(*id)).collect()
 }
 
 /// Every partition an election of that kind is for.

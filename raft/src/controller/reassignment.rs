@@ -1,5 +1,6 @@
 //! Replicas that an operator moves to other brokers (KIP-455, KIP-860). How a move goes on by itself: [`super::assignment`].
 
+use super::balancer_control::overrides;
 use super::cluster_control::home_directory;
 use super::internal_growth::suspension_change;
 use super::partition_control::{PartitionControl, TopicRules};
@@ -37,6 +38,7 @@ impl PartitionControl<'_> {
         for topic in crate::image::COORDINATOR_TOPICS {
             changes.extend(suspension_change(&image, topic, accepted.clone().map(|(reassignment, _)| reassignment)));
         }
+        changes.extend(overrides(&image, accepted.map(|(reassignment, _)| reassignment)));
         batch.push(Cause::ReassignmentRequested, changes)?;
         Ok(ControllerResponse::AlterPartitionReassignments(results))
     }
@@ -64,12 +66,25 @@ impl PartitionControl<'_> {
             )));
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: name.partition };
+        self.change_assignment(image, id, &target, Election::Online)
+    }
+
+    /// The change that starts a move to `target`, which the caller has validated.
+    pub(super) fn change_assignment(
+        &self,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+        target: &[NodeId],
+        election: Election,
+    ) -> Result<Option<PartitionChange>, ControllerError> {
+        let topic = image.topics.by_id(id.topic_id).ok_or(ControllerError::UnknownTopicId)?;
+        let old = topic.partition(id.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let rules = TopicRules::of(image, &topic.name);
         let home = |broker: NodeId| {
             image.cluster.broker(broker).map_or(DirectoryId::NONE, |b| home_directory(&b.record.directories))
         };
         let Some(built) =
-            self.decide(image, old, self.builder(id, old, &rules).election(Election::Online).move_to(&target, home))
+            self.decide(image, old, self.builder(id, old, &rules).election(election).move_to(target, home))
         else {
             return Ok(None);
         };

@@ -68,6 +68,7 @@ impl TopicControl<'_> {
             let Some(value) = value else { continue };
             let value = &config_def::normalize(resource.kind, name, value);
             config_def::validate(&resource, name, value)?;
+            super::config_control::check_finalized(&image, name)?;
             configs.push(MetadataRecord::Config {
                 resource: resource.clone(),
                 name: name.clone(),
@@ -140,7 +141,7 @@ impl TopicControl<'_> {
         let brokers = image.cluster.brokers().map(Arc::as_ref).filter(takes_partitions).map(|b| PlacementBroker {
             id: b.id(),
             rack: b.record.rack.clone(),
-            fitness: self.cluster.fitness(b),
+            fitness: self.cluster.fitness(image, b),
         });
         let mut placement = Placement::new(brokers.collect(), self.random);
         let available = placement.len();
@@ -172,7 +173,8 @@ impl TopicControl<'_> {
         let all_up: ReplicaList = (0..replicas.len()).filter(|at| up(*at)).map(|at| replicas[at]).collect();
         let taking_part: ReplicaList = all_up.iter().copied().filter(|id| self.cluster.can_append(*id)).collect();
         let isr = if taking_part.is_empty() { all_up } else { taking_part };
-        let is_fit = |id: &&NodeId| image.cluster.broker(**id).is_some_and(|b| self.cluster.fitness(b) == Fitness::Fit);
+        let is_fit =
+            |id: &&NodeId| image.cluster.broker(**id).is_some_and(|b| self.cluster.fitness(image, b) == Fitness::Fit);
         let Some(leader) = isr.iter().find(is_fit).or_else(|| isr.first()).copied() else {
             return Err(ControllerError::InvalidReplicaAssignment(
                 "All brokers of a partition are fenced, shutting down or without a usable directory.".into(),

@@ -49,6 +49,10 @@ impl TopicDelta {
         self.changes.last_key_value().map_or(before, |(last, _)| before.max(last + 1))
     }
 
+    fn keeps_replicas(&self) -> bool {
+        !self.is_new() && self.partitions().all(|(_, old, new)| old.is_some_and(|old| old.replicas == new.replicas))
+    }
+
     fn apply(&self) -> TopicImage {
         let mut partitions = self.base.as_ref().map(|topic| topic.partitions.clone()).unwrap_or_default();
         for (partition, registration) in &self.changes {
@@ -206,7 +210,8 @@ impl TopicsDelta {
             image.remove(*id);
         }
         for topic in self.changed.values() {
-            image.insert(Arc::new(topic.apply()));
+            let applied = Arc::new(topic.apply());
+            if topic.keeps_replicas() { image.update(applied) } else { image.insert(applied) }
         }
         image
     }

@@ -15,6 +15,7 @@ pub mod config_def;
 mod configs;
 pub mod events;
 mod features;
+mod replica_index;
 mod security;
 mod snapshot;
 mod state_table;

@@ -1,5 +1,6 @@
 //! Topics and partitions, by id and by name.
 
+use super::replica_index::ReplicaIndex;
 use crate::ids::{TopicId, TopicIdPartition, TopicName};
 use crate::record::PartitionRegistration;
 use rpds::{RedBlackTreeMapSync, VectorSync};
@@ -33,6 +34,7 @@ impl TopicImage {
 pub struct TopicsImage {
     pub(crate) by_id: RedBlackTreeMapSync<TopicId, Arc<TopicImage>>,
     pub(crate) by_name: RedBlackTreeMapSync<TopicName, TopicId>,
+    pub(super) replica_index: ReplicaIndex,
 }
 
 impl TopicsImage {
@@ -82,12 +84,18 @@ impl TopicsImage {
     }
 
     pub(crate) fn insert(&mut self, topic: Arc<TopicImage>) {
+        self.replica_index.reset(&topic);
         self.by_name.insert_mut(topic.name.clone(), topic.id);
+        self.update(topic);
+    }
+    /// Replaces a topic whose partitions all have the same replicas as before.
+    pub(crate) fn update(&mut self, topic: Arc<TopicImage>) {
         self.by_id.insert_mut(topic.id, topic);
     }
     pub(crate) fn remove(&mut self, id: TopicId) {
         if let Some(topic) = self.by_id.get(&id).cloned() {
             self.by_id.remove_mut(&id);
+            self.replica_index.remove(id);
             // A topic deleted and made again inside one batch: the name belongs to the newer one already.
             if self.by_name.get(&topic.name) == Some(&id) {
                 self.by_name.remove_mut(&topic.name);

@@ -43,7 +43,7 @@ pub struct QuorumConfig {
     pub disk_stall_max: Duration,
     /// Where the disk's blocking calls run.
     pub execution: StorageExecution,
-    /// The time told in the event log, in milliseconds since 1970. Nothing is decided by it; simulations have another.
+    /// The time of events and deadlines, in milliseconds since 1970. Simulations replace it.
     pub wall_clock: fn() -> i64,
 }
 

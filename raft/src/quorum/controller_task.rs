@@ -20,6 +20,12 @@
 //! or nothing is. (Several entries would not do: when a quorum comes back into reach between two proposals, openraft may
 //! refuse the first and take the second.) A request is answered after the entry was applied here. A batch without
 //! records is answered only while the leader's lease holds, so that a deposed controller does not tell a broker it is well.
+//!
+//! # Heartbeats do not wait behind large decisions
+//!
+//! When a rack fails, fencing it fills many batches. If heartbeats waited behind all of them, the
+//! sessions of the healthy brokers would expire. So a full batch still takes routine heartbeats,
+//! and defers the other calls in their order.
 
 use super::error::QuorumError;
 use super::feature_poll::FeaturePoll;
@@ -39,6 +45,7 @@ use crate::record::{Finding, MAX_ENTRY_BYTES, MetadataRecord, Observation, encod
 use openraft::async_runtime::{Instant, Select3, Select4};
 use openraft::impls::OneshotResponder;
 use openraft::{AsyncRuntime, ReadPolicy};
+use std::collections::VecDeque;
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
@@ -50,6 +57,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const QUEUE: usize = 4096;
 /// Requests of one batch.
 const BATCH_REQUESTS: usize = 1024;
+/// A batch with this many records takes no heartbeat either: a disk report can add records.
+const BATCH_RECORDS: usize = 100_000;
 /// Before trying again after a batch failed in an office that was kept.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -100,6 +109,15 @@ pub(crate) enum Call {
     Command(Box<ControllerCommand>, Responder<CommandResponse>),
 }
 
+impl Call {
+    /// Whether this is a heartbeat that neither fences nor unfences its broker.
+    fn is_routine_heartbeat(&self, image: &MetadataImage) -> bool {
+        let Self::Request(queued, _) = self else { return false };
+        let ControllerRequest::BrokerHeartbeat(beat) = &queued.request else { return false };
+        !beat.want_fence && !beat.want_shutdown && image.cluster.is_active(beat.id)
+    }
+}
+
 /// What waits for the task.
 pub(crate) enum Submission {
     Call(Call),
@@ -116,6 +134,8 @@ pub(crate) struct ControllerTask<Rt: AsyncRuntime> {
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) queue: mpsc::Receiver<Submission>,
+    /// Calls that did not fit into a batch, oldest first. At most [`QUEUE`].
+    pub(crate) deferred: VecDeque<Call>,
     pub(crate) controller: Controller,
     pub(crate) tick: Duration,
     pub(crate) wall_clock: fn() -> i64,
@@ -188,9 +208,24 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
     }
 
     fn refuse_waiting(&mut self) {
-        while let Ok(submission) = self.queue.try_recv() {
+        while let Some(submission) = self.next_waiting() {
             self.refuse(submission);
         }
+    }
+
+    fn next_waiting(&mut self) -> Option<Submission> {
+        self.deferred.pop_front().map(Submission::Call).or_else(|| self.queue.try_recv().ok())
+    }
+
+    /// The next routine heartbeat in the queue. Defers the calls before it.
+    fn next_heartbeat(&mut self, image: &MetadataImage) -> Option<Submission> {
+        while self.deferred.len() < QUEUE {
+            match self.queue.try_recv().ok()? {
+                Submission::Call(call) if !call.is_routine_heartbeat(image) => self.deferred.push_back(call),
+                submission => return Some(submission),
+            }
+        }
+        None
     }
 
     fn holds(&self, term: u64) -> bool {
@@ -248,7 +283,12 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             };
             let stop = Box::pin(self.stop.cancelled());
             let changed = Box::pin(self.leadership.changed());
-            let submission = Box::pin(self.queue.recv());
+            let submission = Box::pin(async {
+                match self.deferred.pop_front() {
+                    Some(call) => Some(Submission::Call(call)),
+                    None => self.queue.recv().await,
+                }
+            });
             let served = match Rt::select4(stop, changed, Box::pin(due), submission).await {
                 Select4::Second(Ok(())) => Ok(()),
                 Select4::Third(()) => {
@@ -317,8 +357,8 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                 }
                 None => {}
             }
-            if answers.len() < BATCH_REQUESTS && !batch.is_full() {
-                next = self.queue.try_recv().ok();
+            if answers.len() < BATCH_REQUESTS && batch.records().len() < BATCH_RECORDS {
+                next = if batch.is_full() { self.next_heartbeat(batch.image()) } else { self.next_waiting() };
             }
         }
         self.controller.tell_observations(&mut batch, now);

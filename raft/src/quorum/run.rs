@@ -152,6 +152,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             image: image.clone(),
             leadership: leadership.subscribe(),
             queue,
+            deferred: Default::default(),
             controller,
             tick: config.controller_tick,
             wall_clock: config.wall_clock,

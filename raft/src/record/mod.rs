@@ -18,6 +18,7 @@
 //! replays the log **stops**: skipping what one does not understand would diverge silently. What a record of some
 //! version looks like never changes; a new field is a new version, written only once `metadata.version` allows it.
 
+mod balancer_cause;
 mod broker;
 mod codec;
 mod encoding;
@@ -32,6 +33,8 @@ mod version;
 #[cfg(test)]
 pub(crate) mod arbitrary;
 
+pub(crate) use balancer_cause::BalancerCause;
+pub use balancer_cause::MoveReason;
 pub use broker::{Address, Directory, DirectoryState, FeatureRange, Listener, RegisterBroker, SecurityProtocol};
 pub use codec::RecordError;
 pub(crate) use codec::{Decoder, Encoder};

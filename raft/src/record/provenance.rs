@@ -4,6 +4,7 @@
 //! entry. It is **information only**: it changes nothing but the event log of the image ([`crate::image::EventsImage`]), and nobody who
 //! decides anything reads that. Its time is the wall clock of one node: told to people, never compared.
 
+use super::BalancerCause;
 use super::codec::{Decoder, Encoder, RecordError};
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -79,7 +80,7 @@ pub enum Cause {
     DisksImpaired,
     /// The leader asked for another ISR.
     IsrProposed {
-        /// Which broker.
+        /// Which broker. An id below -1 stands for a decision of the balancer.
         leader: NodeId,
     },
     /// Leadership goes back to preferred leaders, a few at a time.
@@ -192,6 +193,9 @@ impl fmt::Display for DiskReport {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(cause) = BalancerCause::of(*self) {
+            return f.write_str(cause.text());
+        }
         let text = match self {
             Self::Formation => "the cluster was formed",
             Self::Registration => "a process registered as this broker",

@@ -43,7 +43,7 @@ const fn fixed(name: &'static str, kind: ConfigType, default: &'static str, effe
     ConfigDef { name, broker_name: "", kind, default, is_dynamic: false, effect }
 }
 
-const fn live(name: &'static str, kind: ConfigType, default: &'static str, effect: Effect) -> ConfigDef {
+pub(super) const fn live(name: &'static str, kind: ConfigType, default: &'static str, effect: Effect) -> ConfigDef {
     ConfigDef { is_dynamic: true, ..fixed(name, kind, default, effect) }
 }
 

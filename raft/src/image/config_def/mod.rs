@@ -4,6 +4,7 @@
 //! | file | whose configs |
 //! |---|---|
 //! | [`TOPIC_CONFIGS`] (`topic`) | topics', and the broker configs that are their defaults |
+//! | `balancer` | the balancer's broker configs |
 //! | `broker` | all others of brokers |
 //! | [`GROUP_CONFIGS`], [`CLIENT_METRICS_CONFIGS`] (`group`) | groups' and subscriptions' to clients' metrics |
 //!
@@ -11,12 +12,14 @@
 //! Defaults are Kafka's where nothing speaks against it; `min.insync.replicas` is 2 here (a broker that acknowledges with one copy
 //! does not keep the promise). A value is validated before it enters the log, so readers parse without doubt.
 
+mod balancer;
 mod broker;
 mod group;
 mod kind;
 mod topic;
 pub mod units;
 
+pub(crate) use balancer::BALANCER_PREFIX;
 pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 pub use kind::{ConfigType, address_counts, is_listed_replica};
 pub use topic::TOPIC_CONFIGS;
@@ -134,7 +137,7 @@ impl ConfigDef {
 static BROKER_CONFIGS: LazyLock<BTreeMap<&'static str, ConfigDef>> = LazyLock::new(|| {
     let topics_defaults = TOPIC_CONFIGS.iter().filter(|def| !def.broker_name.is_empty());
     let topics_defaults = topics_defaults.map(|def| ConfigDef { name: def.broker_name, broker_name: "", ..*def });
-    broker::CONFIGS.iter().copied().chain(topics_defaults).map(|def| (def.name, def)).collect()
+    broker::CONFIGS.iter().chain(balancer::CONFIGS).copied().chain(topics_defaults).map(|def| (def.name, def)).collect()
 });
 
 /// Every broker config, in the order of names.
@@ -213,6 +216,9 @@ pub fn validate(resource: &ConfigResource, name: &str, value: &str) -> Result<()
     if resource.kind == ConfigResourceType::Broker && !resource.name.is_empty() && is_cluster_wide(name) {
         return Err(Config(format!("{name} can be set for a topic or for the whole cluster, not for one broker")));
     }
+    if resource.kind == ConfigResourceType::Broker && !resource.name.is_empty() && name.starts_with(BALANCER_PREFIX) {
+        return Err(Config(format!("{name} can be set for the whole cluster, not for one broker")));
+    }
     let illegal = |why| format!("Invalid value {value} for configuration {name}: {why}");
     // `__consumer_offsets` has always accepted this value; see `MetadataImage::durability`.
     if resource.name == super::TRANSACTION_STATE_TOPIC && name == DURABILITY && value.trim() == DURABILITY_OS {
@@ -242,12 +248,12 @@ mod tests {
 
     #[test]
     fn the_tables_are_sorted_and_their_defaults_are_valid() {
-        for table in [TOPIC_CONFIGS, broker::CONFIGS, GROUP_CONFIGS, CLIENT_METRICS_CONFIGS] {
+        for table in [TOPIC_CONFIGS, broker::CONFIGS, balancer::CONFIGS, GROUP_CONFIGS, CLIENT_METRICS_CONFIGS] {
             assert!(table.is_sorted_by(|a, b| a.name < b.name));
         }
         let of_topics = TOPIC_CONFIGS.iter().filter(|def| !def.broker_name.is_empty()).count();
-        assert_eq!(BROKER_CONFIGS.len(), broker::CONFIGS.len() + of_topics, "no name twice");
-        for def in TOPIC_CONFIGS.iter().chain(broker::CONFIGS).chain(GROUP_CONFIGS).chain(CLIENT_METRICS_CONFIGS) {
+        assert_eq!(BROKER_CONFIGS.len(), broker::CONFIGS.len() + balancer::CONFIGS.len() + of_topics, "no name twice");
+        for def in TOPIC_CONFIGS.iter().chain(broker_configs()).chain(GROUP_CONFIGS).chain(CLIENT_METRICS_CONFIGS) {
             let checked = if def.default.is_empty() { Ok(()) } else { def.kind.check(def.default) };
             assert_eq!(checked, Ok(()), "{}", def.name);
         }

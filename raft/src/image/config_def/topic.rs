@@ -24,6 +24,7 @@ const fn def(
 /// Every topic config, sorted by name.
 #[rustfmt::skip]
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
+    def("balancer.enable", "", Boolean, "true", Does("Rookery extension: whether the balancer may reassign the partitions of this topic, also to repair them")),
     def("cleanup.policy", LOG_CLEANUP_POLICY, ListOf(&["compact", "delete"]), "delete", Does("`delete` applies retention; `compact` keeps the latest record of each key and rejects records without a key")),
     def("compression.gzip.level", "compression.gzip.level", GzipLevel, "-1", Does("compression level if `compression.type` is gzip; -1 uses gzip's default")),
     def("compression.lz4.level", "compression.lz4.level", Int(1, 17), "9", Nothing("only one lz4 compression level is supported")),

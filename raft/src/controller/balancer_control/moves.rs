@@ -1,0 +1,126 @@
+//! Checks, starts and cancels marked moves.
+
+use super::marks::{queue_removals, removal};
+use super::{MarkState, MoveMark, ProposedMove, is_opted_out, running_move};
+use crate::controller::partition_control::PartitionControl;
+use crate::controller::topic_control::checked_replicas;
+use crate::controller::{Batch, ControllerError, Election, Fitness};
+use crate::ids::{NodeId, TopicIdPartition};
+use crate::image::{MetadataImage, PartitionRegistration, TopicImage};
+use crate::planted::planted;
+use crate::record::{BalancerCause, MetadataRecord, ReplicaList};
+use std::collections::BTreeSet;
+
+impl PartitionControl<'_> {
+    pub(super) fn start_move(&self, batch: &mut Batch, proposed: &ProposedMove) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        let id = proposed.partition;
+        let mark = self.checked_proposal(&image, proposed, MarkState::Started)?;
+        let (topic, partition) = find(&image, id)?;
+        if MoveMark::of(&image, id).is_some_and(|old| old.blocks(proposed.reason, partition)) {
+            return Err(conflict(topic, id, "is left to an operator"));
+        }
+        batch.push(BalancerCause::Move(mark.reason).into(), self.start_records(&image, id, &mark)?)
+    }
+
+    pub(super) fn enqueue_moves(&self, batch: &mut Batch, moves: &[ProposedMove]) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        let mut records: Vec<_> = queue_removals(&image).collect();
+        let mut seen = BTreeSet::new();
+        for proposed in moves {
+            if !seen.insert(proposed.partition) {
+                return Err(ControllerError::InvalidRequest("the plan moves a partition twice".to_owned()));
+            }
+            records.push(self.checked_proposal(&image, proposed, MarkState::Queued)?.record(proposed.partition));
+        }
+        batch.push(BalancerCause::AppliedPlan.into(), records)
+    }
+
+    pub(super) fn start_queued_move(&self, batch: &mut Batch, id: TopicIdPartition) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        let queued = MoveMark::of(&image, id).filter(|mark| mark.state == MarkState::Queued);
+        let mark = MoveMark { state: MarkState::Applied, ..queued.ok_or(ControllerError::NoReassignmentInProgress)? };
+        let cause = BalancerCause::AppliedPlan.into();
+        match self.check_move(&image, id, &mark).and_then(|()| self.start_records(&image, id, &mark)) {
+            Ok(records) => batch.push(cause, records),
+            Err(error) => batch.push(cause, vec![removal(id)]).and(Err(error)),
+        }
+    }
+
+    pub(super) fn cancel_move(&self, batch: &mut Batch, id: TopicIdPartition) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        let mark = running_move(&image, id).ok_or(ControllerError::NoReassignmentInProgress)?;
+        let change = self.change_assignment(&image, id, &mark.from, Election::Online)?;
+        let records = change.map(MetadataRecord::PartitionChange).into_iter().chain([removal(id)]);
+        batch.push(BalancerCause::Cancellation.into(), records.collect())
+    }
+
+    fn checked_proposal(
+        &self,
+        image: &MetadataImage,
+        proposed: &ProposedMove,
+        state: MarkState,
+    ) -> Result<MoveMark, ControllerError> {
+        let id = proposed.partition;
+        let (topic, partition) = find(image, id)?;
+        if partition.partition_epoch != proposed.partition_epoch && !planted!(SkipPartitionEpochOfMove) {
+            return Err(conflict(topic, id, "has changed since the plan was made"));
+        }
+        let to = ReplicaList::from_slice(&proposed.target);
+        let mark = MoveMark { state, reason: proposed.reason, from: partition.replicas.clone(), to };
+        self.check_move(image, id, &mark)?;
+        Ok(mark)
+    }
+
+    fn check_move(&self, image: &MetadataImage, id: TopicIdPartition, mark: &MoveMark) -> Result<(), ControllerError> {
+        let (topic, partition) = find(image, id)?;
+        if partition.is_reassigning() || partition.replicas != mark.from {
+            return Err(conflict(topic, id, "has another reassignment"));
+        }
+        if mark.to.len() != mark.from.len() {
+            let why = format!("the move changes the replication factor of {}-{}", topic.name, id.partition);
+            return Err(ControllerError::InvalidRequest(why));
+        }
+        checked_replicas(image, &mark.to, None).map_err(|error| ControllerError::InvalidRequest(error.to_string()))?;
+        if is_opted_out(image, &topic.name) {
+            return Err(conflict(topic, id, "belongs to a topic with balancer.enable=false"));
+        }
+        if !partition.has_leader() {
+            return Err(conflict(topic, id, "has no leader"));
+        }
+        match mark.to.iter().find(|broker| !mark.from.contains(broker) && !self.takes_replicas(image, **broker)) {
+            Some(broker) => Err(conflict(topic, id, &format!("cannot move to broker {broker} at present"))),
+            None => Ok(()),
+        }
+    }
+
+    fn takes_replicas(&self, image: &MetadataImage, id: NodeId) -> bool {
+        let fitness = image.cluster.broker(id).map(|broker| self.cluster.fitness(image, broker));
+        fitness == Some(Fitness::Fit) && !image.is_cordoned(id)
+    }
+
+    /// A move that only reorders the replicas is complete at once, so it leaves no mark.
+    fn start_records(
+        &self,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+        mark: &MoveMark,
+    ) -> Result<Vec<MetadataRecord>, ControllerError> {
+        let copies = mark.to.iter().any(|broker| !mark.from.contains(broker));
+        let election = if copies { Election::Online } else { Election::Preferred };
+        let change = self.change_assignment(image, id, &mark.to, election)?;
+        let marking = if copies { Some(mark.record(id)) } else { MoveMark::of(image, id).map(|_| removal(id)) };
+        Ok(change.map(MetadataRecord::PartitionChange).into_iter().chain(marking).collect())
+    }
+}
+
+fn find(image: &MetadataImage, id: TopicIdPartition) -> Result<(&TopicImage, &PartitionRegistration), ControllerError> {
+    let gone = || ControllerError::InvalidReplicaAssignment(format!("partition {id} does not exist"));
+    let topic = image.topics.by_id(id.topic_id).ok_or_else(gone)?;
+    let partition = topic.partition(id.partition).ok_or_else(gone)?;
+    Ok((topic, partition))
+}
+
+fn conflict(topic: &TopicImage, id: TopicIdPartition, what: &str) -> ControllerError {
+    ControllerError::InvalidReplicaAssignment(format!("{}-{} {what}", topic.name, id.partition))
+}
