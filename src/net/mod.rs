@@ -52,6 +52,7 @@ mod connection;
 mod listener;
 mod outgoing;
 mod pace;
+mod read_pause;
 mod request_clock;
 mod session;
 
@@ -61,6 +62,8 @@ pub use budget::RequestBudget;
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
 #[cfg(feature = "rocksdb")] // for the command line
 pub(crate) use outgoing::Outgoing;
+pub(crate) use read_pause::ReadPause;
+pub(crate) use session::LoginKind;
 pub use session::Session;
 
 use crate::memory::Held;

@@ -4,15 +4,32 @@
 //! one frame at a time. A request keeps a clone of the `Arc`, and a change replaces the reader's.
 //! So no lock is needed, and a change applies to exactly the requests that are read after it.
 
+use super::ReadPause;
 use crate::principal::Principal;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
+
+/// How the client of a session has proved its identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum LoginKind {
+    /// It has not, and its listener does not require it.
+    Anonymous,
+    /// It has yet to complete SASL. Only its ApiVersions requests reach the handler.
+    Pending,
+    Certificate,
+    /// With a password or a bearer token.
+    Sasl,
+    DelegationToken,
+}
 
 /// What the broker has learned about the client of a connection. It starts anonymous.
 #[derive(Clone, Debug)]
 pub struct Session {
     /// The identity on whose behalf requests run.
     pub(crate) principal: Principal,
+    pub(crate) login: LoginKind,
+    /// Stops the reading of requests, to enforce a quota.
+    pub(crate) read_pause: Arc<ReadPause>,
     /// `NAME/VERSION` of the client library, from its last valid ApiVersions request (KIP-511).
     pub(crate) client_software: Option<Arc<str>>,
     /// Cancelled when the connection reads no more requests: the client has left, or the listener
@@ -20,8 +37,14 @@ pub struct Session {
     pub(crate) closing: CancellationToken,
 }
 
+impl Session {
+    pub(crate) fn new(principal: Principal, login: LoginKind) -> Self {
+        Self { principal, login, read_pause: Arc::default(), client_software: None, closing: CancellationToken::new() }
+    }
+}
+
 impl Default for Session {
     fn default() -> Self {
-        Self { principal: Principal::anonymous(), client_software: None, closing: CancellationToken::new() }
+        Self::new(Principal::anonymous(), LoginKind::Anonymous)
     }
 }

@@ -16,13 +16,15 @@ const ANY_DOUBLE: ConfigType = Double(f64::MIN, f64::MAX);
 
 pub(super) const ACLS: &str = "the authorizer has no setting of this name";
 const JVM: &str = "there is no JVM to load plugin classes; metrics are at /metrics";
+const KERBEROS: &str = "Kerberos (GSSAPI) is not supported";
 const ONE_DIRECTORY: &str = "a node has one data directory";
 const PARKED: &str = "a request waits in the coordinator until the previous transaction is complete";
 const PEERS: &str = "nodes communicate over peer.listener, which has its own timeouts";
 const PURGATORY: &str = "completed requests leave the purgatory immediately";
 const QUORUM: &str = "the metadata quorum uses the quorum.* settings";
 const QUOTAS: &str = "there are no client quotas yet";
-const SASL: &str = "clients are not authenticated yet";
+const SASL: &str = "nodes authenticate to each other with cluster.secret.file, not as SASL clients";
+const SASL_PLUGIN: &str = "there is no JVM; a SASL listener refuses to start with a class that is not Kafka's own";
 pub(super) const SEGMENTS: &str =
     "there are no per-partition segment files; all partitions share one journal, indexed by RocksDB";
 const SHARE_STATE: &str = "the group coordinator stores the state of share groups in __consumer_offsets";
@@ -66,9 +68,9 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("broker.session.timeout.ms", Int(1, INT), "3000", Does("time without a heartbeat after which a broker is fenced, in milliseconds")),
     fixed("client.quota.callback.class", Class, "", Nothing(QUOTAS)),
     fixed("config.providers", List, "", Does("names of the providers for `${provider:key}` in settings: environment, file or directory")),
-    fixed("connection.failed.authentication.delay.ms", Int(0, INT), "100", Nothing(SASL)),
+    fixed("connection.failed.authentication.delay.ms", Int(0, INT), "100", Does("delay before the response to a failed login, in milliseconds")),
     fixed("connections.max.idle.ms", ANY_LONG, "600000", Does("idle time after which a client connection is closed, in milliseconds; -1 disables the timeout")),
-    fixed("connections.max.reauth.ms", ANY_LONG, "0", Nothing(SASL)),
+    fixed("connections.max.reauth.ms", ANY_LONG, "0", Does("time after which a SASL client must authenticate again, in milliseconds; with 0, only when its token expires")),
     fixed("controlled.shutdown.enable", Boolean, "true", Nothing("controlled shutdown is always enabled")),
     fixed("controller.listener.names", List, "", Does("names of `listeners` that are not for clients; the first is a controller's peer port")),
     fixed("controller.quorum.append.linger.ms", Int(0, INT), "25", Nothing(QUORUM)),
@@ -89,9 +91,9 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("create.topic.policy.class.name", Class, "", Nothing(UNENFORCED)),
     fixed("default.replication.factor", Int(1, SHORT as i32), "3", Does("default replication factor of new topics, capped at the number of brokers")),
     fixed("delegation.token.expiry.check.interval.ms", Long(1, LONG), "3600000", Nothing(SASL)),
-    fixed("delegation.token.expiry.time.ms", Long(1, LONG), "86400000", Nothing(SASL)),
-    fixed("delegation.token.max.lifetime.ms", Long(1, LONG), "604800000", Nothing(SASL)),
-    fixed("delegation.token.secret.key", Password, "", Nothing(SASL)),
+    fixed("delegation.token.expiry.time.ms", Long(1, LONG), "86400000", Does("time after which a delegation token expires unless it is renewed, in milliseconds")),
+    fixed("delegation.token.max.lifetime.ms", Long(1, LONG), "604800000", Does("time after which a delegation token cannot be renewed, in milliseconds")),
+    fixed("delegation.token.secret.key", Password, "", Does("key that signs delegation tokens, the same on all nodes; empty disables them")),
     fixed("delete.records.purgatory.purge.interval.requests", ANY_INT, "1", Nothing(PURGATORY)),
     fixed("delete.topic.enable", Boolean, "true", Does("whether clients may delete topics")),
     fixed("early.start.listeners", List, "", Nothing(PEERS)),
@@ -267,14 +269,14 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("replication.quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
     fixed("request.timeout.ms", ANY_INT, "30000", Nothing(PEERS)),
     fixed("sasl.client.callback.handler.class", Class, "", Nothing(SASL)),
-    fixed("sasl.enabled.mechanisms", List, "GSSAPI", Nothing(SASL)),
-    fixed("sasl.jaas.config", Password, "", Nothing(SASL)),
-    fixed("sasl.kerberos.kinit.cmd", Text, "/usr/bin/kinit", Nothing(SASL)),
-    fixed("sasl.kerberos.min.time.before.relogin", ANY_LONG, "60000", Nothing(SASL)),
-    fixed("sasl.kerberos.principal.to.local.rules", List, "DEFAULT", Nothing(SASL)),
-    fixed("sasl.kerberos.service.name", Text, "", Nothing(SASL)),
-    fixed("sasl.kerberos.ticket.renew.jitter", ANY_DOUBLE, "0.05", Nothing(SASL)),
-    fixed("sasl.kerberos.ticket.renew.window.factor", ANY_DOUBLE, "0.8", Nothing(SASL)),
+    fixed("sasl.enabled.mechanisms", List, "GSSAPI", Does("mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER; GSSAPI is refused")),
+    fixed("sasl.jaas.config", Password, "", Does("with a listener and mechanism prefix: fixed users for PLAIN, or the TLS settings for the JWKS endpoint")),
+    fixed("sasl.kerberos.kinit.cmd", Text, "/usr/bin/kinit", Nothing(KERBEROS)),
+    fixed("sasl.kerberos.min.time.before.relogin", ANY_LONG, "60000", Nothing(KERBEROS)),
+    fixed("sasl.kerberos.principal.to.local.rules", List, "DEFAULT", Nothing(KERBEROS)),
+    fixed("sasl.kerberos.service.name", Text, "", Nothing(KERBEROS)),
+    fixed("sasl.kerberos.ticket.renew.jitter", ANY_DOUBLE, "0.05", Nothing(KERBEROS)),
+    fixed("sasl.kerberos.ticket.renew.window.factor", ANY_DOUBLE, "0.8", Nothing(KERBEROS)),
     fixed("sasl.login.callback.handler.class", Class, "", Nothing(SASL)),
     fixed("sasl.login.class", Class, "", Nothing(SASL)),
     fixed("sasl.login.connect.timeout.ms", ANY_INT, "", Nothing(SASL)),
@@ -287,8 +289,8 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("sasl.login.retry.backoff.ms", ANY_LONG, "100", Nothing(SASL)),
     fixed("sasl.mechanism.controller.protocol", Text, "GSSAPI", Nothing(SASL)),
     fixed("sasl.mechanism.inter.broker.protocol", Text, "GSSAPI", Nothing(SASL)),
-    fixed("sasl.oauthbearer.allow.unverified.audience", Boolean, "false", Nothing(SASL)),
-    fixed("sasl.oauthbearer.allow.unverified.issuer", Boolean, "false", Nothing(SASL)),
+    fixed("sasl.oauthbearer.allow.unverified.audience", Boolean, "false", Does("allows OAUTHBEARER without an expected audience")),
+    fixed("sasl.oauthbearer.allow.unverified.issuer", Boolean, "false", Does("allows OAUTHBEARER without an expected issuer")),
     fixed("sasl.oauthbearer.assertion.algorithm", OneOf(&["ES256", "RS256"]), "RS256", Nothing(SASL)),
     fixed("sasl.oauthbearer.assertion.claim.aud", Text, "", Nothing(SASL)),
     fixed("sasl.oauthbearer.assertion.claim.exp.seconds", Int(0, 86400), "300", Nothing(SASL)),
@@ -302,21 +304,21 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("sasl.oauthbearer.assertion.template.file", Text, "", Nothing(SASL)),
     fixed("sasl.oauthbearer.client.credentials.client.id", Text, "", Nothing(SASL)),
     fixed("sasl.oauthbearer.client.credentials.client.secret", Password, "", Nothing(SASL)),
-    fixed("sasl.oauthbearer.clock.skew.seconds", ANY_INT, "30", Nothing(SASL)),
-    fixed("sasl.oauthbearer.expected.audience", List, "", Nothing(SASL)),
-    fixed("sasl.oauthbearer.expected.issuer", Text, "", Nothing(SASL)),
-    fixed("sasl.oauthbearer.jwks.endpoint.refresh.ms", ANY_LONG, "3600000", Nothing(SASL)),
-    fixed("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", ANY_LONG, "10000", Nothing(SASL)),
-    fixed("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", ANY_LONG, "100", Nothing(SASL)),
-    fixed("sasl.oauthbearer.jwks.endpoint.url", Text, "", Nothing(SASL)),
+    fixed("sasl.oauthbearer.clock.skew.seconds", ANY_INT, "30", Does("tolerance for the times in a bearer token, in seconds")),
+    fixed("sasl.oauthbearer.expected.audience", List, "", Does("audiences, one of which a bearer token must name")),
+    fixed("sasl.oauthbearer.expected.issuer", Text, "", Does("issuer that a bearer token must name")),
+    fixed("sasl.oauthbearer.jwks.endpoint.refresh.ms", ANY_LONG, "3600000", Does("interval between reloads of the JWKS, in milliseconds")),
+    fixed("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", ANY_LONG, "10000", Does("maximum delay after a failed load of the JWKS, in milliseconds")),
+    fixed("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", ANY_LONG, "100", Does("first delay after a failed load of the JWKS, in milliseconds")),
+    fixed("sasl.oauthbearer.jwks.endpoint.url", Text, "", Does("https, http or file URL of the keys (JWKS) that sign bearer tokens")),
     fixed("sasl.oauthbearer.jwt.retriever.class", Class, "", Nothing(SASL)),
-    fixed("sasl.oauthbearer.jwt.validator.class", Class, "", Nothing(SASL)),
+    fixed("sasl.oauthbearer.jwt.validator.class", Class, "", Nothing(SASL_PLUGIN)),
     fixed("sasl.oauthbearer.scope", Text, "", Nothing(SASL)),
-    fixed("sasl.oauthbearer.scope.claim.name", Text, "scope", Nothing(SASL)),
-    fixed("sasl.oauthbearer.sub.claim.name", Text, "sub", Nothing(SASL)),
+    fixed("sasl.oauthbearer.scope.claim.name", Text, "scope", Nothing("ACLs decide access, not the scopes of a token")),
+    fixed("sasl.oauthbearer.sub.claim.name", Text, "sub", Does("claim of a bearer token that holds the user name")),
     fixed("sasl.oauthbearer.token.endpoint.url", Text, "", Nothing(SASL)),
-    fixed("sasl.server.callback.handler.class", Class, "", Nothing(SASL)),
-    fixed("sasl.server.max.receive.size", ANY_INT, "524288", Nothing(SASL)),
+    fixed("sasl.server.callback.handler.class", Class, "", Nothing(SASL_PLUGIN)),
+    fixed("sasl.server.max.receive.size", ANY_INT, "524288", Does("maximum size of a request before authentication, in bytes")),
     fixed("security.inter.broker.protocol", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), "PLAINTEXT", Nothing(UNENFORCED)),
     fixed("security.providers", Text, "", Nothing(JVM)),
     fixed("share.coordinator.append.linger.ms", Int(-1, INT), "-1", Nothing(SHARE_STATE)),
