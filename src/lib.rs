@@ -40,7 +40,7 @@
 //!
 //! | to | start at |
 //! |---|---|
-//! | authorize a Kafka request | "Authorize a request" in [`handlers`]; `handlers/context.rs` |
+//! | authorize a Kafka request | `handlers/authorization/table.rs` |
 //! | authorize an HTTP request | `admin/caller.rs` |
 //! | add a Kafka API | "Add an API" in [`handlers`]; `handlers/apis.rs` |
 //! | add a coordinator | "Add a coordinator" in [`coordinator`]; `server/broker_role.rs` |

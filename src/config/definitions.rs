@@ -37,6 +37,19 @@ pub const OWN: &[ConfigDef] = &[
          leader",
     ),
     ConfigDef::setting(
+        "authorizer.mode",
+        OneOf(&["enforce", "log"]),
+        "enforce",
+        "`log` allows every request, and logs those that the ACLs would deny",
+    ),
+    ConfigDef::setting("super.users", Text, "", "principals that no ACL restricts, such as `User:alice;User:bob`"),
+    ConfigDef::setting(
+        "allow.everyone.if.no.acl.found",
+        Text,
+        "false",
+        "`true` allows everyone everything on a resource that no ACL matches",
+    ),
+    ConfigDef::setting(
         "controlled.shutdown.timeout.ms",
         Int(0, 600_000),
         "10000",

@@ -14,7 +14,7 @@ macro_rules! apis {
         unsupported { $($unsupported:ident,)* }
     ) => {
         /// When the API's handler runs, or `None` if it has no handler.
-        pub fn order(key: ApiKey) -> Option<Order> {
+        pub const fn order(key: ApiKey) -> Option<Order> {
             match key {
                 $(ApiKey::$in_order)|* => Some(Order::InOrder),
                 $(ApiKey::$deferred)|* => Some(Order::Deferred),
@@ -55,12 +55,15 @@ apis! {
         AlterShareGroupOffsets => alter_share_group_offsets,
         ConsumerGroupDescribe => consumer_group_describe,
         ConsumerGroupHeartbeat => consumer_group_heartbeat,
+        CreateAcls => create_acls,
         CreatePartitions => create_partitions,
         CreateTopics => create_topics,
+        DeleteAcls => delete_acls,
         DeleteGroups => delete_groups,
         DeleteRecords => delete_records,
         DeleteShareGroupOffsets => delete_share_group_offsets,
         DeleteTopics => delete_topics,
+        DescribeAcls => describe_acls,
         DescribeCluster => describe_cluster,
         DescribeConfigs => describe_configs,
         DescribeGroups => describe_groups,
@@ -105,11 +108,8 @@ apis! {
     unsupported {
         AlterClientQuotas,
         AlterUserScramCredentials,
-        CreateAcls,
         CreateDelegationToken,
-        DeleteAcls,
         DeleteShareGroupState,
-        DescribeAcls,
         DescribeClientQuotas,
         DescribeDelegationToken,
         DescribeUserScramCredentials,

@@ -1,5 +1,5 @@
-//! What a client that asks (KIP-430) may do with a topic, a group or the cluster, one bit for each of Kafka's `AclOperation`s. There
-//! are no ACLs, so it is all that can be done there, as in a Kafka without an authorizer.
+//! All operations on a topic, a group and the cluster, one bit for each `AclOperation` (KIP-430).
+//! Handlers report these, and `authorization` removes those that the caller lacks.
 
 const READ: i32 = 1 << 3;
 const WRITE: i32 = 1 << 4;

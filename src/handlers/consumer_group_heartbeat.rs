@@ -15,7 +15,9 @@ pub async fn handle(
         return refusal(error);
     }
     let host = client_host(&context.connection);
-    let response = handlers.groups.consumer_group_heartbeat(&request, context.version, context.client_id(), host);
+    let access = context.session.access.clone();
+    let response =
+        handlers.groups.consumer_group_heartbeat(&request, context.version, context.client_id(), host, access);
     response.await.unwrap_or_else(refusal)
 }
 

@@ -1,6 +1,7 @@
 //! DescribeTopicPartitions (key 75, KIP-966): partitions with their ELR, in pages.
 
 use super::Handlers;
+use super::authorization::in_handler;
 use super::authorized_operations::ON_TOPIC;
 use super::context::RequestContext;
 use super::endpoints::{numbers, offline_replicas};
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 
 pub async fn handle(
     handlers: &Handlers,
-    _context: &mut RequestContext,
+    context: &mut RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = handlers.broker.image();
@@ -38,7 +39,16 @@ pub async fn handle(
         response.topics = request.topics.iter().map(|topic| refused(&topic.name, ErrorCode::InvalidRequest)).collect();
         return response;
     }
+    let is_named = !request.topics.is_empty();
     for name in names.range(from_topic..) {
+        if !in_handler::may_describe_topic(context, &image, name, is_named) {
+            response.topics.extend(is_named.then(|| DescribeTopicPartitionsResponseTopic {
+                error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                name: Some(SmolStr::new(name)),
+                ..Default::default()
+            }));
+            continue;
+        }
         let Some(topic) = image.topics.by_name(name) else {
             response.topics.push(unknown(name));
             continue;

@@ -16,7 +16,7 @@
 
 use super::context::{Order, RequestContext};
 use super::outcome::{Completion, Outcome};
-use super::{Handlers, api_versions, apis, memory};
+use super::{Handlers, api_versions, apis, authorization, memory};
 use crate::memory::Held;
 use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session};
 use bytes::Bytes;
@@ -63,6 +63,7 @@ async fn dispatch(
     let correlation_id = header.as_ref().map_or(-1, |header| header.correlation_id);
     let key = header.and_then(|header| ApiKey::try_from(header.api_key));
     let api = key.as_ref().ok().copied();
+    authorization::attach(handlers, connection, session);
     let mut context = RequestContext {
         connection: connection.clone(),
         session: session.clone(),
@@ -135,7 +136,7 @@ async fn run_in_order(handlers: &Handlers, context: &mut RequestContext, key: Ap
         Err(reason) => return Outcome::Done(Completion::Close(reason)),
     };
     drop(frame);
-    let outcome = apis::call(handlers, context, request).await;
+    let outcome = authorization::call(handlers, context, request).await;
     context.memory.leave_reader(key);
     outcome
 }
@@ -160,7 +161,7 @@ async fn run_deferred(
     loop {
         let request = decode(handlers, context, key, frame).await?;
         let may_repeat = memory::may_repeat(&request);
-        let body = match apis::call(handlers, context, request).await {
+        let body = match authorization::call(handlers, context, request).await {
             Outcome::Done(Completion::Response { body, .. }) => body,
             Outcome::Done(other) => return Ok(other),
             Outcome::Pending(body) => body.await,

@@ -2,9 +2,11 @@
 //! from a follower in the consumer's rack (KIP-392).
 
 use super::Handlers;
+use super::authorization::in_handler;
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
 use crate::broker::Advertising;
+use crate::replica::fetch_session::Asked;
 use crate::replica::{
     ClientLocation, ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic,
     PartitionResult,
@@ -54,13 +56,17 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         forgotten.extend(of.partitions.iter().map(|p| NamedPartition { topic: topic.clone(), partition: *p }));
     }
     let sessions = &handlers.fetch_sessions;
-    let begun = sessions.cache.lock().begin(turn, asked, &forgotten, sessions.began.elapsed(), rand::random);
-    let fetch = match begun {
+    let owner = &context.session.principal;
+    let begun = sessions.cache.lock().begin_as(owner, turn, asked, &forgotten, sessions.began.elapsed(), rand::random);
+    let mut fetch = match begun {
         Ok(fetch) => fetch,
         Err(error) => return refused(error.kafka_code()),
     };
 
-    let max_wait_ms = handlers.memory.wait_ms(&context.memory.entries, request.max_wait_ms);
+    let withheld = in_handler::withhold_unreadable(handlers, context, &mut fetch);
+    // Like any other error, a denial is reported at once.
+    let max_wait_ms = if withheld.is_empty() { request.max_wait_ms } else { 0 };
+    let max_wait_ms = handlers.memory.wait_ms(&context.memory.entries, max_wait_ms);
     let bounds = FetchBounds {
         max_wait: Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
@@ -73,20 +79,31 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     let image = handlers.broker.image();
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     let mut leaders = BTreeSet::new();
-    for read in answer.reads {
-        let (slot, topic) = (read.asked.slot, read.asked.name.topic.clone());
-        let data = partition_data(&image, advertising, context.version, read);
+    // The ACLs may have changed during the wait.
+    let mut denial = in_handler::read_denials(context, &image);
+    let version = context.version;
+    let metadata = &*image;
+    let reads = answer.reads.into_iter().map(move |read| {
+        let asked = read.asked.clone();
+        let data = match denial(&asked.name.topic) {
+            Some(error_code) => failed(&asked, error_code),
+            None => partition_data(metadata, advertising, version, read),
+        };
+        (data, asked)
+    });
+    let withheld = withheld.into_iter().map(|(asked, error_code)| (failed(&asked, error_code), asked));
+    for (data, asked) in reads.chain(withheld) {
         let news = FetchNews {
             high_watermark: data.high_watermark,
             log_start: data.log_start_offset,
             has_records: data.records.as_ref().is_some_and(|r| !r.is_empty()),
             must_say: data.error_code != 0 || data.diverging_epoch.epoch >= 0 || data.preferred_read_replica >= 0,
         };
-        if !fetch.must_mention_isolated(slot, news, data.last_stable_offset) {
+        if !fetch.must_mention_isolated(asked.slot, news, data.last_stable_offset) {
             continue;
         }
         leaders.extend(Some(data.current_leader.leader_id).filter(|l| *l >= 0));
-        let (topic, topic_id) = match topic {
+        let (topic, topic_id) = match asked.name.topic {
             NamedTopic::Name(name) => (name, Uuid::nil()),
             NamedTopic::Id(id) => (SmolStr::default(), id.0),
         };
@@ -129,6 +146,16 @@ fn consumer_fetch(p: &FetchPartition) -> ConsumerFetch {
     }
 }
 
+fn failed(asked: &Asked, error_code: i16) -> PartitionData {
+    PartitionData {
+        partition_index: asked.name.partition,
+        error_code,
+        high_watermark: -1,
+        records: Some(Records::new()),
+        ..Default::default()
+    }
+}
+
 fn partition_data(
     image: &MetadataImage,
     advertising: Advertising,
@@ -142,14 +169,7 @@ fn partition_data(
             Some(id) if moved && version >= HINTS_FROM => leader_of(image, advertising, id),
             _ => (-1, -1),
         };
-        PartitionData {
-            partition_index: asked.name.partition,
-            error_code: code,
-            high_watermark: -1,
-            records: Some(Records::new()),
-            current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
-            ..Default::default()
-        }
+        PartitionData { current_leader: LeaderIdAndEpoch { leader_id, leader_epoch }, ..failed(&asked, code) }
     };
     match result {
         Err(error) => refused(error.kafka_code()),

@@ -15,8 +15,8 @@ use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub const GROUP: i8 = 0;
+pub const TRANSACTION: i8 = 1;
 /// Since version 6. Only Kafka's brokers use it; share consumers look up their group.
 const SHARE: i8 = 2;
 const NOT_FINALIZED: &str = "transactions are not enabled: run `rookery cluster finalize-upgrade`";

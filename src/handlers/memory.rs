@@ -152,6 +152,7 @@ fn only_reads(key: ApiKey) -> bool {
         key,
         Metadata
             | OffsetFetch
+            | DescribeAcls
             | DescribeCluster
             | DescribeConfigs
             | DescribeGroups

@@ -1,6 +1,7 @@
 //! Metadata (key 3): brokers, and where partitions live. Creates topics that clients ask for, where that is on.
 
 use super::Handlers;
+use super::authorization::in_handler;
 use super::authorized_operations::{ON_CLUSTER, ON_TOPIC};
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, endpoint, numbers, offline_replicas};
@@ -47,9 +48,12 @@ pub async fn handle(
             let mut answers = Vec::with_capacity(asked.len());
             let mut missing = Vec::new();
             for topic in asked {
-                let answer = asked_topic(&image, connection, version, topic);
+                let mut answer = asked_topic(&image, connection, version, topic);
                 if answer.error_code == ErrorCode::UnknownTopicOrPartition.code() && create {
                     match &topic.name {
+                        Some(name) if !in_handler::may_create_topic(handlers, context, name) => {
+                            answer.error_code = ErrorCode::TopicAuthorizationFailed.code();
+                        }
                         // The cluster's own topics are made with their own shape.
                         Some(name) if name == GROUP_METADATA_TOPIC => handlers.broker.create_group_metadata_topic(),
                         Some(name) if is_reserved(name) => {}
@@ -69,7 +73,8 @@ pub async fn handle(
         }
     };
     if request.include_topic_authorized_operations {
-        for topic in topics.iter_mut().filter(|t| t.name.is_some()) {
+        let denied = ErrorCode::TopicAuthorizationFailed.code();
+        for topic in topics.iter_mut().filter(|t| t.name.is_some() && t.error_code != denied) {
             topic.topic_authorized_operations = ON_TOPIC;
         }
     }

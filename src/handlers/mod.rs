@@ -37,7 +37,8 @@
 //!
 //!    Return `XResponse`, or an `Outcome` to respond later, send nothing or close the connection.
 //! 2. In `apis.rs`, move it from `unsupported` to `deferred`, or to `in_order` if it changes the
-//!    session or a pipelined Produce must not overtake it.
+//!    session or a pipelined Produce must not overtake it. Give it a rule in
+//!    `authorization/table.rs`, and a case in `tests/it/authorization`.
 //! 3. Advertise its versions in [`rookery_protocol::versions::APIS`].
 //! 4. If it changes nothing, add it to `only_reads` in `memory.rs`.
 //! 5. Send it in `tests.rs`, which fails until every advertised version is covered, and regenerate
@@ -45,21 +46,22 @@
 //!
 //! # Authorize a request
 //!
-//! The broker has no authentication and no authorizer: every client is `User:ANONYMOUS` and may do
-//! everything. A handler finds its caller in `context.session.principal` (`context.rs`).
+//! The caller is `context.session.principal` (`context.rs`). With an authorizer, the dispatcher
+//! applies the API's rule first, so a handler sees only what the caller is authorized for.
 //!
 //! | to | go to |
 //! |---|---|
-//! | check access to a topic, a group or the cluster | `handle` in the API's own file |
+//! | check access to a topic, a group or the cluster | `authorization/table.rs` |
 //! | refuse a request before it is decoded | `dispatch` in `dispatch.rs` |
-//! | set the principal | `RequestContext::session_mut`, from an in-order handler |
+//! | check a resource that only the handler knows | `authorization/in_handler.rs` |
 //! | report what the caller may do (KIP-430) | `authorized_operations.rs` |
 //! | audit a request or charge a quota | `finish` in `dispatch.rs` |
 //!
-//! Access checks belong in the handler because Kafka returns an error for each resource. Audit and
-//! quotas do not, because a read-only handler may run twice. A request whose connection ends early
-//! may take effect without reaching `finish`, so record attempts and request bytes in `dispatch`.
+//! Audit and quotas do not belong in a handler, because a read-only one may run twice. A request
+//! whose connection ends early may take effect without reaching `finish`, so record attempts and
+//! request bytes in `dispatch`.
 
+mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;
@@ -69,6 +71,7 @@ mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 mod api_versions;
 mod apis;
+mod authorization;
 mod authorized_operations;
 mod broker_loggers;
 mod commit_outcomes;
@@ -76,12 +79,15 @@ mod config_changes;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod context;
+mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod delete_acls;
 mod delete_groups;
 mod delete_records;
 mod delete_share_group_offsets;
 mod delete_topics;
+mod describe_acls;
 mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
@@ -142,6 +148,8 @@ use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::transaction::TransactionCoordinator;
 use crate::replica::{ProducerAdmission, ReplicaManager};
+use crate::security::Security;
+use crate::security::acl::Authorizer;
 use std::sync::Arc;
 
 /// The broker's [`RequestHandler`](crate::net::RequestHandler), with the services that it calls.
@@ -156,6 +164,7 @@ pub struct Handlers {
     producers: Option<Arc<ProducerAdmission>>,
     transactions: Option<Arc<TransactionCoordinator>>,
     share: Option<Arc<share_delivery::ShareDelivery>>,
+    security: Option<Arc<Security>>,
 }
 
 impl Handlers {
@@ -176,7 +185,17 @@ impl Handlers {
             producers: None,
             transactions: None,
             share: None,
+            security: None,
         }
+    }
+
+    /// Without it, the handlers apply no ACLs and no quotas, and audit nothing.
+    pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
+        Self { security: Some(security), ..self }
+    }
+
+    fn authorizer(&self) -> Option<&Arc<Authorizer>> {
+        self.security.as_ref()?.authorizer.as_ref()
     }
 
     /// Makes Produce refuse the producer ids that `producers` does not admit.

@@ -11,6 +11,7 @@
 //! and where that is too little, in the [pool of produces](super::memory).
 
 use super::Handlers;
+use super::authorization::in_handler;
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
 use super::memory::WAITING_BYTES;
@@ -149,13 +150,15 @@ macro_rules! by_durability {
     };
 }
 
-pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: ProduceRequest) -> Outcome {
+pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut request: ProduceRequest) -> Outcome {
     let version = context.version;
     let began = tokio::time::Instant::now();
     let image = handlers.broker.image();
     let acks = RequiredAcks::try_from(request.acks);
     let by_id = version >= TOPIC_IDS_FROM;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX);
+    let denied = in_handler::produce(context, &image, &mut request, by_id);
+    let denied_partitions = denied.iter().flat_map(|topic| &topic.partition_responses);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     // That of the slowest topic.
     let mut fsync = false;
@@ -196,16 +199,18 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
     by_durability!("rookery_produce_append_seconds", fsync).record(began.elapsed().as_secs_f64());
     if request.acks == 0 {
         let partitions = topics.into_iter().flat_map(|(.., partitions)| partitions);
-        return Outcome::Done(without_answer(partitions.map(|(.., appended)| appended)));
+        let errors = partitions.filter_map(|(.., appended)| appended.err()).map(|refusal| refusal.code);
+        return Outcome::Done(without_answer(errors.chain(denied_partitions.map(|partition| partition.error_code))));
     }
-    context.memory.frame.keep(WAITING_BYTES * topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>());
+    let waiting = topics.iter().map(|(.., partitions)| partitions.len()).sum::<usize>() + denied_partitions.count();
+    context.memory.frame.keep(WAITING_BYTES * waiting);
     let broker = handlers.broker.clone();
     let connection = context.connection.clone();
     let appended = tokio::time::Instant::now();
     Outcome::Pending(
         async move {
             let waiting_since = tokio::time::Instant::now();
-            let responses = join_all(topics.into_iter().map(|(name, topic_id, id, partitions)| {
+            let mut responses = join_all(topics.into_iter().map(|(name, topic_id, id, partitions)| {
                 let broker = &broker;
                 async move {
                     let answers = partitions.into_iter().map(|(index, timeout, appended)| async move {
@@ -232,6 +237,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
             if began.elapsed() > SLOW {
                 tracing::debug!(took = ?began.elapsed(), appended = ?(appended - began), "slow produce");
             }
+            responses.extend(denied);
             let node_endpoints = endpoints(&broker, &connection.listener, &responses);
             ProduceResponse { responses, node_endpoints, ..Default::default() }.into()
         }
@@ -301,17 +307,11 @@ async fn append(
 }
 
 /// With acks=0 the client hears nothing, unless something went wrong: then the connection closes, and it looks again.
-fn without_answer(partitions: impl Iterator<Item = Appended>) -> Completion {
-    let mut failed = BTreeSet::new();
-    for appended in partitions {
-        if let Err(refusal) = appended {
-            failed.insert(refusal.code);
-        }
-    }
-    match failed.first() {
+fn without_answer(error_codes: impl Iterator<Item = i16>) -> Completion {
+    match error_codes.min() {
         None => Completion::NoResponse,
         Some(code) => {
-            let name = ErrorCode::from_code(*code).map_or("an error", ErrorCode::name);
+            let name = ErrorCode::from_code(code).map_or("an error", ErrorCode::name);
             Completion::Close(format!("a produce request with acks=0 failed with {name}"))
         }
     }

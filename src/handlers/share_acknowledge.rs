@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 
 pub async fn handle(
     handlers: &Handlers,
-    _: &mut RequestContext,
+    context: &mut RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> ShareAcknowledgeResponse {
-    acknowledge(handlers, request).await.unwrap_or_else(|error| ShareAcknowledgeResponse {
+    acknowledge(handlers, context, request).await.unwrap_or_else(|error| ShareAcknowledgeResponse {
         error_code: error.code.code(),
         error_message: Some(error.message.into()),
         ..Default::default()
@@ -23,12 +23,13 @@ pub async fn handle(
 
 async fn acknowledge(
     handlers: &Handlers,
+    context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, RpcError> {
     let share = handlers.share_delivery()?;
     let key = session_key(request.group_id, request.member_id)?;
     let session_epoch = request.share_session_epoch;
-    share.sessions.begin_acknowledge(&key, session_epoch)?;
+    share.sessions.begin_acknowledge(&key, &context.session.principal, session_epoch)?;
     let mut acks = Acknowledgements { session_epoch, is_renew: request.is_renew_ack, partitions: BTreeMap::new() };
     for topic in request.topics {
         for partition in topic.partitions {
@@ -36,7 +37,7 @@ async fn acknowledge(
             acks.partitions.entry(id).or_default().extend(partition.acknowledgement_batches);
         }
     }
-    let results = share.acknowledge(&handlers.broker.image(), &key, acks).await;
+    let results = share.acknowledge(context, &handlers.broker.image(), &key, acks).await;
 
     let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
     for (id, result) in results {

@@ -1,6 +1,8 @@
 //! What ShareFetch and ShareAcknowledge have in common: the session and acknowledgements.
 
 use super::Handlers;
+use super::authorization::in_handler;
+use super::context::RequestContext;
 use crate::share::manager::{Claimant, ShareManager};
 use crate::share::partition::{Ack, AckKind};
 use crate::share::rpc::{RpcError, ShareRouter};
@@ -64,6 +66,7 @@ impl ShareDelivery {
     /// commits. Each partition succeeds or fails as a whole.
     pub async fn acknowledge(
         &self,
+        context: &RequestContext,
         image: &MetadataImage,
         key: &SessionKey,
         request: Acknowledgements,
@@ -71,7 +74,7 @@ impl ShareDelivery {
         let mut results = Vec::with_capacity(request.partitions.len());
         let mut commits = Vec::new();
         for (id, batches) in request.partitions {
-            match check_exists(image, id).and_then(|()| parse_batches(&batches, request.is_renew)) {
+            match check_readable(context, image, id).and_then(|()| parse_batches(&batches, request.is_renew)) {
                 Ok(acks) if !acks.is_empty() => {
                     let confirmation = self.manager.acknowledge(&key.group, id, Claimant::Member(&key.member), &acks);
                     commits.push(async move { (id, confirmation.wait().await) });
@@ -98,7 +101,13 @@ pub(super) fn session_key(group: Option<SmolStr>, member: Option<SmolStr>) -> Re
     Ok(SessionKey { group, member: member.ok_or_else(|| invalid("the member id must have 1 to 36 characters"))? })
 }
 
-pub(super) fn check_exists(image: &MetadataImage, id: TopicIdPartition) -> Result<(), RpcError> {
+/// Checks that the caller may read the partition, and that it exists.
+pub(super) fn check_readable(
+    context: &RequestContext,
+    image: &MetadataImage,
+    id: TopicIdPartition,
+) -> Result<(), RpcError> {
+    in_handler::check_read(context, image, id.topic_id)?;
     let topic = image.topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
     topic.partition(id.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     Ok(())

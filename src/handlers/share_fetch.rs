@@ -5,9 +5,10 @@
 //! request names, and any other of the session that has records or an error.
 
 use super::Handlers;
+use super::authorization::in_handler;
 use super::context::RequestContext;
 use super::memory::ENTRY_BYTES;
-use super::share_delivery::{Acknowledgements, NO_LEADER_HINT, ShareDelivery, check_exists, invalid, session_key};
+use super::share_delivery::{Acknowledgements, NO_LEADER_HINT, ShareDelivery, check_readable, invalid, session_key};
 use crate::share::manager::{Acquired, Fetched, ShareFetch};
 use crate::share::partition::Holder;
 use crate::share::rpc::RpcError;
@@ -65,7 +66,7 @@ async fn serve(
     let arrived = share.manager.arrival();
     let image = handlers.broker.image();
     acks.partitions.retain(|_, batches| !batches.is_empty());
-    for (id, result) in share.acknowledge(&image, &key, acks).await {
+    for (id, result) in share.acknowledge(context, &image, &key, acks).await {
         if let Err(error) = result {
             let data = partitions.entry(id).or_default();
             data.acknowledge_error_code = error.code.code();
@@ -77,7 +78,7 @@ async fn serve(
 
     let mut existing = Vec::with_capacity(session.partitions.len());
     for &id in session.partitions.iter() {
-        match check_exists(&image, id) {
+        match check_readable(context, &image, id) {
             Ok(()) => existing.push(id),
             Err(error) => fill(partitions.entry(id).or_default(), Err(error)),
         }
@@ -98,7 +99,13 @@ async fn serve(
     };
     if let Some(fetched) = acquire(share, context, &session, fetch).await {
         for (id, result) in fetched.partitions {
-            fill(partitions.entry(id).or_default(), result);
+            match result {
+                // The next fetch reports the denial.
+                Ok(acquired) if !in_handler::may_deliver(handlers, context, &key.group, id.topic_id) => {
+                    share.manager.cancel(&key.group, id, &acquired);
+                }
+                result => fill(partitions.entry(id).or_default(), result),
+            }
         }
         if let Some(memory) = fetched.memory {
             context.memory.hold_records(memory, partitions.values().map(|data| data.records.len()).sum());
@@ -161,7 +168,9 @@ fn begin_session(
         forgotten.extend(topic.partitions.into_iter().map(|partition| TopicIdPartition { topic_id, partition }));
     }
     let connection = context.connection.id;
-    let update = SessionUpdate { connection, epoch: request.share_session_epoch, added, forgotten: &forgotten };
+    let principal = context.session.principal.clone();
+    let update =
+        SessionUpdate { connection, principal, epoch: request.share_session_epoch, added, forgotten: &forgotten };
     share.sessions.begin_fetch(key, &update)
 }
 
@@ -228,6 +237,7 @@ fn fetch_error(code: ErrorCode) -> ErrorCode {
         | E::OffsetNotAvailable
         | E::UnknownTopicOrPartition
         | E::UnknownTopicId
+        | E::TopicAuthorizationFailed
         | E::CorruptMessage => code,
         _ if code == E::FencedStateEpoch || code.is_retriable() => E::NotLeaderOrFollower,
         _ => E::UnknownServerError,

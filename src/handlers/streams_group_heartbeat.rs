@@ -1,6 +1,7 @@
 //! StreamsGroupHeartbeat (key 88), which also creates the application's internal topics.
 
 use super::Handlers;
+use super::authorization::in_handler;
 use super::context::RequestContext;
 use super::groups::client_host;
 use crate::coordinator::group::{GroupError, GroupType};
@@ -32,15 +33,20 @@ async fn heartbeat(
     let host = client_host(&context.connection);
     let mut outcome = handlers.groups.streams_heartbeat(request, context.version, &context.client_id(), &host).await?;
     if !outcome.topics_to_create.is_empty() {
-        let errors = create_topics(handlers, std::mem::take(&mut outcome.topics_to_create)).await;
+        let errors = create_topics(handlers, context, std::mem::take(&mut outcome.topics_to_create)).await;
         outcome.report_creation_errors(&errors);
     }
     Ok(outcome.response)
 }
 
-/// Returns the errors.
-async fn create_topics(handlers: &Handlers, topics: Vec<NewTopic>) -> Vec<String> {
+/// Returns the errors. As in Kafka, it creates no topic unless the caller may create them all.
+async fn create_topics(handlers: &Handlers, context: &RequestContext, topics: Vec<NewTopic>) -> Vec<String> {
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let denied = names.iter().filter(|name| !in_handler::may_create_topic(handlers, context, name));
+    let denied: Vec<_> = denied.map(|name| format!("{name} (not authorized to create it)")).collect();
+    if !denied.is_empty() {
+        return denied;
+    }
     let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false });
     match handlers.broker.ask_controller(request, CREATE_TIMEOUT).await {
         Ok(ControllerResponse::CreateTopics(results)) => {

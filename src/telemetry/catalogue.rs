@@ -46,6 +46,7 @@ const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'st
 /// Sorted by name.
 #[rustfmt::skip]
 pub const METRICS: &[Metric] = &[
+    metric("rookery_acl_denials_total", Counter, "mode", "operations that the ACLs denied (`enforce`) or would have denied (`log`)"),
     metric("rookery_admin_connections", Gauge, "", "open connections to the HTTP API"),
     metric("rookery_admin_requests_refused_total", Counter, "", "HTTP requests rejected because of too many connections, or too little memory for a large request"),
     metric("rookery_broker_answers_held_total", Counter, "", "responses delayed because they would have named a leader that had just become unreachable"),

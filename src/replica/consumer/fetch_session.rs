@@ -40,11 +40,13 @@
 //! its client fetches without.
 
 use super::readers::{News, Seen, Watch};
+use crate::principal::Principal;
 use crate::replica::error::ReplicaError;
-use crate::replica::named_topic::NamedPartition;
+use crate::replica::named_topic::{NamedPartition, NamedTopic};
 use crate::replica::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use rookery_raft::image::AclsRevision;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -117,6 +119,8 @@ struct Partitions {
     next_slot: usize,
     slots: HashMap<NamedPartition, usize>,
     queue: Vec<usize>,
+    /// The ACLs against which the partitions outside the queue were checked.
+    acls: Option<AclsRevision>,
 }
 
 impl Partitions {
@@ -193,7 +197,13 @@ impl Session {
         partitions.clear_queue();
         fetches.into_iter().for_each(|(name, fetch)| partitions.put(name, fetch));
         forgotten.iter().for_each(|name| partitions.forget(name));
-        let context = FetchContext { session_id, incremental, turn: partitions.turn, session: Arc::clone(self) };
+        let context = FetchContext {
+            session_id,
+            incremental,
+            turn: partitions.turn,
+            session: Arc::clone(self),
+            withheld: BTreeSet::new(),
+        };
         let left = partitions.cached.len();
         drop(partitions);
         // One that is overtaken has nothing to wait for.
@@ -211,9 +221,38 @@ pub struct FetchContext {
     pub incremental: bool,
     turn: u64,
     session: Arc<Session>,
+    /// The slots that this fetch must not read.
+    withheld: BTreeSet<usize>,
 }
 
 impl FetchContext {
+    /// Excludes from this fetch the partitions for which `denial` returns an error, and returns
+    /// them. It checks the queue, and the whole session after the ACLs have changed.
+    pub(crate) fn withhold<E>(
+        &mut self,
+        acls: &AclsRevision,
+        mut denial: impl FnMut(&NamedTopic) -> Option<E>,
+    ) -> Vec<(Asked, E)> {
+        let mut partitions = self.session.partitions.lock();
+        if partitions.turn != self.turn {
+            return Vec::new();
+        }
+        if partitions.acls.as_ref() != Some(acls) {
+            partitions.acls = Some(acls.clone());
+            partitions.enqueue_all();
+        }
+        let queued = partitions.queue.iter().filter_map(|&slot| {
+            let cached = partitions.cached.get(&slot)?;
+            Some(Asked { slot, name: cached.name.clone(), fetch: cached.fetch })
+        });
+        let queued: Vec<_> = queued.collect();
+        drop(partitions);
+        let denied: Vec<_> =
+            queued.into_iter().filter_map(|asked| denial(&asked.name.topic).map(|error| (asked, error))).collect();
+        self.withheld = denied.iter().map(|(asked, _)| asked.slot).collect();
+        denied
+    }
+
     /// Sets the isolation level of this fetch. A change moves the end of every partition.
     pub(super) fn set_isolation(&self, isolation: IsolationLevel) {
         let mut partitions = self.session.partitions.lock();
@@ -237,7 +276,9 @@ impl FetchContext {
         } else {
             marked.into_iter().for_each(|slot| partitions.enqueue(slot));
         }
-        Some(partitions.in_turn())
+        let mut asked = partitions.in_turn();
+        asked.retain(|asked| !self.withheld.contains(&asked.slot));
+        Some(asked)
     }
 
     /// Have the next news of partitions that were read mark them.
@@ -292,6 +333,7 @@ impl FetchContext {
 
 #[derive(Debug)]
 struct Slot {
+    owner: Principal,
     epoch: i32,
     last_used: Duration,
     /// Partitions in it.
@@ -328,6 +370,19 @@ impl FetchSessionCache {
     /// Resolves a request. `fresh_id` is asked for ids until one is positive and unused.
     pub fn begin(
         &mut self,
+        turn: (i32, i32),
+        fetches: Vec<(NamedPartition, ConsumerFetch)>,
+        forgotten: &[NamedPartition],
+        now: Duration,
+        fresh_id: impl FnMut() -> i32,
+    ) -> Result<FetchContext, ReplicaError> {
+        self.begin_as(&Principal::anonymous(), turn, fetches, forgotten, now, fresh_id)
+    }
+
+    /// The same for a principal, which can neither use nor close the session of another.
+    pub(crate) fn begin_as(
+        &mut self,
+        owner: &Principal,
         (session_id, epoch): (i32, i32),
         fetches: Vec<(NamedPartition, ConsumerFetch)>,
         forgotten: &[NamedPartition],
@@ -335,16 +390,19 @@ impl FetchSessionCache {
         fresh_id: impl FnMut() -> i32,
     ) -> Result<FetchContext, ReplicaError> {
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-            self.sessions.remove(&session_id);
+            if self.sessions.get(&session_id).is_some_and(|slot| slot.owner == *owner) {
+                self.sessions.remove(&session_id);
+            }
             let id = if epoch == INITIAL_EPOCH { self.room_for(fetches.len(), now, fresh_id) } else { None };
             let session = Arc::<Session>::default();
             let (context, size) = session.turn((id.unwrap_or(0), false), fetches, &[]);
             if let Some(id) = id {
-                self.sessions.insert(id, Slot { epoch: 1, last_used: now, size, session });
+                self.sessions.insert(id, Slot { owner: owner.clone(), epoch: 1, last_used: now, size, session });
             }
             return Ok(context);
         }
-        let slot = self.sessions.get_mut(&session_id).ok_or(ReplicaError::FetchSessionNotFound)?;
+        let slot = self.sessions.get_mut(&session_id).filter(|slot| slot.owner == *owner);
+        let slot = slot.ok_or(ReplicaError::FetchSessionNotFound)?;
         if slot.epoch != epoch {
             return Err(ReplicaError::InvalidFetchSessionEpoch);
         }
@@ -404,7 +462,6 @@ impl FetchSessionCache {
 mod tests {
     use super::*;
     use crate::replica::consumer::readers::Readers;
-    use crate::replica::named_topic::NamedTopic;
     use crate::replica::testing::named;
 
     const PARTITIONS_MAX: usize = 20_000;

@@ -14,8 +14,10 @@
 //!    it never releases the records of the member's next session.
 //! 2. A session has at most one waiting fetch. The next fetch, or the session's end, interrupts it.
 //! 3. Sessions are bounded in number and in bytes. None is evicted for another.
+//! 4. Only the principal that opened a session can use, replace or close it.
 
 use crate::memory::{Held, Pool};
+use crate::principal::Principal;
 use parking_lot::Mutex;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -40,6 +42,7 @@ pub(crate) struct SessionKey {
 /// What a ShareFetch request says about its session.
 pub(crate) struct SessionUpdate<'a> {
     pub connection: u64,
+    pub principal: Principal,
     pub epoch: i32,
     pub added: &'a [TopicIdPartition],
     pub forgotten: &'a [TopicIdPartition],
@@ -71,6 +74,7 @@ struct SessionTable {
 }
 
 struct ShareSession {
+    owner: Principal,
     connection: u64,
     next_epoch: i32,
     partitions: Arc<[TopicIdPartition]>,
@@ -87,6 +91,7 @@ impl ShareSessions {
     /// Admits a ShareFetch request. A session that outgrows the memory ends.
     pub fn begin_fetch(&self, key: &SessionKey, update: &SessionUpdate<'_>) -> Result<SessionFetch, ErrorCode> {
         let mut table = self.table.lock();
+        table.check_owner(key, &update.principal)?;
         if update.epoch == INITIAL_EPOCH {
             // The client has lost that connection, perhaps with a response that held records.
             if table.sessions.get(key).is_some_and(|old| old.connection != update.connection) {
@@ -96,7 +101,7 @@ impl ShareSessions {
             if table.sessions.len() >= self.sessions_max {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            table.insert(key, update.connection, self.memory.nothing());
+            table.insert(key, update, self.memory.nothing());
         }
         let session = table.advance(key, update.epoch)?;
         if update.epoch == FINAL_EPOCH {
@@ -116,11 +121,13 @@ impl ShareSessions {
     }
 
     /// Admits a ShareAcknowledge request.
-    pub fn begin_acknowledge(&self, key: &SessionKey, epoch: i32) -> Result<(), ErrorCode> {
+    pub fn begin_acknowledge(&self, key: &SessionKey, principal: &Principal, epoch: i32) -> Result<(), ErrorCode> {
         if epoch == INITIAL_EPOCH {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
-        self.table.lock().advance(key, epoch).map(|_| ())
+        let mut table = self.table.lock();
+        table.check_owner(key, principal)?;
+        table.advance(key, epoch).map(|_| ())
     }
 
     /// Ends a session at its member's request.
@@ -145,9 +152,16 @@ impl ShareSessions {
 }
 
 impl SessionTable {
-    fn insert(&mut self, key: &SessionKey, connection: u64, memory: Held) {
-        let session =
-            ShareSession { connection, next_epoch: INITIAL_EPOCH, partitions: Arc::default(), fetch: None, memory };
+    fn insert(&mut self, key: &SessionKey, update: &SessionUpdate<'_>, memory: Held) {
+        let connection = update.connection;
+        let session = ShareSession {
+            owner: update.principal.clone(),
+            connection,
+            next_epoch: INITIAL_EPOCH,
+            partitions: Arc::default(),
+            fetch: None,
+            memory,
+        };
         self.sessions.insert(key.clone(), session);
         self.by_connection.insert((connection, key.clone()));
         self.report();
@@ -158,6 +172,11 @@ impl SessionTable {
             self.by_connection.remove(&(session.connection, key.clone()));
             self.report();
         }
+    }
+
+    fn check_owner(&self, key: &SessionKey, principal: &Principal) -> Result<(), ErrorCode> {
+        let is_foreign = self.sessions.get(key).is_some_and(|session| session.owner != *principal);
+        if is_foreign { Err(ErrorCode::ShareSessionNotFound) } else { Ok(()) }
     }
 
     fn report(&self) {

@@ -21,7 +21,7 @@ fn ids(indexes: impl IntoIterator<Item = i32>) -> Vec<TopicIdPartition> {
 }
 
 fn update(connection: u64, epoch: i32) -> SessionUpdate<'static> {
-    SessionUpdate { connection, epoch, added: &[], forgotten: &[] }
+    SessionUpdate { connection, principal: Principal::anonymous(), epoch, added: &[], forgotten: &[] }
 }
 
 #[test]
@@ -30,25 +30,25 @@ fn both_apis_advance_one_epoch_and_a_wrong_epoch_changes_nothing() {
     let a = key("a");
     for epoch in [1, FINAL_EPOCH] {
         assert_eq!(sessions.begin_fetch(&a, &update(1, epoch)).unwrap_err(), ShareSessionNotFound);
-        assert_eq!(sessions.begin_acknowledge(&a, epoch), Err(ShareSessionNotFound));
+        assert_eq!(sessions.begin_acknowledge(&a, &Principal::anonymous(), epoch), Err(ShareSessionNotFound));
     }
     sessions.begin_fetch(&a, &update(1, 0)).unwrap();
-    sessions.begin_acknowledge(&a, 1).unwrap();
+    sessions.begin_acknowledge(&a, &Principal::anonymous(), 1).unwrap();
     for epoch in [-2, 0, 1, 3] {
-        assert_eq!(sessions.begin_acknowledge(&a, epoch), Err(InvalidShareSessionEpoch));
+        assert_eq!(sessions.begin_acknowledge(&a, &Principal::anonymous(), epoch), Err(InvalidShareSessionEpoch));
     }
     sessions.begin_fetch(&a, &update(1, 2)).unwrap();
 
     sessions.table.lock().sessions.get_mut(&a).unwrap().next_epoch = i32::MAX;
-    sessions.begin_acknowledge(&a, i32::MAX).unwrap();
-    assert_eq!(sessions.begin_acknowledge(&a, 1), Ok(()), "the epoch wraps to 1");
+    sessions.begin_acknowledge(&a, &Principal::anonymous(), i32::MAX).unwrap();
+    assert_eq!(sessions.begin_acknowledge(&a, &Principal::anonymous(), 1), Ok(()), "the epoch wraps to 1");
 }
 
 #[test]
 fn a_session_keeps_its_partitions_until_they_are_forgotten() {
     let (sessions, _) = cache();
     let fetch = |epoch, added: &[_], forgotten: &[_]| {
-        let update = SessionUpdate { connection: 1, epoch, added, forgotten };
+        let update = SessionUpdate { added, forgotten, ..update(1, epoch) };
         sessions.begin_fetch(&key("a"), &update).unwrap().partitions.to_vec()
     };
     assert_eq!(fetch(0, &ids([2, 0, 2]), &[]), ids([0, 2]));
@@ -89,4 +89,18 @@ fn sessions_are_bounded_in_number_and_in_bytes() {
     assert_eq!(open("c", 2), None, "a full cache still replaces a session");
     sessions.close(&key("a"));
     assert_eq!(open("d", 100), None);
+}
+
+#[test]
+fn another_principal_cannot_use_replace_or_close_a_session() {
+    let (sessions, released) = cache();
+    let other = Principal::user("other");
+    sessions.begin_fetch(&key("a"), &update(1, 0)).unwrap();
+    for epoch in [INITIAL_EPOCH, 1, FINAL_EPOCH] {
+        let update = SessionUpdate { principal: other.clone(), ..update(2, epoch) };
+        assert_eq!(sessions.begin_fetch(&key("a"), &update).err(), Some(ShareSessionNotFound));
+    }
+    assert_eq!(sessions.begin_acknowledge(&key("a"), &other, 1), Err(ShareSessionNotFound));
+    assert!(released.lock().is_empty());
+    sessions.begin_fetch(&key("a"), &update(1, 1)).unwrap();
 }

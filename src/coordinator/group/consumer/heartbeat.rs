@@ -8,6 +8,7 @@ use crate::coordinator::group::modern::{GroupContext, GroupError, GroupType, hea
 use crate::coordinator::group::types::MemberId;
 use crate::coordinator::group::{GroupCoordinator, GroupShard, GroupState};
 use crate::coordinator::{CoordinatorLog, Now, ShardOutput};
+use crate::security::acl::Access;
 use rand::RngExt;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -25,8 +26,10 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         version: i16,
         client_id: Arc<str>,
         client_host: Arc<str>,
+        access: Option<Arc<Access>>,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
-        let heartbeat = Heartbeat::new(request, version, client_id, client_host)?;
+        let mut heartbeat = Heartbeat::new(request, version, client_id, client_host)?;
+        heartbeat.access = access;
         self.call(&request.group_id, heartbeat_access(), move |shard, now, out| {
             shard.consumer_heartbeat(now, heartbeat, out)
         })
@@ -138,6 +141,7 @@ impl ConsumerGroup {
     ) -> ConsumerGroupHeartbeatResponse {
         let id = &heartbeat.member_id;
         self.update_member(cx, id, accepted.old.as_ref(), accepted.metadata);
+        self.note_subscriber(id, heartbeat.access.as_ref());
         self.advance(cx);
         let delivery = self.member(id).delivery;
         let is_join = heartbeat.epoch == 0;

@@ -3,14 +3,21 @@
 //! Matching takes time linear in the name and in the compiled size, which is bounded. It runs off
 //! the event loop, for one pattern of a group at a time. The result is stored, so that a failover
 //! revokes nothing. A pattern matches no topic until it is first resolved.
+//!
+//! With an authorizer, a pattern matches only the topics that one of its subscribers may describe.
+//! It stays the same subscriber, so that members with different rights cause no rebalances.
+//! Principals are not stored, so a loaded group resolves a pattern after a subscriber's heartbeat.
 
 use super::group::ConsumerGroup;
 use super::member::TopicNames;
 use crate::coordinator::group::modern::{GroupContext, GroupError};
+use crate::coordinator::group::types::MemberId;
+use crate::security::acl::{Access, Action};
 use regex_lite::{Regex, RegexBuilder};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::MetadataOffset;
-use rookery_raft::image::MetadataImage;
+use rookery_raft::image::{AclsRevision, MetadataImage};
+use rookery_raft::record::AclOperation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +33,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct PatternChecks {
     last: BTreeMap<Arc<str>, LastCheck>,
+    subscribers: BTreeMap<Arc<str>, Subscriber>,
     is_running: bool,
+}
+
+/// The member with whose rights a pattern is resolved.
+#[derive(Debug)]
+struct Subscriber {
+    id: MemberId,
+    access: Option<Arc<Access>>,
 }
 
 #[derive(Debug)]
@@ -36,11 +51,13 @@ struct LastCheck {
     resolved_for: Option<TopicsVersion>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct TopicsVersion {
     image: MetadataOffset,
     /// The sum of all topic ids. Most images differ only in leaders and ISRs.
     fingerprint: u128,
+    acls: AclsRevision,
+    access: Option<Arc<Access>>,
 }
 
 struct Resolution {
@@ -89,38 +106,65 @@ fn expand_quotes(pattern: &str) -> String {
     expanded + rest
 }
 
-fn resolve(pattern: Arc<str>, image: &MetadataImage, previous: Option<(TopicsVersion, Arc<TopicNames>)>) -> Resolution {
+fn resolve(
+    pattern: Arc<str>,
+    image: &MetadataImage,
+    access: Option<Arc<Access>>,
+    previous: Option<(TopicsVersion, Arc<TopicNames>)>,
+) -> Resolution {
     let fingerprint = image.topics.iter().fold(0u128, |sum, topic| sum.wrapping_add(topic.id.0.as_u128()));
+    let acls = image.acls.revision().clone();
     let topics = match previous {
-        Some((version, topics)) if version.fingerprint == fingerprint => topics,
+        Some((old, topics)) if old.fingerprint == fingerprint && old.acls == acls && old.access == access => topics,
         _ => {
             let regex = compile(&pattern);
             let names = image.topics.iter().map(|topic| &topic.name);
-            Arc::new(names.filter(|name| regex.as_ref().is_ok_and(|regex| regex.is_match(name))).cloned().collect())
+            let matching = names.filter(|name| regex.as_ref().is_ok_and(|regex| regex.is_match(name)));
+            let visible = matching.filter(|name| {
+                let describe = Action::topic(AclOperation::Describe, name);
+                access.as_ref().is_none_or(|access| access.allows_silently(&image.acls, describe))
+            });
+            Arc::new(visible.cloned().collect())
         }
     };
-    Resolution { pattern, version: TopicsVersion { image: image.offset, fingerprint }, topics }
+    Resolution { pattern, version: TopicsVersion { image: image.offset, fingerprint, acls, access }, topics }
 }
 
 impl ConsumerGroup {
+    /// Uses this member's rights for its pattern, unless another subscriber's are in use.
+    pub(super) fn note_subscriber(&mut self, id: &MemberId, access: Option<&Arc<Access>>) {
+        let pattern_of = |id: &MemberId| self.roster.members().get(id)?.metadata.pattern.as_ref();
+        let Some(pattern) = pattern_of(id) else { return };
+        let subscribers = &mut self.pattern_checks.subscribers;
+        if subscribers.get(pattern).is_none_or(|old| old.id == *id || pattern_of(&old.id) != Some(pattern)) {
+            subscribers.insert(pattern.clone(), Subscriber { id: id.clone(), access: access.cloned() });
+        }
+    }
+
     /// Starts to resolve the pattern that has waited longest, if one may be outdated.
     pub(super) fn check_next_pattern(&mut self, cx: &mut GroupContext<'_>) {
         let checks = &mut self.pattern_checks;
         if checks.is_running {
             return;
         }
-        let is_due = |last: &LastCheck| {
-            last.resolved_for.is_none_or(|version| version.image != cx.image.offset)
+        let is_due = |last: &LastCheck, access: &Option<Arc<Access>>| {
+            last.resolved_for
+                .as_ref()
+                .is_none_or(|version| version.image != cx.image.offset || version.access != *access)
                 && cx.now.monotonic >= last.at + CHECK_INTERVAL
         };
-        let patterns = self.roster.patterns().map(|pattern| (pattern, checks.last.get(pattern)));
-        let due = patterns.filter(|(_, last)| last.is_none_or(is_due));
-        let Some((pattern, last)) = due.min_by_key(|(_, last)| last.map(|last| last.at)) else { return };
-        let previous = last.and_then(|last| last.resolved_for).zip(self.roster.matches().get(pattern).cloned());
+        let patterns = self
+            .roster
+            .patterns()
+            .filter_map(|pattern| Some((pattern, &checks.subscribers.get(pattern)?.access, checks.last.get(pattern))));
+        let due = patterns.filter(|(_, access, last)| last.is_none_or(|last| is_due(last, access)));
+        let Some((pattern, access, last)) = due.min_by_key(|(.., last)| last.map(|last| last.at)) else { return };
+        let previous = last.and_then(|last| last.resolved_for.clone()).zip(self.roster.matches().get(pattern).cloned());
         let pattern = pattern.clone();
+        let access = access.clone();
         let image = cx.image.clone();
         checks.is_running = true;
-        cx.offload(move || resolve(pattern, &image, previous), Self::pattern_resolved);
+        cx.offload(move || resolve(pattern, &image, access, previous), Self::pattern_resolved);
     }
 
     fn pattern_resolved(&mut self, cx: &mut GroupContext<'_>, resolution: Resolution) {
@@ -146,6 +190,7 @@ impl ConsumerGroup {
 
     pub(super) fn drop_unused_patterns(&mut self, cx: &mut GroupContext<'_>) {
         self.pattern_checks.last.retain(|pattern, _| self.roster.has_pattern(pattern));
+        self.pattern_checks.subscribers.retain(|pattern, _| self.roster.has_pattern(pattern));
         let unused = self.roster.matches().keys().filter(|pattern| !self.roster.has_pattern(pattern));
         for pattern in unused.cloned().collect::<Vec<_>>() {
             self.delete_matches(cx, &pattern);

@@ -5,6 +5,7 @@ use super::pattern;
 use super::records::shared;
 use crate::coordinator::group::modern::{GroupError, fits_in_key};
 use crate::coordinator::group::types::{GroupId, MemberId};
+use crate::security::acl::Access;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ pub(super) struct Heartbeat {
     pattern: Option<Arc<str>>,
     client_id: Arc<str>,
     client_host: Arc<str>,
+    /// `None` without an authorizer.
+    pub access: Option<Arc<Access>>,
 }
 
 impl Heartbeat {
@@ -55,6 +58,7 @@ impl Heartbeat {
             pattern: request.subscribed_topic_regex.as_ref().map(shared),
             client_id,
             client_host,
+            access: None,
         })
     }
 

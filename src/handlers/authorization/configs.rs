@@ -1,0 +1,98 @@
+//! Rules for describing and changing configs.
+
+use super::caller::Caller;
+use super::{Ruling, TOPIC_DENIED, message, take_denied};
+use crate::security::acl::Action;
+use crate::security::acl::DEAD_LETTER_TOPIC_CONFIG;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::messages::describe_configs::DescribeConfigsResult;
+use rookery_protocol::messages::*;
+use rookery_raft::record::AclOperation::{self, AlterConfigs, DescribeConfigs, Write};
+use rookery_raft::record::ConfigResourceType;
+
+/// Kafka's `AlterConfigOp.OpType.DELETE`.
+const DELETE: i8 = 1;
+
+pub(super) fn describe_configs(
+    caller: &Caller<'_>,
+    request: &mut DescribeConfigsRequest,
+) -> Ruling<DescribeConfigsResponse> {
+    let denied = take_denied(&mut request.resources, |resource| {
+        let error_code = caller.denial(action(DescribeConfigs, resource.resource_type, &resource.resource_name))?;
+        Some(DescribeConfigsResult {
+            error_code,
+            error_message: message(error_code),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            configs: Vec::new(),
+        })
+    });
+    Ruling::append(denied, |response| &mut response.results)
+}
+
+pub(super) fn alter_configs(caller: &Caller<'_>, request: &mut AlterConfigsRequest) -> Ruling<AlterConfigsResponse> {
+    let denied = take_denied(&mut request.resources, |resource| {
+        let values = resource.configs.iter().map(|config| (&config.name, config.value.as_deref()));
+        let (error_code, error_message) =
+            change_denial(caller, resource.resource_type, &resource.resource_name, values)?;
+        Some(alter_configs::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+        })
+    });
+    Ruling::append(denied, |response| &mut response.responses)
+}
+
+pub(super) fn incremental_alter_configs(
+    caller: &Caller<'_>,
+    request: &mut IncrementalAlterConfigsRequest,
+) -> Ruling<IncrementalAlterConfigsResponse> {
+    let denied = take_denied(&mut request.resources, |resource| {
+        let values = resource
+            .configs
+            .iter()
+            .filter(|config| config.config_operation != DELETE)
+            .map(|config| (&config.name, config.value.as_deref()));
+        let (error_code, error_message) =
+            change_denial(caller, resource.resource_type, &resource.resource_name, values)?;
+        Some(incremental_alter_configs::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+        })
+    });
+    Ruling::append(denied, |response| &mut response.responses)
+}
+
+/// Brokers, loggers, client metrics and unknown types belong to the cluster.
+fn action(operation: AclOperation, config_resource_type: i8, name: &str) -> Action<'_> {
+    match u8::try_from(config_resource_type).ok().and_then(ConfigResourceType::from_id) {
+        Some(ConfigResourceType::Topic) => Action::topic(operation, name),
+        Some(ConfigResourceType::Group) => Action::group(operation, name),
+        _ => Action::cluster(operation),
+    }
+}
+
+/// The error code and message, unless the caller may set these values.
+fn change_denial<'a>(
+    caller: &Caller<'_>,
+    config_resource_type: i8,
+    name: &str,
+    values: impl Iterator<Item = (&'a SmolStr, Option<&'a str>)>,
+) -> Option<(i16, Option<SmolStr>)> {
+    if let Some(error_code) = caller.denial(action(AlterConfigs, config_resource_type, name)) {
+        return Some((error_code, message(error_code)));
+    }
+    // Brokers write to a dead-letter topic, and may create it, without a further check.
+    let may_use = |topic: &str| {
+        caller.may(Action::topic(Write, topic))
+            && (caller.image.topics.by_name(topic).is_some() || caller.may_create_topic(topic))
+    };
+    let topics = values.filter_map(|(config, value)| value.filter(|_| config == DEAD_LETTER_TOPIC_CONFIG));
+    let is_allowed = topics.map(str::trim).filter(|topic| !topic.is_empty()).all(may_use);
+    let reason = "setting a dead-letter topic needs Write on it, and Create if it does not exist";
+    (!is_allowed).then(|| (TOPIC_DENIED, Some(SmolStr::new_static(reason))))
+}

@@ -1,0 +1,46 @@
+//! CreateAcls (key 30). Creating an ACL that exists succeeds and changes nothing.
+
+use super::Handlers;
+use super::acls::{AclError, parse_id, submit};
+use super::context::RequestContext;
+use crate::security::acl::parse_host;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::create_acls::{AclCreation, AclCreationResult};
+use rookery_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
+use rookery_raft::controller::security_control::{SecurityCommand, SecurityResponse};
+use rookery_raft::record::{AccessControlEntry, AclOperation, AclPermission, PatternType, ResourceType};
+
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: CreateAclsRequest,
+) -> CreateAclsResponse {
+    let acls = request.creations.into_iter().map(parse).collect();
+    let outcomes = submit(handlers, acls, SecurityCommand::CreateAcls, |response| match response {
+        SecurityResponse::Results(results) => results,
+        _ => Vec::new(),
+    });
+    let results = outcomes.await.into_iter().map(|outcome| match outcome {
+        Ok(()) => AclCreationResult { error_code: 0, error_message: None },
+        Err(error) => AclCreationResult { error_code: error.code, error_message: Some(error.message) },
+    });
+    CreateAclsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// The controller validates the names and assigns the id.
+fn parse(creation: AclCreation) -> Result<AccessControlEntry, AclError> {
+    // Kafka stores a host name and never matches it, so such a Deny would protect nothing.
+    if creation.host != "*" && parse_host(&creation.host).is_none() {
+        return Err(AclError::new(ErrorCode::InvalidRequest, "the host must be `*`, an IP address or a CIDR range"));
+    }
+    Ok(AccessControlEntry {
+        id: Default::default(),
+        resource_type: parse_id(creation.resource_type, ResourceType::from_id, "resource type")?,
+        resource_name: creation.resource_name.into(),
+        pattern_type: parse_id(creation.resource_pattern_type, PatternType::from_id, "pattern type")?,
+        principal: creation.principal.into(),
+        host: creation.host.into(),
+        operation: parse_id(creation.operation, AclOperation::from_id, "operation")?,
+        permission: parse_id(creation.permission_type, AclPermission::from_id, "permission type")?,
+    })
+}

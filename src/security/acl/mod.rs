@@ -1,0 +1,110 @@
+//! The authorizer: decides from the ACLs of a metadata image what a principal may do.
+//!
+//! | file | job |
+//! |---|---|
+//! | `policy.rs` | the decision, as in Kafka's `StandardAuthorizer`; pure |
+//! | `access.rs` | enforces it for one client: the log-only mode, a cache, the audit log |
+//! | `denials.rs` | counts and logs a node's denials |
+//!
+//! The authorizer holds no ACLs and has no task. The index is part of the image ([`AclsImage`]),
+//! and every check takes the ACLs as an argument. `handlers/authorization` defines what each Kafka
+//! request needs.
+//!
+//! # Invariants
+//!
+//! 1. A check returns what [`Authorizer::decide`] returns for the same ACLs, cached or not.
+//! 2. In the log-only mode every check passes, and the denials are still counted.
+//! 3. The caches and the log rate are bounded, whatever names clients send.
+
+mod access;
+mod denials;
+mod policy;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use access::Access;
+pub(crate) use policy::{Action, Decision, parse_host};
+
+use super::audit::Audit;
+use crate::config::{ConfigError, Settings};
+use crate::memory::Pool;
+use crate::principal::Principal;
+use denials::Denials;
+use policy::Policy;
+use rookery_raft::image::AclsImage;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The group config that makes brokers write to a topic. Setting it needs Write on that topic.
+pub(crate) const DEAD_LETTER_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
+
+const CLASS_NAMES: [&str; 3] =
+    ["standard", "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
+
+/// The memory for the cached decisions of all connections.
+const CACHE_BYTES: usize = 4 << 20;
+
+/// The authorizer of one node.
+pub(crate) struct Authorizer {
+    policy: Policy,
+    is_enforcing: bool,
+    denials: Denials,
+    audit: Audit,
+    cache_memory: Pool,
+}
+
+impl Authorizer {
+    /// Returns `None` if `authorizer.class.name` is empty, and then ignores the other settings.
+    pub fn new(settings: &Settings, audit: Audit) -> Result<Option<Arc<Self>>, ConfigError> {
+        let class = settings.text("authorizer.class.name").trim();
+        if class.is_empty() {
+            return Ok(None);
+        }
+        if !CLASS_NAMES.contains(&class) {
+            let expected = format!("`standard` or {}: there is no JVM to load another authorizer", CLASS_NAMES[1]);
+            return Err(settings.invalid("authorizer.class.name", expected));
+        }
+        let is_enforcing = match settings.text("authorizer.mode") {
+            "enforce" => true,
+            "log" => false,
+            _ => return Err(settings.invalid("authorizer.mode", "enforce or log")),
+        };
+        Ok(Some(Arc::new(Self {
+            policy: Policy::from_settings(settings)?,
+            is_enforcing,
+            denials: Denials::default(),
+            audit,
+            cache_memory: Pool::new("acl_decisions", CACHE_BYTES),
+        })))
+    }
+
+    /// The decision and its reason. It ignores the mode and records nothing.
+    pub fn decide(&self, acls: &AclsImage, principal: &Principal, address: IpAddr, action: Action<'_>) -> Decision {
+        self.policy.rules(acls, principal, address, action.resource_type, action.name).decide(action.operation)
+    }
+
+    /// False in the log-only mode.
+    pub fn is_enforcing(&self) -> bool {
+        self.is_enforcing
+    }
+
+    /// The number of denials since the node started, enforced or not.
+    pub fn denials(&self) -> u64 {
+        self.denials.count()
+    }
+
+    /// The latest distinct denials, oldest first, escaped for a terminal.
+    pub fn recent_denials(&self) -> Vec<String> {
+        self.denials.recent()
+    }
+
+    /// Warnings for the health report.
+    pub fn warnings(&self) -> Vec<String> {
+        if self.is_enforcing {
+            return Vec::new();
+        }
+        vec![format!("ACLs are not enforced (authorizer.mode=log); operations they would deny: {}", self.denials())]
+    }
+}

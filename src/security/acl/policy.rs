@@ -1,0 +1,208 @@
+//! Kafka's rules for ACLs: a super user passes, then any Deny wins, then any Allow.
+
+use crate::config::{ConfigError, Settings};
+use crate::principal::Principal;
+use ipnet::{IpNet, Ipv4Net};
+use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
+use rookery_raft::image::AclsImage;
+use rookery_raft::record::{AccessControlEntry, AclOperation, AclPermission, PatternType, ResourceType};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const EVERY_USER: &str = "User:*";
+
+/// An operation on a resource.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Action<'a> {
+    pub operation: AclOperation,
+    pub resource_type: ResourceType,
+    pub name: &'a str,
+}
+
+impl<'a> Action<'a> {
+    pub fn cluster(operation: AclOperation) -> Self {
+        Self { operation, resource_type: ResourceType::Cluster, name: CLUSTER_RESOURCE_NAME }
+    }
+
+    pub fn topic(operation: AclOperation, name: &'a str) -> Self {
+        Self { operation, resource_type: ResourceType::Topic, name }
+    }
+
+    pub fn group(operation: AclOperation, name: &'a str) -> Self {
+        Self { operation, resource_type: ResourceType::Group, name }
+    }
+
+    pub fn transactional_id(operation: AclOperation, name: &'a str) -> Self {
+        Self { operation, resource_type: ResourceType::TransactionalId, name }
+    }
+}
+
+/// Whether an action is allowed, and why. It displays as a sentence, which is not escaped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    SuperUser,
+    Allowed(Arc<AccessControlEntry>),
+    Denied(Arc<AccessControlEntry>),
+    /// Allowed by `allow.everyone.if.no.acl.found`.
+    NoAclOnResource,
+    /// Denied by default.
+    NoMatch,
+}
+
+impl Decision {
+    pub fn is_allowed(&self) -> bool {
+        matches!(self, Self::SuperUser | Self::Allowed(_) | Self::NoAclOnResource)
+    }
+
+    /// The ACL that decides.
+    pub fn acl(&self) -> Option<&AccessControlEntry> {
+        match self {
+            Self::Allowed(acl) | Self::Denied(acl) => Some(acl),
+            Self::SuperUser | Self::NoAclOnResource | Self::NoMatch => None,
+        }
+    }
+}
+
+impl fmt::Display for Decision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (verb, acl) = match self {
+            Self::SuperUser => return f.write_str("the principal is in super.users"),
+            Self::NoAclOnResource => {
+                return f.write_str("the resource has no ACL, and allow.everyone.if.no.acl.found is true");
+            }
+            Self::NoMatch => return f.write_str("no ACL allows it"),
+            Self::Allowed(acl) => ("allows", acl),
+            Self::Denied(acl) => ("denies", acl),
+        };
+        let AccessControlEntry { principal, operation, resource_type, resource_name, host, .. } = &**acl;
+        let prefix = if acl.pattern_type == PatternType::Prefixed { " prefix" } else { "" };
+        write!(
+            f,
+            "an ACL {verb} {principal} {operation:?} on {resource_type:?}{prefix} {resource_name} from host {host}"
+        )
+    }
+}
+
+/// The settings that a decision depends on.
+pub(super) struct Policy {
+    super_users: BTreeSet<Principal>,
+    allows_without_acl: bool,
+}
+
+/// All that applies to one client and one resource.
+pub(super) struct Rules<'a> {
+    acls: Vec<&'a Arc<AccessControlEntry>>,
+    default: Decision,
+}
+
+impl Policy {
+    pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
+        // Not commas, which the subject of a certificate contains.
+        let names = settings.text("super.users").split(';').map(str::trim).filter(|name| !name.is_empty());
+        let parse = |name: &str| Principal::parse(name).filter(|_| !name.replace(' ', "").contains(",User:"));
+        let super_users = names.map(parse).collect::<Option<_>>();
+        let super_users = super_users.ok_or_else(|| settings.invalid("super.users", "User:NAME, separated by `;`"))?;
+        let name = "allow.everyone.if.no.acl.found";
+        let allows_without_acl = match settings.text(name).trim().to_ascii_lowercase().as_str() {
+            "true" => true,
+            "false" | "" => false,
+            _ => return Err(settings.invalid(name, "true or false")),
+        };
+        Ok(Self { super_users, allows_without_acl })
+    }
+
+    fn is_super_user(&self, principal: &Principal) -> bool {
+        principal.is_node() || self.super_users.contains(principal)
+    }
+
+    pub fn rules<'a>(
+        &self,
+        image: &'a AclsImage,
+        principal: &Principal,
+        address: IpAddr,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> Rules<'a> {
+        if self.is_super_user(principal) {
+            return Rules { acls: Vec::new(), default: Decision::SuperUser };
+        }
+        let mut acls = image.applying_to(Some(principal.as_str()), resource_type, name);
+        acls.extend(image.applying_to(Some(EVERY_USER), resource_type, name));
+        acls.retain(|acl| host_matches(&acl.host, address));
+        let is_open = self.allows_without_acl && !image.covers(resource_type, name);
+        Rules { acls, default: if is_open { Decision::NoAclOnResource } else { Decision::NoMatch } }
+    }
+
+    /// Whether the operation is allowed on at least one resource of a type, which need not exist.
+    pub fn allows_any(
+        &self,
+        image: &AclsImage,
+        principal: &Principal,
+        address: IpAddr,
+        operation: AclOperation,
+        resource_type: ResourceType,
+    ) -> bool {
+        let allows =
+            |name: &str| self.rules(image, principal, address, resource_type, name).decide(operation).is_allowed();
+        // Only a wildcard or a prefix matches a name that ends in NUL.
+        let is_effective = |acl: &Arc<AccessControlEntry>| match acl.pattern_type {
+            PatternType::Literal => allows(&acl.resource_name),
+            PatternType::Prefixed => allows(&format!("{}\0", acl.resource_name)),
+        };
+        let acls =
+            [principal.as_str(), EVERY_USER].into_iter().flat_map(|name| image.of_principal(name, resource_type));
+        allows("\0") || acls.filter(|acl| grants(acl, operation) && host_matches(&acl.host, address)).any(is_effective)
+    }
+}
+
+impl Rules<'_> {
+    pub fn decide(&self, operation: AclOperation) -> Decision {
+        if let Some(&acl) = self.acls.iter().find(|acl| forbids(acl, operation)) {
+            return Decision::Denied(acl.clone());
+        }
+        match self.acls.iter().find(|acl| grants(acl, operation)) {
+            Some(&acl) => Decision::Allowed(acl.clone()),
+            None => self.default.clone(),
+        }
+    }
+
+    /// The [`bit`] of each allowed operation.
+    pub fn allowed_operations(&self) -> u16 {
+        let operations = (0..16).filter_map(AclOperation::from_id);
+        operations.filter(|operation| self.decide(*operation).is_allowed()).map(bit).sum()
+    }
+}
+
+/// An operation's bit in the authorized operations of a response (KIP-430).
+pub(super) fn bit(operation: AclOperation) -> u16 {
+    1 << operation.id()
+}
+
+fn forbids(acl: &AccessControlEntry, operation: AclOperation) -> bool {
+    acl.permission == AclPermission::Deny && (acl.operation == operation || acl.operation == AclOperation::All)
+}
+
+/// Unlike a Deny, an Allow implies other operations.
+fn grants(acl: &AccessControlEntry, operation: AclOperation) -> bool {
+    use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let is_implied = matches!(
+        (acl.operation, operation),
+        (All, _) | (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+    );
+    acl.permission == AclPermission::Allow && (acl.operation == operation || is_implied)
+}
+
+fn host_matches(host: &str, address: IpAddr) -> bool {
+    host == "*" || parse_host(host).is_some_and(|range| range.contains(&address.to_canonical()))
+}
+
+/// Parses an address or a CIDR range (KIP-1276). IPv4-mapped IPv6 addresses become IPv4.
+pub(crate) fn parse_host(host: &str) -> Option<IpNet> {
+    let range = host.parse::<IpNet>().ok().or_else(|| host.parse::<IpAddr>().ok().map(IpNet::from))?;
+    match (range.addr().to_canonical(), range.prefix_len().checked_sub(96)) {
+        (IpAddr::V4(address), Some(length)) => Ipv4Net::new(address, length).ok().map(IpNet::V4),
+        _ => Some(range),
+    }
+}
