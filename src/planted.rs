@@ -77,6 +77,26 @@ mod switch {
         ServeCleanedFromTail,
         /// A log keeps its cleaned prefix after losing the records that superseded it.
         TruncateCleanedLog,
+        /// The planner heals although over a third of the brokers are down.
+        PlanDuringOutage,
+        /// A planned move would end below min.insync.replicas.
+        PlanBelowMinIsr,
+        /// The planner puts replicas into one rack.
+        PlanIgnoresRacks,
+        /// The planner copies to a disk without space.
+        PlanIgnoresDiskSpace,
+        /// The planner moves replicas to a cordoned broker.
+        PlanFillsCordonedBroker,
+        /// The planner moves a partition that was just reassigned.
+        PlanMovesHeldPartition,
+        /// A balancing step worsens an earlier metric.
+        BalanceBreaksEarlierGoal,
+        /// A balancing step is taken for any gain.
+        BalanceWithoutMargin,
+        /// A load spike starts balancing at once.
+        BalanceWithoutDelay,
+        /// An idle cluster is balanced.
+        BalanceIdleCluster,
         /// A member receives a partition that another member holds.
         AssignHeldPartition,
         /// An assignment is not repeated after its response was lost.

@@ -1,0 +1,63 @@
+//! Hysteresis: the planner's only memory between plans.
+//!
+//! | state of an imbalance | becomes | when |
+//! |---|---|---|
+//! | absent | waiting | a plan finds it beyond the start threshold |
+//! | waiting | absent | a plan finds it within the start threshold |
+//! | waiting | due | it has lasted for [`Settings::imbalance_delay`] |
+//! | due | absent | it is within the start threshold, and a plan has no move for it |
+
+use super::{Metric, Plan, Settings};
+use crate::planted::planted;
+use rookery_raft::ids::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Where a broker is relative to its share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Side {
+    Above,
+    Below,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Imbalance {
+    pub broker: NodeId,
+    pub metric: Metric,
+    pub side: Side,
+}
+
+/// What one plan contributes to [`Triggers`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Imbalances {
+    /// Beyond the start threshold before the plan.
+    pub found: BTreeSet<Imbalance>,
+    /// The plan has moves for these.
+    pub pursued: BTreeSet<Imbalance>,
+}
+
+/// The imbalances that successive plans have found. Losing it only restarts their delays.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Triggers {
+    due_at: BTreeMap<Imbalance, Duration>,
+    now: Duration,
+}
+
+impl Triggers {
+    /// Records a plan that was made at `now`, on a monotonic clock.
+    pub(crate) fn observe(&mut self, plan: &Plan, settings: &Settings, now: Duration) {
+        let Imbalances { found, pursued } = &plan.imbalances;
+        let delay = if planted!(BalanceWithoutDelay) { Duration::ZERO } else { settings.imbalance_delay };
+        let latest = now.saturating_add(delay);
+        self.now = now;
+        self.due_at.retain(|imbalance, _| found.contains(imbalance));
+        for imbalance in found {
+            self.due_at.entry(*imbalance).and_modify(|at| *at = latest.min(*at)).or_insert(latest);
+        }
+        self.due_at.extend(pursued.iter().map(|imbalance| (*imbalance, now)));
+    }
+
+    pub(super) fn is_due(&self, imbalance: Imbalance) -> bool {
+        self.due_at.get(&imbalance).is_some_and(|at| *at <= self.now)
+    }
+}
