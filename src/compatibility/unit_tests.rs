@@ -10,6 +10,7 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "log.cleaner.threads" | "log.cleaner.dedupe.buffer.size" | "log.cleaner.io.buffer.size" => {
             "all_threads_together_fit_the_memory_whatever_is_configured"
         }
+        "authorizer.class.name" => "every_version_of_every_api_is_authorized_as_in_kafka",
         "log.cleaner.io.max.bytes.per.second" => "a_pass_keeps_to_the_io_limit",
         "log.cleaner.io.buffer.load.factor" => "a_full_map_refuses_new_keys_and_still_updates_known_ones",
         "group.coordinator.rebalance.protocols" => "the_consumer_protocol_must_be_finalized_and_enabled",

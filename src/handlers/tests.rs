@@ -926,6 +926,18 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
             };
             assert_eq!(answer.topics[2].partitions[0].active_producers, [expected]);
         }
+        ApiKey::DescribeAcls => {
+            let response = f.ask_both(version, &wire::DescribeAclsRequest::default()).await;
+            assert_eq!(response.error_code, ErrorCode::SecurityDisabled.code());
+        }
+        ApiKey::CreateAcls => {
+            let response = f.ask_both(version, &wire::CreateAclsRequest { creations: vec![Default::default()] }).await;
+            assert_eq!(response.results[0].error_code, ErrorCode::SecurityDisabled.code());
+        }
+        ApiKey::DeleteAcls => {
+            let response = f.ask_both(version, &wire::DeleteAclsRequest { filters: vec![Default::default()] }).await;
+            assert_eq!(response.filter_results[0].error_code, ErrorCode::SecurityDisabled.code());
+        }
         ApiKey::DescribeTopicPartitions => {
             let named = |name: &str| wire::describe_topic_partitions::TopicRequest { name: name.into() };
             let request =

@@ -2,6 +2,7 @@
 //!
 //! | file | what it shows |
 //! |---|---|
+//! | `authorization` | ACLs on every API and version, compared with Kafka; sessions; indirect access |
 //! | `bench` | the load tool: what it says is what is there |
 //! | `brokers` | brokers join, get their share, are emptied and leave, under load |
 //! | `cluster` | records survive kill -9 of any node and of all; a node alone is a cluster |
@@ -40,6 +41,8 @@
 //! | `without_gossip` | failures are found with gossip switched off |
 #![allow(clippy::unwrap_used)] // a test that cannot go on stops
 
+#[cfg(feature = "rocksdb")]
+mod authorization;
 #[cfg(feature = "rocksdb")]
 mod bad_frames;
 #[cfg(feature = "rocksdb")]

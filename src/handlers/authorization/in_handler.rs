@@ -1,7 +1,7 @@
 //! The checks that handlers call themselves. Without an authorizer, each returns at once.
 
 use super::caller::Caller;
-use super::{TOPIC_DENIED, take_denied, with_caller};
+use super::{TOPIC_DENIED, TRANSACTIONAL_ID_DENIED, take_denied, with_caller};
 use crate::handlers::Handlers;
 use crate::handlers::context::RequestContext;
 use crate::replica::fetch_session::Asked;
@@ -25,9 +25,12 @@ pub fn produce(
     by_id: bool,
 ) -> Vec<TopicProduceResponse> {
     let Some(caller) = Caller::new(context, image) else { return Vec::new() };
-    // The handler refuses a transactional batch in a request without an id (CVE-2018-17196).
-    let transactional_id = request.transactional_id.as_ref().filter(|_| has_transactional_batch(request));
-    let request_error = transactional_id.and_then(|id| caller.denial(Action::transactional_id(Write, id)));
+    // The batches decide whether the write is transactional, not the id (CVE-2018-17196).
+    let request_error = match &request.transactional_id {
+        _ if !has_transactional_batch(request) => None,
+        Some(id) => caller.denial(Action::transactional_id(Write, id)),
+        None => Some(TRANSACTIONAL_ID_DENIED),
+    };
     take_denied(&mut request.topic_data, |topic| {
         let topic_error = || caller.topic_denial(Write, &NamedTopic::new(by_id, &topic.name, topic.topic_id));
         let error_code = request_error.or_else(|| topic_error().filter(|code| *code == TOPIC_DENIED))?;

@@ -20,7 +20,7 @@ mod access;
 mod denials;
 mod policy;
 #[cfg(test)]
-pub(crate) mod testing;
+mod testing;
 #[cfg(test)]
 mod tests;
 
