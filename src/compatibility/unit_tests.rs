@@ -13,6 +13,17 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "authorizer.class.name" => "every_version_of_every_api_is_authorized_as_in_kafka",
         "log.cleaner.io.max.bytes.per.second" => "a_pass_keeps_to_the_io_limit",
         "log.cleaner.io.buffer.load.factor" => "a_full_map_refuses_new_keys_and_still_updates_known_ones",
+        "security.inter.broker.protocol" => "settings_that_would_start_a_different_cluster_are_refused",
+        "ssl.cipher.suites" | "ssl.enabled.protocols" => "only_the_enabled_versions_and_cipher_suites_are_negotiated",
+        "ssl.client.auth" | "ssl.principal.mapping.rules" => "a_trusted_client_certificate_names_the_principal",
+        "ssl.keystore.key" | "ssl.keystore.certificate.chain" | "ssl.truststore.certificates" => {
+            "pem_text_in_a_setting_needs_no_line_breaks"
+        }
+        "ssl.key.password"
+        | "ssl.keystore.location"
+        | "ssl.keystore.password"
+        | "ssl.truststore.location"
+        | "ssl.truststore.password" => "stores_from_keytool_and_openssl_work",
         "group.coordinator.rebalance.protocols" => "the_consumer_protocol_must_be_finalized_and_enabled",
         "group.consumer.session.timeout.ms" => "the_session_timeout_follows_the_broker_then_the_group_within_bounds",
         "group.consumer.heartbeat.interval.ms" => {

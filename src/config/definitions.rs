@@ -21,6 +21,31 @@ pub const OWN: &[ConfigDef] = &[
         "",
         "HOST:PORT that other nodes use to connect; defaults to `peer.listener`",
     ),
+    ConfigDef::setting(
+        "cluster.secret.file",
+        Text,
+        "",
+        "file with the secret that nodes prove to each other; it is reloaded when it changes",
+    ),
+    ConfigDef::setting(
+        "peer.security",
+        Text,
+        "",
+        "use of the cluster secret for peer connections and gossip: `require` (the default), or `accept` and then \
+         `send` while a running cluster is being secured",
+    ),
+    ConfigDef::setting(
+        "ssl.expiry.warning.days",
+        Int(0, 36_500),
+        "21",
+        "health warns if a listener's certificate expires within this number of days",
+    ),
+    ConfigDef::setting(
+        "http.ssl.enable",
+        Boolean,
+        "false",
+        "serves the HTTP API over TLS with the `ssl.*` settings, which `http.ssl.*` overrides",
+    ),
     ConfigDef::setting("http.listener", Text, "127.0.0.1:8090", "HOST:PORT of the HTTP admin API; empty disables it"),
     ConfigDef::setting(
         "http.allowed.hosts",

@@ -1,6 +1,6 @@
 //! Maps the `KAFKA_*` variables of Kafka's container images to config names.
 
-use super::definitions;
+use super::{definitions, scope, security};
 use rookery_raft::image::config_def;
 use rookery_raft::record::ConfigResourceType;
 
@@ -14,10 +14,18 @@ const OTHER_PURPOSES: &[&str] = &["PORT", "SERVICE", "OPTS", "HEAP", "JMX", "LOG
 /// written for `log.level`.
 pub(super) fn kafka_config_name(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix("KAFKA_CFG_").or_else(|| variable.strip_prefix("KAFKA_"))?;
-    let name = rest.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_");
-    if config_def::definition(ConfigResourceType::Broker, &name).is_some() {
+    let name = config_name(rest);
+    if config_def::definition(ConfigResourceType::Broker, &name).is_some()
+        || security::is_conditional(&name)
+        || scope::overridden(&name).is_some_and(|_| name.starts_with("listener."))
+    {
         return Some(name);
     }
     let is_other = rest.split('_').any(|word| OTHER_PURPOSES.contains(&word)) || definitions::find(&name).is_some();
     (!is_other).then_some(name)
+}
+
+/// The config name for a variable without its prefix.
+pub(super) fn config_name(variable: &str) -> String {
+    variable.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }

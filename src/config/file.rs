@@ -3,7 +3,7 @@
 //! A name that ends in `.properties` selects Java's format. For any other name the content
 //! decides: TOML quotes its strings and a properties file does not.
 
-use super::{definitions, properties, text};
+use super::{definitions, properties, security, text};
 use rookery_raft::image::config_def::Effect;
 use std::fs::File;
 use std::io::Read;
@@ -48,7 +48,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigFile, String> {
         let is_used = definitions::find(name).is_some_and(|def| matches!(def.effect, Effect::Does(_)));
         let is_quoted = value == "[" || value.trim_start_matches(['[', ' ']).starts_with(['"', '\'']);
         name.starts_with(['"', '\'', '['])
-            || (is_quoted && is_used)
+            || (is_quoted && is_used && !security::is_conditional(name))
             || (has_extension("toml") && (is_quoted || value.contains('#')))
     };
     let has_toml_syntax = pairs.iter().any(is_toml_syntax);

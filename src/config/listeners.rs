@@ -82,7 +82,7 @@ pub fn listeners(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
         return Err(settings.invalid(LISTENERS, "at least one NAME://HOST:PORT"));
     }
     for listener in &result {
-        security::check_listener(settings, &listener.name)?;
+        security::protocol(settings, &listener.name)?;
     }
     let advertised = parse_list(settings, ADVERTISED)?;
     let is_meta_address = |address: &HostPort| address.is_wildcard() && !address.host.is_empty();
@@ -216,7 +216,7 @@ mod tests {
         refused(&[("listeners", "A://h:1,A://h:2")], "twice");
         refused(&[("listeners", "h:1")], "`h:1` is invalid");
         refused(&[("listeners", "A://h:99999")], "is invalid");
-        refused(&[("listeners", "SSL://h:1")], "only PLAINTEXT");
+        refused(&[("listener.security.protocol.map", "PLAINTEXT:TLS")], "or SASL_SSL");
         refused(&[("advertised.listeners", "B://h:1")], "which has no B");
     }
 

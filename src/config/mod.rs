@@ -12,7 +12,8 @@
 //! - [`size`]: bytes with a unit
 //! - [`listeners`]: `listeners` and `advertised.listeners`
 //! - `quorum`, `host`: the peer port and the voters; this machine's name and addresses
-//! - `security`: protections that this version cannot enforce, which stop the start
+//! - `security`: each listener's protocol; protections that cannot be enforced stop the start
+//! - `scope`, `secret`: settings by listener and SASL mechanism; passwords, which never print
 //! - `adjustments`: values that Kafka accepts and that this node replaces, with a warning
 //! - [`server`]: the typed result, with the checks that need more than one setting
 //!
@@ -30,6 +31,8 @@ pub mod memory;
 pub mod properties;
 mod providers;
 mod quorum;
+mod scope;
+mod secret;
 mod security;
 pub mod server;
 pub mod size;
@@ -41,6 +44,10 @@ pub mod text;
 #[cfg(feature = "rocksdb")]
 pub(crate) use file::read_text;
 pub use listeners::Listener;
+pub(crate) use rookery_raft::record::SecurityProtocol;
+pub(crate) use scope::Scope;
+pub(crate) use secret::Secret;
+pub(crate) use security::PeerMode;
 pub use server::{ServerConfig, Voter};
 pub use sources::{Settings, Source};
 

@@ -3,31 +3,56 @@
 //! The three providers that ship with Kafka are built in. Kafka keeps a reference that it cannot
 //! resolve as literal text; here that is an error, unless the setting has no effect.
 
-use super::{ConfigError, Settings, definitions, file, properties};
+use super::{ConfigError, Settings, definitions, file, properties, security};
 use rookery_raft::image::config_def::{Effect, topic_config_of_broker_config};
 use std::path::{Component, Path};
 
-/// Settings without effect that `security` reads.
-const CHECKED: &[&str] = &["authorizer.class.name", "security.inter.broker.protocol"];
-
 /// Replaces the references in every setting that the node uses, except `skipped`.
 pub(super) fn resolve(s: &mut Settings, skipped: &[&str]) -> Result<(), ConfigError> {
-    let used = definitions::all().filter(|def| {
-        matches!(def.effect, Effect::Does(_))
-            || CHECKED.contains(&def.name)
-            || topic_config_of_broker_config(def.name).is_some()
-    });
-    for name in used.map(|def| def.name).filter(|name| !skipped.contains(name)) {
-        let resolved = substitute(s, s.text(name));
+    let used = definitions::all()
+        .filter(|def| matches!(def.effect, Effect::Does(_)) || topic_config_of_broker_config(def.name).is_some());
+    let names = used.map(|def| def.name).filter(|name| !skipped.contains(name));
+    let (conditional, always): (Vec<_>, Vec<_>) = names.partition(|name| security::is_conditional(name));
+    resolve_named(s, &always)?;
+    if s.secures_clients() {
+        resolve_named(s, &conditional)?;
+        resolve_scoped(s)?;
+    }
+    Ok(())
+}
+
+fn resolve_named(s: &mut Settings, names: &[&str]) -> Result<(), ConfigError> {
+    for name in names {
+        let resolved = substitute(s, s.text(name), security::is_conditional(name));
         let resolved = resolved.map_err(|why| s.invalid(name, format!("a reference that resolves, but {why}")))?;
         s.replace(name, &resolved);
     }
     Ok(())
 }
 
-fn substitute(s: &Settings, mut rest: &str) -> Result<String, String> {
+fn resolve_scoped(s: &mut Settings) -> Result<(), ConfigError> {
+    let mut scoped = s.scoped.clone();
+    for (key, entry) in scoped.iter_mut().filter(|(_, entry)| matches!(entry.definition.effect, Effect::Does(_))) {
+        let resolved = substitute(s, entry.value.expose(), true).map_err(|why| {
+            // The reason quotes the reference, which may be part of a password.
+            let why = if entry.is_password() { "its provider, path or key is not available" } else { &why };
+            entry.invalid(key, format!("a reference that resolves, but {why}"))
+        })?;
+        entry.value = entry.definition.normalize(&resolved).into();
+    }
+    s.scoped = scoped;
+    Ok(())
+}
+
+/// With `allows_literals`, a `${` that names no provider is text, as in a password or a pattern.
+fn substitute(s: &Settings, mut rest: &str, allows_literals: bool) -> Result<String, String> {
     let mut result = String::new();
     while let Some((before, after)) = rest.split_once("${") {
+        if allows_literals && !after.split_once('}').is_some_and(|(reference, _)| reference.contains(':')) {
+            result.extend([before, "${"]);
+            rest = after;
+            continue;
+        }
         let (reference, after) = after.split_once('}').ok_or("the closing `}` is missing")?;
         result.extend([before, &look_up(s, reference)?]);
         rest = after;

@@ -1,55 +1,135 @@
-//! Refuses settings with which Kafka protects a cluster and which this version cannot enforce.
+//! The security protocol of each listener and of the peer port. Refuses settings with which Kafka
+//! protects a cluster and which this node would not enforce.
 //!
-//! Keys and mechanisms that no listener uses protect nothing in Kafka either; they get a warning.
+//! Keys and mechanisms that no listener uses protect nothing in Kafka either, and are not checked.
 
-use super::{ConfigError, Settings, listeners};
+use super::{ConfigError, SecurityProtocol, Settings, listeners};
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const PEER_SECURITY: &str = "peer.security";
+const PRINCIPAL_BUILDER: &str = "principal.builder.class";
+const DEFAULT_PRINCIPAL_BUILDER: &str = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
 
 const PLUGINS: &[(&str, &str)] = &[
-    ("authorizer.class.name", "ACLs, so every client could read, write and delete everything"),
     ("create.topic.policy.class.name", "policies, so clients could create any topic"),
     ("alter.config.policy.class.name", "policies, so clients could set any config"),
 ];
 
-/// Checks authorization and every listener that this node opens or connects to.
+/// The beginnings of Kafka's names that matter only on a node that uses security.
+const CONDITIONAL: &[&str] = &[
+    "allow.everyone.if.no.acl.found",
+    "connection.failed.authentication.delay.ms",
+    "connections.max.reauth.ms",
+    "delegation.token.",
+    "sasl.",
+    "ssl.",
+    "super.users",
+];
+
+/// How a node protects its peer connections and gossip (`peer.security`). Nodes in adjacent modes
+/// work together, so a running cluster can move one step per rolling restart, in either direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PeerMode {
+    /// There is no cluster secret.
+    Off,
+    /// Sends plain traffic, and accepts both kinds.
+    Accept,
+    /// Sends authenticated traffic, and accepts both kinds.
+    Send,
+    /// Sends and accepts only authenticated traffic.
+    Require,
+}
+
+impl Settings {
+    /// The protocol of a listener. Settings that [`check`] refuses give the strictest one.
+    pub(crate) fn security_protocol(&self, listener: &str) -> SecurityProtocol {
+        protocol(self, listener).unwrap_or(SecurityProtocol::SaslSsl)
+    }
+
+    pub(crate) fn peer_mode(&self) -> Result<PeerMode, ConfigError> {
+        let has_secret = !self.text("cluster.secret.file").is_empty();
+        match self.text(PEER_SECURITY) {
+            "" if !has_secret => Ok(PeerMode::Off),
+            _ if !has_secret => Err(self.invalid(PEER_SECURITY, "cluster.secret.file to be set too")),
+            "accept" => Ok(PeerMode::Accept),
+            "send" => Ok(PeerMode::Send),
+            "require" | "" => Ok(PeerMode::Require),
+            _ => Err(self.invalid(PEER_SECURITY, "`accept`, `send` or `require`")),
+        }
+    }
+
+    /// Whether the node encrypts, authenticates or authorizes any client traffic.
+    pub(crate) fn secures_clients(&self) -> bool {
+        let named = ["listeners", "advertised.listeners"].into_iter().flat_map(|name| self.list(name));
+        let mut names = named.filter_map(|listener| listener.split_once("://"));
+        let is_on = |name: &&str| self.is_set(name) && !["", "false", "none"].contains(&self.text(name));
+        names.any(|(name, _)| self.security_protocol(name) != SecurityProtocol::Plaintext)
+            || ["authorizer.class.name", "http.ssl.enable", "http.authentication"].iter().any(is_on)
+    }
+}
+
+/// Whether a node ignores this setting unless it [secures clients](Settings::secures_clients).
+pub(super) fn is_conditional(name: &str) -> bool {
+    CONDITIONAL.iter().any(|start| name.starts_with(start))
+}
+
+/// Checks the plugins, and every listener that this node opens or that Kafka would connect to.
 pub(super) fn check(s: &Settings) -> Result<(), ConfigError> {
     if let Some((name, what)) = PLUGINS.iter().find(|(name, _)| !s.text(name).is_empty()) {
         let expected = format!("no value: this version does not enforce {what}. Remove the setting to accept that");
         return Err(s.invalid(name, expected));
     }
-    let name = "security.inter.broker.protocol";
-    if !s.text(name).is_empty() && !s.text(name).eq_ignore_ascii_case("PLAINTEXT") {
-        return Err(s.invalid(name, "PLAINTEXT: this version neither encrypts nor authenticates traffic between nodes"));
-    }
-    let opened = listeners::parse_list(s, "listeners")?.into_iter().map(|(name, _)| name);
-    let dialed = s.list("controller.listener.names").chain(s.list("inter.broker.listener.name"));
-    opened.chain(dialed.map(str::to_uppercase)).try_for_each(|name| check_listener(s, &name))
-}
-
-/// Refuses a listener, named in upper case, whose security protocol is not PLAINTEXT.
-pub(super) fn check_listener(s: &Settings, name: &str) -> Result<(), ConfigError> {
-    let mut mapped = None;
-    for item in s.list(PROTOCOL_MAP) {
-        let (listener, protocol) =
-            item.split_once(':').ok_or_else(|| s.invalid(PROTOCOL_MAP, "NAME:PROTOCOL, comma-separated"))?;
-        if listener.trim().eq_ignore_ascii_case(name) {
-            mapped = Some(protocol.trim().to_uppercase());
+    for (name, _) in listeners::parse_list(s, "listeners")? {
+        protocol(s, &name)?;
+        let scope = s.listener(&name);
+        if s.secures_clients() && !["", DEFAULT_PRINCIPAL_BUILDER].contains(&scope.text(PRINCIPAL_BUILDER)) {
+            let expected = "no value: Java classes cannot be loaded; use ssl.principal.mapping.rules";
+            return Err(scope.invalid(PRINCIPAL_BUILDER, expected));
         }
     }
-    let prefix = format!("listener.name.{}.", name.to_lowercase());
-    let configures = |kind: &str| s.foreign_names().any(|key| key.starts_with(&prefix) && key.contains(kind));
-    let protocol = mapped.as_deref().unwrap_or(match name {
-        "PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL" => name,
-        _ if configures(".ssl.") => "SSL",
-        _ if configures(".sasl.") => "SASL",
-        _ => "PLAINTEXT",
-    });
-    if protocol != "PLAINTEXT" {
-        return Err(ConfigError::Conflict(format!(
-            "listener {name} has security protocol {protocol}, but this version supports only PLAINTEXT. To run it \
-             without protection, put {name}:PLAINTEXT in {PROTOCOL_MAP}"
-        )));
+    if s.peer_mode()? == PeerMode::Require { Ok(()) } else { check_nodes_use_plaintext(s) }
+}
+
+/// Traffic that Kafka sends over these listeners uses the peer port here.
+fn check_nodes_use_plaintext(s: &Settings) -> Result<(), ConfigError> {
+    const REMEDY: &str = "traffic between nodes is protected only with cluster.secret.file and peer.security=require; \
+                          `rookery security secret create FILE` writes a secret";
+    let name = "security.inter.broker.protocol";
+    if !s.text(name).is_empty() && !s.text(name).eq_ignore_ascii_case("PLAINTEXT") {
+        return Err(s.invalid(name, format!("PLAINTEXT, because {REMEDY}")));
     }
-    Ok(())
+    let mut names: Vec<&str> =
+        s.list("controller.listener.names").chain(s.list("inter.broker.listener.name")).collect();
+    if !s.list("process.roles").any(|role| role == "broker") {
+        names.extend(s.list("listeners").filter_map(|listener| Some(listener.split_once("://")?.0)));
+    }
+    names.into_iter().try_for_each(|name| match protocol(s, name)? {
+        SecurityProtocol::Plaintext => Ok(()),
+        other => {
+            Err(ConfigError::Conflict(format!("listener {name} has security protocol {}, but {REMEDY}", other.name())))
+        }
+    })
+}
+
+/// A name that is neither mapped nor a protocol is PLAINTEXT, unless it has security settings.
+pub(super) fn protocol(s: &Settings, listener: &str) -> Result<SecurityProtocol, ConfigError> {
+    let named = |name: &str| (0..4).filter_map(SecurityProtocol::from_id).find(|p| p.name().eq_ignore_ascii_case(name));
+    let invalid =
+        || s.invalid(PROTOCOL_MAP, "NAME:PROTOCOL, comma-separated, with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+    let mut mapped = None;
+    for item in s.list(PROTOCOL_MAP) {
+        let (name, protocol) = item.split_once(':').ok_or_else(invalid)?;
+        if name.trim().eq_ignore_ascii_case(listener) {
+            mapped = Some(protocol.trim());
+        }
+    }
+    let scope = s.listener(listener);
+    match (mapped, named(listener)) {
+        (Some(mapped), _) => named(mapped).ok_or_else(invalid),
+        (None, Some(protocol)) => Ok(protocol),
+        _ if scope.overrides_any("ssl.") || scope.overrides_any("sasl.") => Err(ConfigError::Conflict(format!(
+            "listener {listener} has TLS or SASL settings but no security protocol: add it to {PROTOCOL_MAP}"
+        ))),
+        _ => Ok(SecurityProtocol::Plaintext),
+    }
 }

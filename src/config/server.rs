@@ -311,7 +311,9 @@ fn resolve_references(s: &mut Settings) -> Result<(), ConfigError> {
 
 /// Refuses text that could not be decoded in a setting that the node uses.
 fn check_decoded(s: &Settings) -> Result<(), ConfigError> {
-    let mut used = definitions::all().filter(|def| matches!(def.effect, Effect::Does(_)));
+    let secures_clients = s.secures_clients();
+    let effective = definitions::all().filter(|def| matches!(def.effect, Effect::Does(_)));
+    let mut used = effective.filter(|def| secures_clients || !security::is_conditional(def.name));
     match used.find(|def| s.text(def.name).contains(char::REPLACEMENT_CHARACTER)) {
         Some(def) => Err(s.invalid(def.name, "UTF-8 text, and four hexadecimal digits after `\\u`")),
         None => Ok(()),

@@ -1,7 +1,8 @@
 //! Flags over environment over file over defaults; every value remembers where it came from.
 
 use super::listeners::HostPort;
-use super::{ConfigError, definitions, environment, file};
+use super::scope::{self, ScopedValue};
+use super::{ConfigError, definitions, environment, file, security};
 use rookery_raft::image::config_def::{
     CORDONED_LOG_DIRS, ConfigDef, ConfigType, Effect, topic_config, why_not_a_config,
 };
@@ -38,6 +39,8 @@ impl fmt::Display for Source {
 #[derive(Debug, Clone)]
 pub struct Settings {
     values: BTreeMap<&'static str, (String, Source)>,
+    /// Passwords and prefixed settings by their full names, read through a [`super::Scope`].
+    pub(super) scoped: BTreeMap<String, ScopedValue>,
     /// What belongs to a Kafka broker and is no setting here, with why.
     foreign: BTreeMap<String, &'static str>,
     /// Names in a properties file or in `KAFKA_*` variables that neither Kafka nor Rookery knows.
@@ -60,6 +63,7 @@ impl Default for Settings {
         let values = definitions::all().map(|d| (d.name, (d.default.to_owned(), Source::Default))).collect();
         Self {
             values,
+            scoped: BTreeMap::new(),
             foreign: BTreeMap::new(),
             unknown: BTreeSet::new(),
             from_kafka: BTreeSet::new(),
@@ -78,6 +82,10 @@ impl Settings {
                 self.provider_options.insert(name.to_owned(), value.trim().to_owned());
                 return Ok(());
             }
+            if let Some(definition) = scope::overridden(name) {
+                self.scoped.insert(name.to_lowercase(), ScopedValue::new(definition, &value, source));
+                return Ok(());
+            }
             if let Some(why) = why_not_a_config(name) {
                 if value.trim().is_empty() {
                     self.foreign.remove(name);
@@ -93,9 +101,13 @@ impl Settings {
         Ok(())
     }
 
-    fn put(&mut self, definition: &ConfigDef, value: &str, source: Source) {
-        // Nothing here needs a secret yet, so none is kept.
-        let value = if definition.kind == ConfigType::Password { String::new() } else { definition.normalize(value) };
+    fn put(&mut self, definition: &'static ConfigDef, value: &str, source: Source) {
+        let value = if definition.kind == ConfigType::Password {
+            self.scoped.insert(definition.name.to_owned(), ScopedValue::new(definition, value, source.clone()));
+            String::new()
+        } else {
+            definition.normalize(value)
+        };
         self.values.insert(definition.name, (value, source));
         self.from_kafka.remove(definition.name);
     }
@@ -160,12 +172,15 @@ impl Settings {
     /// What was set and does nothing here, with why, in one line; `None` if there is nothing of the kind.
     pub fn without_effect(&self) -> Option<String> {
         let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (name, _, source) in self.iter() {
-            if let Some(ConfigDef { effect: Effect::Nothing(why), .. }) = definitions::find(name)
-                && *source != Source::Default
-            {
-                by_reason.entry(why).or_default().push(name);
-            }
+        let plain = self.values.keys().filter(|name| self.is_set(name)).filter_map(|name| definitions::find(name));
+        let scoped = self.scoped.iter().map(|(key, entry)| (key.as_str(), entry.definition));
+        for (key, def) in plain.map(|def| (def.name, def)).chain(scoped.filter(|(key, def)| *key != def.name)) {
+            let why = match def.effect {
+                Effect::Nothing(why) => why,
+                _ if security::is_conditional(def.name) && !self.secures_clients() => "no listener is secured",
+                _ => continue,
+            };
+            by_reason.entry(why).or_default().push(key);
         }
         if *self.source(CORDONED_LOG_DIRS) != Source::Default {
             let why = "it takes effect only as a dynamic config; use `rookery broker drain`";
@@ -215,7 +230,13 @@ impl Settings {
             }
             match definitions::all().find(|d| variable_of(d.name) == variable) {
                 Some(d) => self.put(d, &value, Source::Environment(variable)),
-                None => strange.push(variable),
+                None => {
+                    let name = environment::config_name(&variable["ROOKERY_".len()..]);
+                    let source = Source::Environment(variable.clone());
+                    if scope::overridden(&name).is_none() || self.set(&name, value, source).is_err() {
+                        strange.push(variable);
+                    }
+                }
             }
         }
         strange
@@ -274,13 +295,7 @@ impl Settings {
     /// A whole number within the bounds that its definition has.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T, ConfigError> {
         let kind = definitions::find(name).expect("every setting that is read has a definition").kind;
-        let expected = match kind {
-            ConfigType::Short(min, max) => format!("a whole number from {min} to {max}"),
-            ConfigType::GzipLevel => "a whole number from 1 to 9, or -1".to_owned(),
-            ConfigType::Int(min, max) => format!("a whole number from {min} to {max}"),
-            ConfigType::Long(min, max) => format!("a whole number from {min} to {max}"),
-            _ => "a whole number".to_owned(),
-        };
+        let expected = expected_number(kind);
         match kind.check(self.text(name)) {
             Ok(()) => self.get(name, &expected),
             Err(_) => Err(self.invalid(name, expected)),
@@ -301,6 +316,16 @@ impl Settings {
     /// All settings, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, &str, &Source)> {
         self.values.iter().map(|(name, (value, source))| (*name, value.as_str(), source))
+    }
+}
+
+pub(super) fn expected_number(kind: ConfigType) -> String {
+    match kind {
+        ConfigType::Short(min, max) => format!("a whole number from {min} to {max}"),
+        ConfigType::GzipLevel => "a whole number from 1 to 9, or -1".to_owned(),
+        ConfigType::Int(min, max) => format!("a whole number from {min} to {max}"),
+        ConfigType::Long(min, max) => format!("a whole number from {min} to {max}"),
+        _ => "a whole number".to_owned(),
     }
 }
 
@@ -326,6 +351,17 @@ fn describe_unknown(name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Settings {
+        /// The defaults, with `pairs` set as flags.
+        pub(crate) fn of(pairs: &[(&str, &str)]) -> Self {
+            let mut settings = Self::default();
+            for (name, value) in pairs {
+                settings.set(name, *value, Source::Flag("--set".to_owned())).unwrap();
+            }
+            settings
+        }
+    }
 
     #[test]
     fn later_sources_win_and_are_named() {

@@ -103,13 +103,18 @@ fn settings_that_would_start_a_different_cluster_are_refused() {
     for (lines, cause) in [
         ("broker.id=3; zookeeper.connect=zk:2181", "no voters are named"),
         ("broker.id=3; node.id=4", "the same value as node.id"),
-        ("authorizer.class.name=a.B", "does not enforce ACLs"),
+        ("listeners=SSL://h:1; listener.name.ssl.principal.builder.class=a.B", "cannot be loaded"),
+        ("listeners=SSL://h:1; ssl.key.password=${hunter2:x}", "a reference that resolves"),
+        ("peer.security=require", "cluster.secret.file to be set"),
         ("create.topic.policy.class.name=a.B", "does not enforce policies"),
-        ("security.inter.broker.protocol=SSL", "neither encrypts"),
-        ("advertised.listeners=SASL_SSL://h:1", "security protocol SASL_SSL"),
+        ("security.inter.broker.protocol=SSL", "cluster.secret.file"),
+        (
+            "inter.broker.listener.name=SASL_SSL; cluster.secret.file=a; peer.security=send",
+            "security protocol SASL_SSL",
+        ),
         ("controller.listener.names=C; listener.security.protocol.map=c:ssl", "listener C has security protocol SSL"),
         ("process.roles=controller; listeners=SSL://:1", "security protocol SSL"),
-        ("listeners=OUT://h:1; listener.name.out.ssl.key.password=hunter2", "listener OUT has security protocol SSL"),
+        ("listeners=OUT://h:1; listener.name.out.ssl.key.password=hunter2", "but no security protocol"),
     ] {
         assert_refused(load(lines), cause);
     }
@@ -143,6 +148,16 @@ fn references_are_resolved_or_refused() {
         assert_refused(with_rack(rack), cause);
     }
     assert_eq!(load("log.dir=~/data").unwrap().data_dir, std::env::home_dir().unwrap().join("data"));
+}
+
+#[test]
+fn passwords_may_come_from_providers_and_from_the_environment() {
+    let file = b"listeners=SSL://h:1\nconfig.providers=e\nconfig.providers.e.class=a.EnvVarConfigProvider";
+    let environment =
+        [("KAFKA_LISTENER_NAME_SSL_SSL_KEY_PASSWORD", "${e:PATH}"), ("ROOKERY_HTTP_SSL_KEY_PASSWORD", "a${b")];
+    let settings = load_from("a.properties", file, &environment).unwrap().settings;
+    let passwords = [settings.listener("SSL"), settings.http()].map(|scope| scope.secret("ssl.key.password").unwrap());
+    assert_eq!(passwords.map(Secret::expose), [&std::env::var("PATH").unwrap(), "a${b"]);
 }
 
 #[test]

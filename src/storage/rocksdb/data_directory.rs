@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// The newest format that this build reads. It adds transactions and compaction, and a directory
@@ -116,6 +117,10 @@ impl DataDirectory {
         let io_error = |source| DirectoryError::Io { path: path.to_owned(), source };
         if !path.exists() {
             fs::create_dir_all(path).map_err(io_error)?;
+            // It will hold records and SCRAM keys. Some file systems have no modes.
+            if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
+                tracing::warn!(%error, "cannot restrict the data directory to its owner");
+            }
             sync_parent(&path.canonicalize().map_err(io_error)?).map_err(io_error)?;
         }
         let file = path.join(PROPERTIES);

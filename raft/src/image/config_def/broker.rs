@@ -37,7 +37,10 @@ const THREADS: &str = "there are no separate thread pools to size; tasks share a
 pub(super) const THROTTLE: &str =
     "replication is throttled only on the follower, by the follower.replication.throttled.* configs";
 pub(super) const TIERED: &str = "there is no tiered storage";
-const TLS: &str = "there is no TLS yet";
+const TLS: &str = "TLS is provided by rustls, not by a JVM";
+const TLS_PLUGIN: &str = "there is no JVM; a TLS listener refuses to start with a value other than the default";
+const RELOADED: &str = "a reloaded certificate may have any subject and host names";
+const STORE_TYPE: &str = "PEM and PKCS12 are recognized by their content";
 const TRANSACTION_TIMERS: &str = "each transactional id has its own timer";
 const UNENFORCED: &str = "not enforced, so the node refuses to start with any value but the default";
 
@@ -221,7 +224,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("offsets.topic.num.partitions", Int(1, 10_000), "50", Does("number of partitions of __consumer_offsets; cannot change once the topic exists")),
     fixed("offsets.topic.replication.factor", Short(1, SHORT), "3", Does("replication factor of __consumer_offsets; the topic grows to it as brokers join")),
     fixed("offsets.topic.segment.bytes", Int(1, INT), "104857600", Nothing(SEGMENTS)),
-    fixed("principal.builder.class", Class, "", Nothing(SASL)),
+    fixed("principal.builder.class", Class, "", Nothing("there is no JVM; a secured node refuses to start with a class other than the default")),
     fixed("process.roles", List, "broker,controller", Does("roles of this node: `broker`, `controller`, or both")),
     live("producer.id.expiration.ms", Int(1, INT), "86400000", Does("time without a write after which a producer id expires, in milliseconds")),
     fixed("producer.purgatory.purge.interval.requests", ANY_INT, "1000", Nothing(PURGATORY)),
@@ -319,7 +322,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("sasl.oauthbearer.token.endpoint.url", Text, "", Nothing(SASL)),
     fixed("sasl.server.callback.handler.class", Class, "", Nothing(SASL_PLUGIN)),
     fixed("sasl.server.max.receive.size", ANY_INT, "524288", Does("maximum size of a request before authentication, in bytes")),
-    fixed("security.inter.broker.protocol", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), "PLAINTEXT", Nothing(UNENFORCED)),
+    fixed("security.inter.broker.protocol", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), "PLAINTEXT", Does("any value but PLAINTEXT requires `cluster.secret.file`, which protects the traffic between nodes")),
     fixed("security.providers", Text, "", Nothing(JVM)),
     fixed("share.coordinator.append.linger.ms", Int(-1, INT), "-1", Nothing(SHARE_STATE)),
     live("share.coordinator.cached.buffer.max.bytes", Int(524288, INT), "1048588", Nothing(SHARE_STATE)),
@@ -339,29 +342,29 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("socket.receive.buffer.bytes", ANY_INT, "102400", Nothing(SOCKETS)),
     fixed("socket.request.max.bytes", Int(1, INT), "104857600", Does("maximum size of a request, in bytes; capped at half of the memory for requests (`memory.budget`)")),
     fixed("socket.send.buffer.bytes", ANY_INT, "102400", Nothing(SOCKETS)),
-    fixed("ssl.allow.dn.changes", Boolean, "false", Nothing(TLS)),
-    fixed("ssl.allow.san.changes", Boolean, "false", Nothing(TLS)),
-    fixed("ssl.cipher.suites", List, "", Nothing(TLS)),
-    fixed("ssl.client.auth", OneOf(&["required", "requested", "none"]), "none", Nothing(TLS)),
-    fixed("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", Nothing(TLS)),
-    fixed("ssl.endpoint.identification.algorithm", Text, "https", Nothing(TLS)),
-    fixed("ssl.engine.factory.class", Class, "", Nothing(TLS)),
-    fixed("ssl.key.password", Password, "", Nothing(TLS)),
+    fixed("ssl.allow.dn.changes", Boolean, "false", Nothing(RELOADED)),
+    fixed("ssl.allow.san.changes", Boolean, "false", Nothing(RELOADED)),
+    fixed("ssl.cipher.suites", List, "", Does("allowed TLS cipher suites in order of preference; defaults to all supported ones")),
+    fixed("ssl.client.auth", OneOf(&["required", "requested", "none"]), "none", Does("whether clients present a certificate: `required`, `requested` or `none`; a SASL_SSL listener needs the listener prefix")),
+    fixed("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", Does("allowed TLS versions: TLSv1.2, TLSv1.3 or both")),
+    fixed("ssl.endpoint.identification.algorithm", Text, "https", Nothing("nodes authenticate each other with cluster.secret.file")),
+    fixed("ssl.engine.factory.class", Class, "", Nothing(TLS_PLUGIN)),
+    fixed("ssl.key.password", Password, "", Does("password of an encrypted PEM key")),
     fixed("ssl.keymanager.algorithm", Text, "SunX509", Nothing(TLS)),
-    fixed("ssl.keystore.certificate.chain", Password, "", Nothing(TLS)),
-    fixed("ssl.keystore.key", Password, "", Nothing(TLS)),
-    fixed("ssl.keystore.location", Text, "", Nothing(TLS)),
-    fixed("ssl.keystore.password", Password, "", Nothing(TLS)),
-    fixed("ssl.keystore.type", Text, "JKS", Nothing(TLS)),
-    fixed("ssl.principal.mapping.rules", Text, "DEFAULT", Nothing(TLS)),
-    fixed("ssl.protocol", Text, "TLSv1.3", Nothing(TLS)),
-    fixed("ssl.provider", Text, "", Nothing(TLS)),
+    fixed("ssl.keystore.certificate.chain", Password, "", Does("certificate chain as PEM text, instead of `ssl.keystore.location`")),
+    fixed("ssl.keystore.key", Password, "", Does("private key as PEM text, instead of `ssl.keystore.location`")),
+    fixed("ssl.keystore.location", Text, "", Does("PEM or PKCS12 file with the private key and its certificate chain; it is reloaded when it changes")),
+    fixed("ssl.keystore.password", Password, "", Does("password of a PKCS12 keystore")),
+    fixed("ssl.keystore.type", Text, "JKS", Nothing(STORE_TYPE)),
+    fixed("ssl.principal.mapping.rules", Text, "DEFAULT", Does("rules that map the subject of a client certificate to a user name")),
+    fixed("ssl.protocol", Text, "TLSv1.3", Nothing("ssl.enabled.protocols selects the TLS versions")),
+    fixed("ssl.provider", Text, "", Nothing(TLS_PLUGIN)),
     fixed("ssl.secure.random.implementation", Text, "", Nothing(TLS)),
     fixed("ssl.trustmanager.algorithm", Text, "PKIX", Nothing(TLS)),
-    fixed("ssl.truststore.certificates", Password, "", Nothing(TLS)),
-    fixed("ssl.truststore.location", Text, "", Nothing(TLS)),
-    fixed("ssl.truststore.password", Password, "", Nothing(TLS)),
-    fixed("ssl.truststore.type", Text, "JKS", Nothing(TLS)),
+    fixed("ssl.truststore.certificates", Password, "", Does("CAs of client certificates as PEM text, instead of `ssl.truststore.location`")),
+    fixed("ssl.truststore.location", Text, "", Does("PEM or PKCS12 file with the CAs of client certificates; it is reloaded when it changes")),
+    fixed("ssl.truststore.password", Password, "", Does("password of a PKCS12 truststore")),
+    fixed("ssl.truststore.type", Text, "JKS", Nothing(STORE_TYPE)),
     fixed("telemetry.max.bytes", Int(1, INT), "1048576", Nothing(TELEMETRY)),
     fixed("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT), "10000", Nothing(TRANSACTION_TIMERS)),
     fixed("transaction.max.timeout.ms", Int(1, INT), "900000", Does("largest `transaction.timeout.ms` that a producer may request")),
@@ -431,7 +434,7 @@ pub(super) const REMOVED: &[&str] = &[
 pub(super) const PREFIXES: &[(&str, &str)] = &[
     ("allow.everyone.if.no.acl.found", ACLS),
     ("config.providers.", JVM),
-    ("listener.name.", TLS),
+    ("listener.name.", "only TLS and SASL settings can differ between listeners"),
     ("password.encoder.", "removed in Kafka 4.0"),
     ("rlmm.config.", TIERED),
     ("rsm.config.", TIERED),
