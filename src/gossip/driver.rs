@@ -3,9 +3,10 @@
 //! The task owns the core. It reads all that has arrived before it looks at its timers, sends what the core wants sent without ever
 //! waiting for the socket (a datagram that does not fit is lost, as datagrams are), publishes the view, and tells events.
 
-use super::packet::PACKET_MAX;
+use super::packet::{Dropped, PACKET_MAX};
 use super::swim::{Swim, SwimConfig};
-use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView};
+use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView, Signatures};
+use crate::security::secret::TAG_BYTES;
 use metrics::{counter, gauge};
 use rookery_raft::ids::{ClusterId, NodeId};
 use std::collections::BTreeMap;
@@ -95,15 +96,26 @@ impl Gossip {
         seeds: watch::Receiver<BTreeMap<NodeId, String>>,
         events: mpsc::Sender<GossipEvent>,
     ) -> io::Result<Self> {
+        Self::start_signed(config, Signatures::OFF, seeds, events)
+    }
+
+    /// [`start`](Self::start) with authenticated datagrams.
+    pub(crate) fn start_signed(
+        config: GossipConfig,
+        signatures: Signatures,
+        seeds: watch::Receiver<BTreeMap<NodeId, String>>,
+        events: mpsc::Sender<GossipEvent>,
+    ) -> io::Result<Self> {
         let GossipConfig { socket, identity, cluster_id, profile, seed } = config;
         socket.set_nonblocking(true)?;
         let socket = UdpSocket::from_std(socket)?;
-        Self::start_on(GossipConfig { socket, identity, cluster_id, profile, seed }, seeds, events)
+        Self::start_on(GossipConfig { socket, identity, cluster_id, profile, seed }, signatures, seeds, events)
     }
 
     /// [`start`](Self::start) on any socket.
     pub(crate) fn start_on<S: DatagramSocket>(
         mut config: GossipConfig<S>,
+        signatures: Signatures,
         seeds: watch::Receiver<BTreeMap<NodeId, String>>,
         events: mpsc::Sender<GossipEvent>,
     ) -> io::Result<Self> {
@@ -124,7 +136,7 @@ impl Gossip {
         let (view_sender, view) = watch::channel(Arc::new(MembershipView::default()));
         let (leaving, leaving_receiver) = watch::channel(false);
         let stop = CancellationToken::new();
-        let driver = Driver { swim, socket, view: view_sender, events };
+        let driver = Driver { swim, socket, signatures, view: view_sender, events };
         let ended = CancellationToken::new();
         let resolver = Resolver::start(seeds, stop.clone(), ended.clone());
         let (driving, at_end) = (driver.run(resolver, leaving_receiver, stop.clone()), ended.clone().drop_guard());
@@ -174,13 +186,14 @@ impl Drop for Gossip {
 struct Driver<S> {
     swim: Swim,
     socket: S,
+    signatures: Signatures,
     view: watch::Sender<Arc<MembershipView>>,
     events: mpsc::Sender<GossipEvent>,
 }
 
 impl<S: DatagramSocket> Driver<S> {
     async fn run(mut self, mut resolver: Resolver, mut leaving: watch::Receiver<bool>, stop: CancellationToken) {
-        let mut buffer = vec![0u8; PACKET_MAX + 1];
+        let mut buffer = vec![0u8; PACKET_MAX + TAG_BYTES + 1];
         loop {
             self.flush();
             let due = self.swim.next_deadline();
@@ -206,9 +219,12 @@ impl<S: DatagramSocket> Driver<S> {
             match self.socket.try_recv_from(buffer) {
                 Ok((length, from)) => {
                     counter!("rookery_gossip_received_bytes_total").increment(length as u64);
-                    if let Err(dropped) = self.swim.handle_datagram(&buffer[..length], now()) {
-                        counter!("rookery_gossip_dropped_datagrams_total", "reason" => dropped.as_str()).increment(1);
-                        tracing::debug!(%from, ?dropped, "gossip datagram dropped");
+                    let packet = self.signatures.open(&mut buffer[..length]).ok_or("unauthenticated");
+                    let handled =
+                        packet.and_then(|packet| self.swim.handle_datagram(packet, now()).map_err(Dropped::as_str));
+                    if let Err(dropped) = handled {
+                        counter!("rookery_gossip_dropped_datagrams_total", "reason" => dropped).increment(1);
+                        tracing::debug!(%from, dropped, "gossip datagram dropped");
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -224,7 +240,7 @@ impl<S: DatagramSocket> Driver<S> {
 
     fn flush(&mut self) {
         while let Some((to, bytes)) = self.swim.pop_datagram() {
-            match self.socket.try_send_to(&bytes, to) {
+            match self.socket.try_send_to(&self.signatures.seal(bytes), to) {
                 Ok(length) => counter!("rookery_gossip_sent_bytes_total").increment(length as u64),
                 Err(error) => {
                     counter!("rookery_gossip_unsent_datagrams_total").increment(1);

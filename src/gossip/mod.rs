@@ -5,6 +5,7 @@
 //! | `identity` | a process in the eyes of the gossip: node id, incarnation, generation, address |
 //! | `codec` | the bytes of SWIM messages, for the `foca` library |
 //! | `packet` | the envelope of a datagram: magic, version, cluster id, checksum |
+//! | `signature` | authenticates datagrams with the cluster secret |
 //! | [`profile`](GossipProfile) | timings, and how they grow with the cluster |
 //! | [`membership`](MembershipView) | what is published: liveness by node, and the events |
 //! | `leaving` | our broadcast "I am about to leave" |
@@ -65,6 +66,7 @@ mod membership;
 mod packet;
 mod profile;
 mod report;
+mod signature;
 #[cfg(test)]
 mod simulation;
 mod swim;
@@ -74,4 +76,5 @@ pub use identity::GossipIdentity;
 pub use membership::{GossipEvent, Liveness, MemberStatus, MembershipView};
 pub use packet::{Dropped, PACKET_MAX};
 pub use profile::GossipProfile;
+pub(crate) use signature::Signatures;
 pub use swim::{MEMBERS_MAX, Swim, SwimConfig};

@@ -40,7 +40,7 @@ pub struct PeerConfig {
     pub backoff_max: Duration,
     /// Connections a server holds at once; more are closed at accept.
     pub connections_max: usize,
-    /// Connections a server holds that have not finished their handshake; more are closed at accept.
+    /// Unfinished handshakes of a server. A further one evicts the oldest of the busiest address.
     pub handshakes_max: usize,
     /// How long a graceful end waits for requests that are being served.
     pub shutdown_grace: Duration,

@@ -6,10 +6,12 @@
 
 use super::frame::{self, FrameError, FrameHeader, Outbound, Role};
 use super::metrics::ConnectionMetrics;
+use super::secure::{PeerSecurity, PeerStream};
 use super::service::KIND_GOODBYE;
 use super::writer::write_frames;
 use super::{ClosedReason, Direction, Lane, LaneLimits, PeerAddress, PeerConfig, PeerError, PeerEvent, PeerEvents};
 use super::{PeerIdentity, hello, socket};
+use crate::security::PeerMode;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_raft::ids::NodeId;
@@ -32,14 +34,15 @@ pub(super) async fn dial(
     entry: &PeerAddress,
     local: &PeerIdentity,
     config: &PeerConfig,
-) -> Result<(TcpStream, PeerIdentity), PeerError> {
+    security: Option<&PeerSecurity>,
+) -> Result<(PeerStream, PeerIdentity), PeerError> {
     let greeting = hello::Hello::new(*local, lane, node, entry.directory_id);
-    let first = dial_at(node, &entry.address, &greeting, local, config).await;
+    let first = dial_at(node, &entry.address, &greeting, local, config, security).await;
     match &entry.other {
         Some(other) if first.is_err() => {
             // Whoever waits for this at most as long as for one place still hears what the first one said.
             let within = config.connect_timeout / 4;
-            let second = timeout(within, dial_at(node, other, &greeting, local, config)).await;
+            let second = timeout(within, dial_at(node, other, &greeting, local, config, security)).await;
             second.ok().and_then(Result::ok).map_or(first, Ok)
         }
         _ => first,
@@ -52,7 +55,8 @@ async fn dial_at(
     greeting: &hello::Hello,
     local: &PeerIdentity,
     config: &PeerConfig,
-) -> Result<(TcpStream, PeerIdentity), PeerError> {
+    security: Option<&PeerSecurity>,
+) -> Result<(PeerStream, PeerIdentity), PeerError> {
     let refused = |kind| PeerError::Connect { node, address: address.clone(), kind };
     let mut stream = timeout(config.connect_timeout, TcpStream::connect(&**address))
         .await
@@ -60,7 +64,13 @@ async fn dial_at(
         .map_err(|error| refused(error.kind()))?;
     let failed = |detail: String| PeerError::Handshake { node, detail: detail.into() };
     socket::tune(&stream, config).map_err(|error| failed(error.to_string()))?;
-    let reply = timeout(config.handshake_timeout, hello::greet(&mut stream, greeting))
+    let handshake = async move {
+        match security.filter(|security| security.mode >= PeerMode::Send) {
+            Some(security) => Box::pin(security.greet(stream, greeting)).await,
+            None => hello::greet(&mut stream, greeting).await.map(|reply| (PeerStream::Plain(stream), reply)),
+        }
+    };
+    let (stream, reply) = timeout(config.handshake_timeout, handshake)
         .await
         .map_err(|_| failed("the request timed out".to_owned()))?
         .map_err(|error| failed(error.to_string()))?;
@@ -84,6 +94,7 @@ pub(super) struct Connection {
 /// What a connection needs from its pool.
 pub(super) struct Surroundings<'a> {
     pub config: &'a PeerConfig,
+    pub security: Option<&'a PeerSecurity>,
     pub events: &'a PeerEvents,
     pub tracker: &'a TaskTracker,
     pub abort: &'a CancellationToken,
@@ -98,7 +109,7 @@ impl Connection {
         local: Arc<PeerIdentity>,
         around: Surroundings<'_>,
     ) -> Result<Arc<Self>, PeerError> {
-        let (stream, peer) = dial(node, lane, &entry, &local, around.config).await?;
+        let (stream, peer) = dial(node, lane, &entry, &local, around.config, around.security).await?;
         let limits = around.config.lane(lane);
         let metrics = ConnectionMetrics::new(lane, Direction::Outbound);
         let (queue, outbound) = mpsc::channel(limits.in_flight_max);
@@ -214,10 +225,11 @@ struct ConnectionTask {
 }
 
 impl ConnectionTask {
-    async fn run(self, mut stream: TcpStream, outbound: mpsc::Receiver<Outbound>) {
+    async fn run(self, mut stream: PeerStream, outbound: mpsc::Receiver<Outbound>) {
         let _open = self.metrics.count_open();
         let (peer, lane, direction) = (self.peer, self.lane, Direction::Outbound);
         self.events.send(PeerEvent::Opened { peer, lane, direction });
+        let revoked = stream.revoked();
         let (read, write) = stream.split();
         let reason = tokio::select! {
             reason = self.read_responses(BufReader::with_capacity(READ_BUFFER, read)) => reason,
@@ -225,6 +237,7 @@ impl ConnectionTask {
                 Ok(()) => ClosedReason::Goodbye,
                 Err(_) => ClosedReason::Lost,
             },
+            () = revoked => ClosedReason::Lost,
             () = self.abort.cancelled() => ClosedReason::LocalShutdown,
         };
         self.calls.close(reason);

@@ -22,8 +22,8 @@ pub enum Refusal {
     /// The dialling end carries the accepting node's id without being it: a node id used twice.
     #[error("the node id is used twice")]
     DuplicateNodeId = 4,
-    /// The hello carries credentials, which this version does not accept.
-    #[error("authentication is not supported")]
+    /// The two ends do not share a cluster secret.
+    #[error("authentication failed")]
     Authentication = 5,
     /// The lane is not known to the accepting end.
     #[error("unknown lane")]

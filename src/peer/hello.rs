@@ -44,6 +44,8 @@ pub(super) enum HelloError {
     Truncated,
     #[error("the handshake has an invalid field")]
     Field,
+    #[error("the nodes share no cluster secret; check cluster.secret.file and peer.security on both")]
+    Unauthenticated,
 }
 
 impl From<TryGetError> for HelloError {
@@ -62,7 +64,7 @@ pub(super) struct Hello {
     pub identity: PeerIdentity,
     pub target_node: NodeId,
     pub target_directory: Option<DirectoryId>,
-    /// 0 = none; the credentials' bytes are read and not kept.
+    /// 0 for none, 1 for the cluster secret (see `secure`).
     pub auth_kind: u16,
 }
 
@@ -86,9 +88,6 @@ impl Hello {
         if version < self.version_min.max(VERSION_MIN) {
             return Err(Refusal::Version);
         }
-        if self.auth_kind != 0 {
-            return Err(Refusal::Authentication);
-        }
         // One side unformed is no mismatch: this is how an empty node learns that a cluster exists.
         if let (Some(theirs), Some(ours)) = (self.identity.cluster_id, local.cluster_id)
             && theirs != ours
@@ -105,7 +104,7 @@ impl Hello {
         Ok((version, lane))
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut payload = Vec::with_capacity(128);
         payload.put_u16(self.version_min);
         payload.put_u16(self.version_max);
@@ -155,6 +154,9 @@ impl HelloReply {
     fn decode(mut payload: &[u8]) -> Result<Self, HelloError> {
         let buf = &mut payload;
         let status = buf.try_get_u16()?;
+        if status == Refusal::Authentication as u16 {
+            return Err(HelloError::Unauthenticated);
+        }
         let version = buf.try_get_u16()?;
         let _their_range = (buf.try_get_u16()?, buf.try_get_u16()?);
         let identity = get_identity(buf)?;
@@ -173,17 +175,28 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     stream.write_all(&message(&hello.encode())).await?;
+    read_reply(stream).await
+}
+
+pub(super) async fn read_reply<S: AsyncRead + Unpin>(stream: &mut S) -> Result<HelloReply, HelloError> {
     HelloReply::decode(&read_message(stream).await?)
 }
 
-/// The accepting end: reads the hello. The caller bounds the time and answers with [`answer`].
-pub(super) async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, HelloError> {
-    Hello::decode(&read_message(stream).await?)
+/// Reads the hello, and also returns its payload. The caller limits the time.
+pub(super) async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<(Hello, Vec<u8>), HelloError> {
+    let payload = read_message(stream).await?;
+    Ok((Hello::decode(&payload)?, payload))
 }
 
 /// The accepting end's reply.
 pub(super) async fn answer<S: AsyncWrite + Unpin>(stream: &mut S, reply: &HelloReply) -> io::Result<()> {
-    stream.write_all(&message(&reply.encode())).await
+    stream.write_all(&message(&reply.encode())).await?;
+    stream.flush().await
+}
+
+/// Sends a reply that ends after its status, and so reveals nothing about this node.
+pub(super) async fn refuse_unauthenticated<S: AsyncWrite + Unpin>(stream: &mut S) -> io::Result<()> {
+    stream.write_all(&message(&(Refusal::Authentication as u16).to_be_bytes())).await
 }
 
 /// What the dialling end makes of a reply.
@@ -201,7 +214,7 @@ pub(super) fn accepted(reply: &HelloReply, local: &PeerIdentity, target: NodeId)
     }
 }
 
-fn message(payload: &[u8]) -> Vec<u8> {
+pub(super) fn message(payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(MAGIC.len() + 2 + payload.len() + 4);
     bytes.put_slice(MAGIC);
     bytes.put_u16(u16::try_from(payload.len()).expect("a handshake message is a few hundred bytes"));
@@ -297,7 +310,6 @@ mod tests {
         assert_eq!(with(|h| h.target_node = NodeId(3)), Err(Refusal::Target));
         assert_eq!(with(|h| h.target_directory = Some(DirectoryId::random())), Err(Refusal::Target));
         assert_eq!(with(|h| h.identity.node_id = NodeId(1)), Err(Refusal::DuplicateNodeId));
-        assert_eq!(with(|h| h.auth_kind = 1), Err(Refusal::Authentication));
         assert_eq!(with(|h| h.lane = 200), Err(Refusal::Lane));
     }
 

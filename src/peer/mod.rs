@@ -5,6 +5,7 @@
 //! | [`identity`](LocalIdentity) | who a node is, on every connection; may change while it runs (formation, registration) |
 //! | [`lane`](Lane) | separate TCP connections, so that bulk never stands in the way of control; their bounds |
 //! | `hello` | the handshake: magic, versions, cluster, identity, target; typed [`Refusal`]s |
+//! | `secure` | authentication with the cluster secret, and TLS |
 //! | `frame` | the frame's header, its checksums, reading with bounds |
 //! | `writer` | one task per connection that writes frames vectored, without copying their segments |
 //! | `connection` | the dialling end: calls by correlation id |
@@ -39,7 +40,7 @@
 //! 4. A closed connection is told once, with the identity it was opened for, and whether its end was announced ([`ClosedReason::Goodbye`]).
 //! 5. A request that has reached its service runs to its end, also when the caller is gone: services need not be cancel-safe.
 //!
-//! Authentication and TLS have their slot in the hello and are refused today: this port belongs on a network of its own.
+//! Without `peer.security=require`, any process that reaches this port is trusted as a node.
 
 mod address_book;
 mod budget;
@@ -56,6 +57,7 @@ mod metrics;
 mod pool;
 mod probe;
 mod retry;
+mod secure;
 mod server;
 mod service;
 mod session;
@@ -76,5 +78,6 @@ pub(crate) use pool::Carrier;
 pub use pool::{Jitter, PeerPool};
 pub use probe::ProbeOutcome;
 pub(crate) use retry::Retry;
+pub(crate) use secure::PeerSecurity;
 pub use server::PeerServer;
 pub use service::{KIND_PING, KIND_RESERVED_MIN, PeerService, PeerServices, ServiceFuture};

@@ -17,7 +17,7 @@ use super::connection::{Connection, Surroundings};
 use super::metrics;
 use super::probe::{self, ProbeOutcome};
 use super::service::KIND_PING;
-use super::{AddressBook, Lane, LocalIdentity, PeerAddress, PeerConfig, PeerError, PeerEvents};
+use super::{AddressBook, Lane, LocalIdentity, PeerAddress, PeerConfig, PeerError, PeerEvents, PeerSecurity};
 use bytes::Bytes;
 #[cfg(test)]
 use futures_util::future::BoxFuture;
@@ -56,6 +56,7 @@ struct Inner {
     config: PeerConfig,
     events: PeerEvents,
     jitter: Jitter,
+    security: Option<PeerSecurity>,
     slots: Mutex<BTreeMap<(NodeId, Lane, Purpose), Arc<Slot>>>,
     // `closing` refuses new calls, `abort` ends connections that do not end by themselves.
     closing: CancellationToken,
@@ -97,6 +98,18 @@ impl PeerPool {
         events: PeerEvents,
         jitter: Jitter,
     ) -> Self {
+        Self::secured(identity, book, config, events, jitter, None)
+    }
+
+    /// A pool that uses the cluster secret, if there is one.
+    pub(crate) fn secured(
+        identity: LocalIdentity,
+        book: AddressBook,
+        config: PeerConfig,
+        events: PeerEvents,
+        jitter: Jitter,
+        security: Option<PeerSecurity>,
+    ) -> Self {
         Self(
             Arc::new(Inner {
                 identity,
@@ -104,6 +117,7 @@ impl PeerPool {
                 config,
                 events,
                 jitter,
+                security,
                 slots: Mutex::new(BTreeMap::new()),
                 closing: CancellationToken::new(),
                 abort: CancellationToken::new(),
@@ -170,13 +184,13 @@ impl PeerPool {
             let asked = tokio::time::timeout(timeout, carrier.probe(node)).await;
             return asked.unwrap_or(ProbeOutcome::TimedOut);
         }
-        probe::probe(node, &entry, &self.0.identity.current(), &self.0.config, timeout).await
+        probe::probe(node, &entry, &self.0.identity.current(), &self.0.config, self.0.security.as_ref(), timeout).await
     }
 
     /// [`PeerPool::probe`] at an address of the caller's, whatever the book says.
     pub async fn probe_at(&self, node: NodeId, address: &str, timeout: Duration) -> ProbeOutcome {
         let entry = PeerAddress { address: address.into(), other: None, directory_id: None };
-        probe::probe(node, &entry, &self.0.identity.current(), &self.0.config, timeout).await
+        probe::probe(node, &entry, &self.0.identity.current(), &self.0.config, self.0.security.as_ref(), timeout).await
     }
 
     /// The identity of whichever node listens at `address`; `None` if none responds in time.
@@ -296,6 +310,7 @@ impl PeerPool {
         inner.tracker.spawn(async move {
             let around = Surroundings {
                 config: &pool.0.config,
+                security: pool.0.security.as_ref(),
                 events: &pool.0.events,
                 tracker: &pool.0.tracker,
                 abort: &pool.0.abort,

@@ -2,13 +2,13 @@
 
 use super::connection::{dial, goodbye};
 use super::frame::{self, Coverage, Outbound, Role};
+use super::secure::{PeerSecurity, PeerStream};
 use super::service::KIND_PING;
 use super::{Lane, PeerAddress, PeerConfig, PeerError, PeerIdentity, Refusal};
 use rookery_raft::ids::NodeId;
 use std::io;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 /// What asking showed. Each is evidence of its own weight; this room draws no conclusion.
@@ -41,6 +41,7 @@ pub(super) async fn probe(
     entry: &PeerAddress,
     local: &PeerIdentity,
     config: &PeerConfig,
+    security: Option<&PeerSecurity>,
     timeout: Duration,
 ) -> ProbeOutcome {
     let started = Instant::now();
@@ -48,7 +49,7 @@ pub(super) async fn probe(
     let within = timeout.saturating_mul(2);
     let config = PeerConfig { connect_timeout: within, handshake_timeout: within, ..config.clone() };
     let asked = async {
-        let (mut stream, identity) = dial(node, Lane::Probe, entry, local, &config).await?;
+        let (mut stream, identity) = dial(node, Lane::Probe, entry, local, &config, security).await?;
         ping(&mut stream, config.lane(Lane::Probe).frame_bytes_max)
             .await
             .map_err(|error| PeerError::Handshake { node, detail: error.to_string().into() })?;
@@ -63,16 +64,18 @@ pub(super) async fn probe(
     }
 }
 
-async fn ping(stream: &mut TcpStream, limit: usize) -> Result<(), frame::FrameError> {
+async fn ping(stream: &mut PeerStream, limit: usize) -> Result<(), frame::FrameError> {
     let Outbound { header, .. } =
         frame::encode(KIND_PING, Role::Request, 1, Vec::new(), Coverage::All, 0).expect("an empty body always fits");
-    stream.write_all(&header).await?;
-    let answer = frame::read_header(stream, limit).await?.ok_or(frame::FrameError::Truncated)?;
-    frame::read_body(stream, &answer).await?;
+    let (mut read, mut write) = stream.split();
+    write.write_all(&header).await?;
+    write.flush().await?;
+    let answer = frame::read_header(&mut read, limit).await?.ok_or(frame::FrameError::Truncated)?;
+    frame::read_body(&mut read, &answer).await?;
     if (answer.kind, answer.role, answer.correlation) != (KIND_PING, Role::Response, 1) {
         return Err(frame::FrameError::Role);
     }
     // A courtesy; the answer is in hand.
-    let _ = stream.write_all(&goodbye().header).await;
+    let _ = write.write_all(&goodbye().header).await;
     Ok(())
 }

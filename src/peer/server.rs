@@ -6,15 +6,20 @@
 use super::budget::PeerBudget;
 use super::hello::{self, Hello, HelloError, HelloReply};
 use super::metrics::{self, ConnectionMetrics};
+use super::secure::{AUTH_SECRET, PeerSecurity, PeerStream};
 use super::session::Session;
 use super::{
     Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity, PeerServices, Refusal, socket,
 };
+use crate::security::PeerMode;
+use crate::security::pending::{LoginCut, PendingLogin, PendingLogins};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncWrite;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +46,8 @@ pub(super) struct ServerShared {
     pub abort: CancellationToken,
     pub budget: PeerBudget,
     connections: Arc<Semaphore>,
-    handshakes: Arc<Semaphore>,
+    handshakes: Arc<PendingLogins>,
+    security: Option<PeerSecurity>,
 }
 
 impl PeerServer {
@@ -56,13 +62,26 @@ impl PeerServer {
         config: PeerConfig,
         events: PeerEvents,
     ) -> io::Result<Self> {
+        Self::bind_secured(address, identity, services, config, events, None)
+    }
+
+    /// [`bind`](Self::bind) with the cluster secret, if there is one.
+    pub(crate) fn bind_secured(
+        address: SocketAddr,
+        identity: LocalIdentity,
+        services: PeerServices,
+        config: PeerConfig,
+        events: PeerEvents,
+        security: Option<PeerSecurity>,
+    ) -> io::Result<Self> {
         let runtime = config.runtime(Lane::Control);
         let _there = runtime.enter();
         let listener = socket::listen(address)?;
         let address = listener.local_addr()?;
         let shared = Arc::new(ServerShared {
             connections: Arc::new(Semaphore::new(config.connections_max)),
-            handshakes: Arc::new(Semaphore::new(config.handshakes_max)),
+            handshakes: PendingLogins::new(config.handshakes_max, config.handshake_timeout),
+            security,
             budget: PeerBudget::new(config.memory_bytes),
             identity,
             services,
@@ -119,12 +138,8 @@ async fn accept(listener: TcpListener, shared: Arc<ServerShared>) {
         };
         match accepted {
             Ok((stream, remote)) => {
-                let Ok(handshake) = shared.handshakes.clone().try_acquire_owned() else {
-                    metrics::handshake_failed("server");
-                    tracing::debug!(%remote, "too many handshakes at once; connection closed");
-                    continue;
-                };
-                shared.tracker.spawn(serve(shared.clone(), stream, remote, handshake));
+                let pending = shared.handshakes.admit(remote.ip());
+                shared.tracker.spawn(Handshake { shared: shared.clone(), remote, pending }.run(stream));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer connection");
@@ -134,66 +149,116 @@ async fn accept(listener: TcpListener, shared: Arc<ServerShared>) {
     }
 }
 
-async fn serve(shared: Arc<ServerShared>, mut stream: TcpStream, remote: SocketAddr, handshake: OwnedSemaphorePermit) {
-    let shaken = tokio::select! {
-        shaken = tokio::time::timeout(shared.config.handshake_timeout, shake_hands(&shared, &mut stream)) => shaken,
-        () = shared.abort.cancelled() => return,
-    };
-    drop(handshake);
-    let (peer, lane, connection) = match shaken {
-        Ok(Ok(Ok(shaken))) => shaken,
-        Ok(Ok(Err((hello, _)))) if hello.target_node == hello::ANY_NODE => return,
-        Ok(Ok(Err((Hello { identity: peer, .. }, refusal)))) => {
-            metrics::handshake_failed("server");
-            return tracing::warn!(%remote, node = peer.node_id.0, reason = %refusal, "peer connection refused");
-        }
-        Ok(Err(HelloError::Io(error))) => {
-            metrics::handshake_failed("server");
-            return tracing::debug!(%remote, %error, "peer connection closed during the handshake");
-        }
-        Ok(Err(error)) => {
-            metrics::handshake_failed("server");
-            return tracing::warn!(%remote, %error, "peer connection closed");
-        }
-        Err(_elapsed) => {
-            metrics::handshake_failed("server");
-            return tracing::warn!(%remote, "peer connection closed: the handshake timed out");
-        }
-    };
-    // A socket is woken by the runtime that it was made in.
-    let runtime = shared.config.runtime(lane);
-    let _there = runtime.enter();
-    match stream.into_std().and_then(TcpStream::from_std) {
-        Ok(stream) => drop(shared.tracker.spawn(session(shared.clone(), stream, remote, (peer, lane, connection)))),
-        Err(error) => tracing::warn!(%remote, %error, "peer connection closed"),
+/// A connection from its first byte to the reply.
+struct Handshake {
+    shared: Arc<ServerShared>,
+    remote: SocketAddr,
+    pending: PendingLogin,
+}
+
+/// A connection whose hello was accepted.
+struct Admitted {
+    peer: PeerIdentity,
+    lane: Lane,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Handshake {
+    async fn run(self, mut tcp: TcpStream) -> Option<()> {
+        let (hello, payload) = self.step(self.read_hello(&mut tcp)).await?;
+        let shared = self.shared.clone();
+        let runtime = shared.config.runtime(Lane::from_wire(hello.lane).unwrap_or(Lane::Control));
+        let Some(security) = shared.security.clone().filter(|_| hello.auth_kind == AUTH_SECRET) else {
+            let admitted = self.reply(&mut tcp, &hello).await?;
+            let stream = PeerStream::Plain(self.move_to(&runtime, tcp)?);
+            shared.tracker.spawn_on(self.serve(stream, admitted), &runtime);
+            return Some(());
+        };
+        // A socket cannot move once TLS owns it.
+        let tcp = self.move_to(&runtime, tcp)?;
+        let secured = async move {
+            let mut stream = self.step(security.accept(tcp, &payload)).await?;
+            let admitted = self.reply(&mut stream.split().1, &hello).await?;
+            self.serve(stream, admitted).await;
+            Some(())
+        };
+        shared.tracker.spawn_on(secured, &runtime);
+        Some(())
     }
-}
 
-async fn session(shared: Arc<ServerShared>, stream: TcpStream, remote: SocketAddr, (peer, lane, _connection): Taken) {
-    let direction = Direction::Inbound;
-    tracing::debug!(%remote, node = peer.node_id.0, %lane, "peer connected");
-    shared.events.send(PeerEvent::Opened { peer, lane, direction });
-    let metrics = ConnectionMetrics::new(lane, direction);
-    let reason = Session::new(shared.clone(), peer, lane, remote, metrics).run(stream).await;
-    tracing::debug!(%remote, node = peer.node_id.0, %lane, ?reason, "peer disconnected");
-    shared.events.send(PeerEvent::Closed { peer, lane, direction, reason, at: Instant::now() });
-}
-
-type Taken = (PeerIdentity, Lane, OwnedSemaphorePermit);
-type Shaken = Result<Taken, (Hello, Refusal)>;
-
-async fn shake_hands(shared: &ServerShared, stream: &mut TcpStream) -> Result<Shaken, HelloError> {
-    socket::tune(stream, &shared.config)?;
-    let hello: Hello = hello::read_hello(stream).await?;
-    let local = *shared.identity.current();
-    let judged = hello.judge(&local).and_then(|(version, lane)| {
-        if shared.stopping.is_cancelled() {
-            return Err(Refusal::ShuttingDown);
+    /// Runs a part of the handshake within its limits, and logs a failure.
+    async fn step<T>(&self, step: impl Future<Output = Result<T, HelloError>>) -> Option<T> {
+        let remote = self.remote;
+        match self.shared.abort.run_until_cancelled(self.pending.bound(step)).await? {
+            Ok(Ok(output)) => return Some(output),
+            Ok(Err(HelloError::Io(error))) => {
+                tracing::debug!(%remote, %error, "peer connection closed during the handshake")
+            }
+            Ok(Err(error)) => {
+                self.shared.security.iter().for_each(|security| security.record_refusal(remote.ip(), &error));
+                tracing::warn!(%remote, %error, "peer connection closed");
+            }
+            Err(LoginCut::TimedOut) => tracing::warn!(%remote, "peer connection closed: the handshake timed out"),
+            Err(LoginCut::Evicted) => tracing::debug!(%remote, "too many handshakes at once; connection closed"),
         }
-        let permit = shared.connections.clone().try_acquire_owned().map_err(|_| Refusal::Overloaded)?;
-        Ok((version, lane, permit))
-    });
-    let outcome = judged.as_ref().map(|(version, ..)| *version).map_err(|refusal| *refusal);
-    hello::answer(stream, &HelloReply { outcome, identity: local }).await?;
-    Ok(judged.map(|(_, lane, permit)| (hello.identity, lane, permit)).map_err(|refusal| (hello, refusal)))
+        metrics::handshake_failed("server");
+        None
+    }
+
+    /// Reads the hello and its payload. Refuses a kind of authentication that is not allowed.
+    async fn read_hello(&self, tcp: &mut TcpStream) -> Result<(Hello, Vec<u8>), HelloError> {
+        socket::tune(tcp, &self.shared.config)?;
+        let (hello, payload) = hello::read_hello(tcp).await?;
+        let is_allowed = match (hello.auth_kind, &self.shared.security) {
+            (0, None) => true,
+            (0, Some(security)) => security.mode != PeerMode::Require,
+            (AUTH_SECRET, Some(security)) => security.is_announced(tcp, &payload).await?,
+            _ => false,
+        };
+        if !is_allowed {
+            let _ = hello::refuse_unauthenticated(tcp).await;
+            return Err(HelloError::Unauthenticated);
+        }
+        Ok((hello, payload))
+    }
+
+    async fn reply(&self, stream: &mut (impl AsyncWrite + Unpin), hello: &Hello) -> Option<Admitted> {
+        let local = *self.shared.identity.current();
+        let judged = hello.judge(&local).and_then(|(version, lane)| {
+            if self.shared.stopping.is_cancelled() {
+                return Err(Refusal::ShuttingDown);
+            }
+            let permit = self.shared.connections.clone().try_acquire_owned().map_err(|_| Refusal::Overloaded)?;
+            Ok((version, Admitted { peer: hello.identity, lane, _permit: permit }))
+        });
+        let outcome = judged.as_ref().map(|(version, _)| *version).map_err(|refusal| *refusal);
+        self.step(async { Ok(hello::answer(stream, &HelloReply { outcome, identity: local }).await?) }).await?;
+        if let Err(reason) = outcome
+            && hello.target_node != hello::ANY_NODE
+        {
+            metrics::handshake_failed("server");
+            tracing::warn!(remote = %self.remote, node = hello.identity.node_id.0, %reason, "peer connection refused");
+        }
+        judged.ok().map(|(_, admitted)| admitted)
+    }
+
+    /// A socket is woken by the runtime that it was registered with.
+    fn move_to(&self, runtime: &Handle, tcp: TcpStream) -> Option<TcpStream> {
+        let _there = runtime.enter();
+        let moved = tcp.into_std().and_then(TcpStream::from_std);
+        moved.inspect_err(|error| tracing::warn!(remote = %self.remote, %error, "peer connection closed")).ok()
+    }
+
+    async fn serve(self, stream: PeerStream, admitted: Admitted) {
+        let Self { shared, remote, pending } = self;
+        drop(pending);
+        let Admitted { peer, lane, .. } = admitted;
+        let direction = Direction::Inbound;
+        tracing::debug!(%remote, node = peer.node_id.0, %lane, "peer connected");
+        shared.events.send(PeerEvent::Opened { peer, lane, direction });
+        let metrics = ConnectionMetrics::new(lane, direction);
+        let reason = Session::new(shared.clone(), peer, lane, remote, metrics).run(stream).await;
+        tracing::debug!(%remote, node = peer.node_id.0, %lane, ?reason, "peer disconnected");
+        shared.events.send(PeerEvent::Closed { peer, lane, direction, reason, at: Instant::now() });
+    }
 }

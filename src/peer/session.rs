@@ -7,6 +7,7 @@
 use super::connection::goodbye;
 use super::frame::{self, FrameError, FrameHeader, Outbound, Role};
 use super::metrics::{self, ConnectionMetrics};
+use super::secure::PeerStream;
 use super::server::ServerShared;
 use super::service::{KIND_GOODBYE, KIND_PING};
 use super::writer::write_frames;
@@ -16,7 +17,6 @@ use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, BufReader};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 const READ_BUFFER: usize = 32 * 1024;
@@ -46,8 +46,9 @@ impl Session {
     }
 
     /// Serves until one of the two ends it.
-    pub async fn run(self, mut stream: TcpStream) -> ClosedReason {
+    pub async fn run(self, mut stream: PeerStream) -> ClosedReason {
         let _open = self.metrics.count_open();
+        let revoked = stream.revoked();
         let (read, write) = stream.split();
         let (queue, outbound) = mpsc::channel(self.limits.in_flight_max);
         let writer = write_frames(write, outbound, goodbye(), self.metrics.bytes_sent.clone());
@@ -56,6 +57,7 @@ impl Session {
             reason = self.read_requests(BufReader::with_capacity(READ_BUFFER, read), &queue) => reason,
             // It cannot end well: `queue` is alive.
             _ = &mut writer => ClosedReason::Lost,
+            () = revoked => ClosedReason::Lost,
             () = self.shared.stopping.cancelled() => ClosedReason::LocalShutdown,
         };
         if reason == ClosedReason::LocalShutdown {

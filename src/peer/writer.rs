@@ -21,6 +21,7 @@ pub(super) async fn write_frames<W: AsyncWrite + Unpin>(
     let mut farewell = Some(farewell);
     loop {
         if pending.is_empty() {
+            half.flush().await?;
             match queue.recv().await.or_else(|| farewell.take()) {
                 Some(frame) => push(&mut pending, frame),
                 None => return half.shutdown().await,
