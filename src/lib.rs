@@ -25,6 +25,7 @@
 //! | 2 | [`gossip`] | failure detection with SWIM |
 //! | 1 | [`storage`] | partition logs, stored in a journal with a RocksDB index |
 //! | 1 | [`peer`] | connections between nodes |
+//! | 1 | `security` | TLS, SASL, ACLs, the audit log and the cluster secret |
 //! | 1 | [`client`] | a small Kafka client for the command line and the HTTP API |
 //! | 0 | [`config`], [`telemetry`] | node settings; logs and metrics |
 //! | 0 | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
@@ -45,7 +46,7 @@
 //! | add a Kafka API | "Add an API" in [`handlers`]; `handlers/apis.rs` |
 //! | add a coordinator | "Add a coordinator" in [`coordinator`]; `server/broker_role.rs` |
 //! | bound a consumer's read | `upper_bound` in `replica/partition/consumer_read.rs` |
-//! | wrap Kafka connections, as TLS does | `net/listener.rs` and `client/stream.rs` |
+//! | add a security setting | `config/scope.rs`; `security/mod.rs` |
 //! | add a disk or node-to-node format | `raft/src/record/feature_level.rs`, the upgrade gate |
 //! | add a node setting | `config/definitions.rs` |
 //! | add a topic config | `raft/src/image/config_def/topic.rs` |
@@ -83,6 +84,7 @@ mod reassignment;
 pub mod replica;
 #[cfg(test)]
 mod scenario;
+mod security;
 #[cfg(any(feature = "rocksdb", test))]
 pub mod server;
 mod share;

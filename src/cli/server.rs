@@ -3,6 +3,7 @@
 use super::exit::WrongUsage;
 use super::output::Results;
 use crate::config::{ServerConfig, Settings, Source, definitions, memory};
+use crate::security::Security;
 use crate::server::Node;
 use crate::storage::open_files;
 use crate::telemetry::{self, LogFormat};
@@ -12,9 +13,10 @@ use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// Settings come from flags, `--set NAME=VALUE`, environment variables, the config file or
 /// defaults.
@@ -71,7 +73,9 @@ impl ServerArguments {
     pub fn config(&self) -> anyhow::Result<ServerConfig> {
         let mut settings = Settings::default();
         read_settings(self, &mut settings)?;
-        Ok(ServerConfig::new(settings)?)
+        let config = ServerConfig::new(settings)?;
+        Security::new(&config)?;
+        Ok(config)
     }
 
     /// Whether the address of the HTTP admin API is among the arguments.
@@ -86,10 +90,11 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         return print_settings();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let reload = Arc::new(Notify::new());
     // First, because reading the settings may wait for a name server.
     let stop = {
         let _entered = runtime.enter();
-        ignore_hangups()?;
+        reload_on_hangup(reload.clone())?;
         told_to_stop()
     };
     let mut settings = Settings::default();
@@ -125,6 +130,11 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         );
     }
     let prometheus = telemetry::init_metrics()?;
+    let security = Security::new(&config)?;
+    for warning in security.warnings() {
+        tracing::warn!("{warning}");
+    }
+    runtime.spawn(security.clone().keep_reloading(reload));
     for variable in strange {
         tracing::warn!(variable, "ignoring an environment variable that matches no setting");
     }
@@ -134,7 +144,8 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     runtime.spawn(telemetry::keep_metrics(prometheus.clone()));
     // Waiting for the quorum would make `systemctl start` time out on the first node of a cluster.
     let on_bound = || notify_systemd(NotifyState::Ready);
-    let ended = runtime.block_on(Node::run_with(config, control.handle().clone(), prometheus, stop, on_bound));
+    let ended =
+        runtime.block_on(Node::run_with(config, security, control.handle().clone(), prometheus, stop, on_bound));
     // A commit that hangs in the kernel must not hold the process.
     for runtime in [control, runtime] {
         runtime.shutdown_timeout(Duration::from_secs(1));
@@ -149,12 +160,13 @@ fn notify_systemd(state: NotifyState) {
     }
 }
 
-/// Keeps SIGHUP, which log rotation and closing terminals send, from killing the process.
-fn ignore_hangups() -> std::io::Result<()> {
+/// This also keeps SIGHUP, which log rotation and closing terminals send, from killing the process.
+fn reload_on_hangup(reload: Arc<Notify>) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
-            tracing::info!("ignoring SIGHUP: changes to the config file take effect after a restart");
+            tracing::info!("SIGHUP reloads only certificates and the cluster secret; other changes need a restart");
+            reload.notify_one();
         }
     });
     Ok(())

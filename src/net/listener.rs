@@ -2,7 +2,8 @@
 
 use super::admission::Place;
 use super::connection::{self, ConnectionLimits};
-use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler};
+use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler, secured};
+use crate::security::Security;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub struct BoundListener {
     name: Arc<str>,
     socket: socket2::Socket,
     address: SocketAddr,
+    security: Option<Arc<Security>>,
 }
 
 impl BoundListener {
@@ -56,7 +58,12 @@ impl BoundListener {
         let socket = bind(address).await.map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?.as_socket();
         let address = address.expect("a socket bound to an internet address has one");
-        Ok(BoundListener { name: name.into(), socket, address })
+        Ok(BoundListener { name: name.into(), socket, address, security: None })
+    }
+
+    /// Applies the node's connection quotas, and its TLS and SASL settings for this listener.
+    pub(crate) fn secured(self, security: Arc<Security>) -> Self {
+        Self { security: Some(security), ..self }
     }
 
     /// Where it listens, with the port that was chosen.
@@ -78,7 +85,7 @@ impl BoundListener {
         Ok(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = accept_all(listener, self.name, config, handler, tasks, stop.clone()) => {}
+                () = accept_all(listener, self.name, self.security, config, handler, tasks, stop.clone()) => {}
             }
         })
     }
@@ -145,6 +152,7 @@ fn explain(error: &io::Error) -> String {
 async fn accept_all(
     listener: TcpListener,
     name: Arc<str>,
+    security: Option<Arc<Security>>,
     config: NetConfig,
     handler: Arc<dyn RequestHandler>,
     tasks: TaskTracker,
@@ -183,10 +191,28 @@ async fn accept_all(
         let info =
             Arc::new(ConnectionInfo { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), peer, listener: name.clone() });
         let (handler, budget, limits, stop) = (handler.clone(), config.budget.clone(), limits.clone(), stop.clone());
+        let security = security.clone();
+        let login = security.as_ref().filter(|security| secured::is_secured(security, &name));
+        let login = login.map(|security| secured::login(security, &name, config.admission.begin_login(peer.ip())));
         tasks.spawn(async move {
             let _open = Open::begin(place);
+            if let Some(security) = &security
+                && !security.quotas.admit_connection(peer.ip()).await
+            {
+                return;
+            }
+            let handler = handler.as_ref();
             let (input, output) = stream.split();
-            connection::run(input, output, &info, handler.as_ref(), &budget, &limits, stop).await;
+            let Some(mut login) = login else {
+                return connection::run(input, output, &info, handler, &budget, &limits, stop).await;
+            };
+            let Some(acceptor) = security.as_ref().and_then(|security| security.tls.listener(&info.listener)) else {
+                return connection::run_secured(input, output, &info, handler, &budget, &limits, stop, login).await;
+            };
+            let handshake = Box::pin(secured::handshake(acceptor, stream, &info, &mut login));
+            let Some(stream) = stop.run_until_cancelled(handshake).await.flatten() else { return };
+            let (input, output) = tokio::io::split(stream);
+            connection::run_secured(input, output, &info, handler, &budget, &limits, stop, login).await;
         });
     }
 }

@@ -54,6 +54,7 @@ mod outgoing;
 mod pace;
 mod read_pause;
 mod request_clock;
+mod secured;
 mod session;
 
 pub use admission::{Admission, ConnectionBounds};

@@ -129,6 +129,7 @@ impl BrokerRole {
         let state = wiring.start_lifecycle(cluster_id);
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone())
             .with_producer_admission(producers)
+            .with_security(node.security.clone())
             .with_transactions(transactions)
             .with_share_groups(shares.clone(), node.share_router.clone());
         Ok(Self {

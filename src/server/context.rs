@@ -7,6 +7,7 @@ use crate::config::ServerConfig;
 use crate::coordinator::transaction::TransactionService;
 use crate::peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool};
 use crate::replica::{ReplicaLane, Unpackers};
+use crate::security::Security;
 use crate::share::rpc::ShareRouter;
 use rookery_raft::ids::QuorumNodeId;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tokio::runtime::Handle;
 /// the start.
 pub struct NodeContext {
     pub config: Arc<ServerConfig>,
+    pub security: Arc<Security>,
     pub clock: NodeClock,
     pub tasks: Tasks,
     pub identity: LocalIdentity,
@@ -38,6 +40,7 @@ impl NodeContext {
     /// `make_pool` chooses the transport to other nodes: TCP or the simulated network.
     pub fn new(
         config: ServerConfig,
+        security: Arc<Security>,
         identity: PeerIdentity,
         control: Handle,
         make_pool: impl FnOnce(LocalIdentity, AddressBook, PeerEvents) -> PeerPool,
@@ -52,6 +55,7 @@ impl NodeContext {
         let departures = Departures::new();
         let following = departures.clone().follow(peer_events.subscribe(), tasks.stop_token());
         tasks.spawn_vital_on_control("the broker departure monitor", following);
+        tasks.spawn(security.sasl.clone().run(tasks.stop_token()));
         let clock = NodeClock::start();
         let share_memory = config.limits.memory.share_groups();
         Self {
@@ -66,6 +70,7 @@ impl NodeContext {
             unpackers: Unpackers::new(config.limits.memory.unpacking),
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),
             config: Arc::new(config),
+            security,
             clock,
             publishers: Arc::default(),
             replica_lane: ReplicaLane::default(),

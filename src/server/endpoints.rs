@@ -9,10 +9,11 @@ use super::sockets::GossipSocket;
 use super::view::View;
 use crate::admin::{AdminConfig, HostNames};
 use crate::config::ServerConfig;
-use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile};
+use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
 use crate::net::{Backlog, BoundListener, ListenerError, NetConfig, RequestBudget};
-use crate::peer::{PeerConfig, PeerServer, Runtimes};
+use crate::peer::{PeerConfig, PeerSecurity, PeerServer, Runtimes};
 use crate::replica::Clock;
+use crate::security::Security;
 use crate::storage::open_files::ListenerShares;
 use rookery_raft::ids::ClusterId;
 use std::io;
@@ -36,8 +37,22 @@ pub fn peer_config(config: &ServerConfig, control: Handle) -> PeerConfig {
     }
 }
 
-pub fn serve_peers(node: &NodeContext, address: SocketAddr, config: PeerConfig) -> Result<PeerServer, StartError> {
-    let bound = PeerServer::bind(address, node.identity.clone(), peer_services(node), config, node.peer_events.clone());
+/// `None` without a cluster secret.
+pub fn peer_security(security: &Security) -> Result<Option<PeerSecurity>, StartError> {
+    let Some(secret) = security.secret.clone() else { return Ok(None) };
+    let peers =
+        PeerSecurity::new(secret, security.peer_mode).map_err(|error| StartError::Refused(error.to_string()))?;
+    Ok(Some(peers.audited(security.audit.clone())))
+}
+
+pub fn serve_peers(
+    node: &NodeContext,
+    address: SocketAddr,
+    config: PeerConfig,
+    security: Option<PeerSecurity>,
+) -> Result<PeerServer, StartError> {
+    let events = node.peer_events.clone();
+    let bound = PeerServer::bind_secured(address, node.identity.clone(), peer_services(node), config, events, security);
     let server = bound.map_err(|e| {
         let reason = match e.kind() {
             io::ErrorKind::AddrInUse => "the port is in use by another process".to_owned(),
@@ -111,6 +126,7 @@ pub fn serve_kafka(node: &NodeContext, listeners: Vec<BoundListener>, broker: &B
     };
     for listener in listeners {
         tracing::info!(address = %listener.address(), "Kafka listener");
+        let listener = listener.secured(node.security.clone());
         let serving =
             listener.serve(net.clone(), broker.handlers.clone(), tasks.group.tracker.clone(), tasks.stop_token())?;
         tasks.spawn_vital("a Kafka listener", serving);
@@ -135,8 +151,10 @@ pub async fn start_gossip(
     };
     let config = GossipConfig { socket, identity, cluster_id, profile, seed: rand::random() };
     let _control = node.tasks.control.enter();
-    let gossip = Gossip::start(config, metadata.gossip_seeds.clone(), metadata.gossip_events.clone())
-        .map_err(|e| ListenerError { address: address.to_string(), reason: e.to_string() })?;
+    let signatures = Signatures { secret: node.security.secret.clone(), mode: node.security.peer_mode };
+    let gossip =
+        Gossip::start_signed(config, signatures, metadata.gossip_seeds.clone(), metadata.gossip_events.clone())
+            .map_err(|e| ListenerError { address: address.to_string(), reason: e.to_string() })?;
     tokio::spawn(node.tasks.vital.task("the gossip task", gossip.ended()));
     Ok(gossip)
 }

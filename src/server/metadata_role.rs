@@ -133,7 +133,13 @@ fn addresses(node: &NodeContext) -> Addresses {
 
 /// In the order in which they see each delta: the broker's come last.
 fn publishers(node: &NodeContext, addresses: Addresses) -> Vec<Arc<dyn MetadataPublisher>> {
-    vec![Arc::new(addresses), node.departures.clone(), node.publishers.clone()]
+    vec![
+        Arc::new(addresses),
+        node.departures.clone(),
+        node.security.sasl.clone(),
+        node.security.quotas.clone(),
+        node.publishers.clone(),
+    ]
 }
 
 fn candidates(config: &ServerConfig) -> ControllerCandidates {

@@ -14,6 +14,7 @@ use super::{endpoints, sockets};
 use crate::config::ServerConfig;
 use crate::gossip::Gossip;
 use crate::peer::{PeerIdentity, PeerPool, PeerServer};
+use crate::security::Security;
 use crate::storage::DataDirectory;
 use metrics_exporter_prometheus::PrometheusHandle;
 use rookery_raft::ids::{BrokerEpoch, IncarnationId};
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 /// A running node.
 pub struct Node {
@@ -47,13 +49,16 @@ impl Node {
         prometheus: PrometheusHandle,
         stop: impl Future<Output = ()>,
     ) -> Result<(), StartError> {
-        Self::run_with(config, control, prometheus, stop, || ()).await
+        let security = Security::new(&config).map_err(|error| StartError::Refused(error.to_string()))?;
+        let _reloading = AbortOnDropHandle::new(tokio::spawn(security.clone().keep_reloading(Arc::default())));
+        Self::run_with(config, security, control, prometheus, stop, || ()).await
     }
 
     /// Like [`Node::run`]. Calls `on_bound` once the node holds its ports and its data directory,
-    /// before it waits for any other node.
+    /// before it waits for any other node. The caller runs [`Security::keep_reloading`].
     pub(crate) async fn run_with(
         mut config: ServerConfig,
+        security: Arc<Security>,
         control: Handle,
         prometheus: PrometheusHandle,
         stop: impl Future<Output = ()>,
@@ -66,7 +71,7 @@ impl Node {
         };
         let mut directory = open_directory(&config).await?;
         let mut node = tokio::select! {
-            started = Node::start(config, ports, control, &mut directory, prometheus, on_bound) => started?,
+            started = Node::start(config, security, ports, control, &mut directory, prometheus, on_bound) => started?,
             // It may wait for disk space, or for the bootstrap servers.
             () = &mut stop => return Ok(()),
         };
@@ -87,6 +92,7 @@ impl Node {
     /// Starts everything that runs before the cluster id is known.
     async fn start(
         config: ServerConfig,
+        security: Arc<Security>,
         ports: EarlyPorts,
         control: Handle,
         directory: &mut DataDirectory,
@@ -102,11 +108,13 @@ impl Node {
             broker_epoch: BrokerEpoch::UNKNOWN,
         };
         let peer_config = endpoints::peer_config(&config, control.clone());
-        let mut context = NodeContext::new(config, identity, control, |identity, addresses, events| {
-            PeerPool::new(identity, addresses, peer_config.clone(), events, Arc::new(rand::random::<f64>))
+        let peer_security = endpoints::peer_security(&security)?;
+        let mut context = NodeContext::new(config, security, identity, control, |identity, addresses, events| {
+            let jitter = Arc::new(rand::random::<f64>);
+            PeerPool::secured(identity, addresses, peer_config.clone(), events, jitter, peer_security.clone())
         });
         let connections = context.peer_events.subscribe();
-        let peers = endpoints::serve_peers(&context, ports.peer, peer_config)?;
+        let peers = endpoints::serve_peers(&context, ports.peer, peer_config, peer_security)?;
         let disk = Disk::monitor(&context).await?;
         let view = Arc::new(View::new(&context, &disk, directory, prometheus));
         let http = HttpApi::serve(&context, ports.http, &view);

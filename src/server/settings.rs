@@ -14,7 +14,7 @@ use rookery_raft::controller::{ControllerConfig, RegisterBrokerRequest};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, IncarnationId, NodeId, QuorumNodeId};
 use rookery_raft::image::{MetadataImage, config_def, supported_features};
 use rookery_raft::quorum::{QuorumConfig, QuorumNode};
-use rookery_raft::record::{Address, ConfigResourceType, Listener, SecurityProtocol};
+use rookery_raft::record::{Address, ConfigResourceType, Listener};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -123,7 +123,7 @@ pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: I
         name: l.name.clone(),
         host: l.advertised.host.clone(),
         port: l.advertised.port,
-        security_protocol: SecurityProtocol::Plaintext,
+        security_protocol: config.settings.security_protocol(&l.name),
     };
     let peer_address = address(&config.peer_advertised);
     RegisterBrokerRequest {

@@ -22,6 +22,7 @@ use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::gossip::{Liveness, MembershipView};
 use crate::replica::ReplicaManager;
+use crate::security::Security;
 use crate::share::manager::ShareManager;
 use crate::state_budget::StateBudget;
 use crate::storage::DataDirectory;
@@ -49,6 +50,7 @@ pub struct View {
     pub is_broker: bool,
     /// Whether `rookery quorum rebuild` has replaced its metadata log.
     pub was_rebuilt: bool,
+    security: Arc<Security>,
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
     pub controller_watch: ControllerWatch,
@@ -74,6 +76,7 @@ impl View {
             node: node.config.node_id,
             is_broker: node.config.is_broker,
             was_rebuilt: !directory.former_ids().is_empty(),
+            security: node.security.clone(),
             metadata: node.metadata.clone(),
             admin: node.quorum_admin.clone(),
             controller_watch: Default::default(),
@@ -249,6 +252,7 @@ impl NodeView for View {
 
     fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.admin.outdated_settings().into_iter().collect();
+        warnings.extend(self.security.warnings());
         warnings.extend(self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning));
         let problems = self.replicas.get().map(|replicas| replicas.compaction_problems()).unwrap_or_default();
         warnings.extend(compaction_warnings(&problems, &self.metadata.image()));

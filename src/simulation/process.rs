@@ -10,6 +10,7 @@ use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile};
 use crate::handlers::Handlers;
 use crate::peer::{PeerIdentity, PeerPool, PeerServices};
 use crate::replica::ReplicaManager;
+use crate::security::Security;
 use crate::server::settings;
 use crate::server::simulated::{
     BrokerParts, BrokerRole, MetadataRole, NodeContext, Room, VoterParts, drain, peer_services,
@@ -247,7 +248,9 @@ impl SimulatedNode {
             broker_epoch: BrokerEpoch::UNKNOWN,
         };
         let outbox = Outbox::default();
-        let context = NodeContext::new(config(start), identity, Handle::current(), |identity, addresses, events| {
+        let config = config(start);
+        let security = Security::new(&config).expect("valid settings");
+        let context = NodeContext::new(config, security, identity, Handle::current(), |identity, addresses, events| {
             PeerPool::carried_by(identity, addresses, events, Arc::new(SimulatedCarrier(outbox.clone())))
         });
         let parts = VoterParts {
@@ -311,8 +314,13 @@ impl SimulatedNode {
             profile: GossipProfile::LAN,
             seed: start.seed,
         };
-        Gossip::start_on(config, self.metadata.gossip_seeds.clone(), self.metadata.gossip_events.clone())
-            .expect("the socket has an address")
+        Gossip::start_on(
+            config,
+            crate::gossip::Signatures::OFF,
+            self.metadata.gossip_seeds.clone(),
+            self.metadata.gossip_events.clone(),
+        )
+        .expect("the socket has an address")
     }
 }
 

@@ -1,0 +1,107 @@
+//! Encryption, authentication, authorization and audit. `docs/security.md` has the threat model.
+//!
+//! In: the node's settings, the files that they name, and the metadata image. Out: one [`Security`]
+//! handle, which the Kafka listeners, the handlers, the HTTP API, the peer port and gossip share.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`tls`] | certificates, handshakes and encrypted streams |
+//! | [`sasl`], [`oauth`], [`token`] | passwords, bearer tokens and delegation tokens |
+//! | [`acl`] | decides what a principal may do |
+//! | [`audit`] | records logins, denials and administrative changes |
+//! | [`secret`] | the cluster secret and the keys derived from it |
+//! | [`pending`] | bounds the connections that have not authenticated |
+//! | `reload` | reads changed certificates and secrets |
+//!
+//! # Invariants
+//!
+//! 1. A setting that cannot be honoured fails [`Security::new`], before any port is opened.
+//! 2. A reload replaces a listener's certificates, or the secret, completely or not at all.
+//! 3. No password or key appears in a log, an error or a metric.
+
+pub(crate) mod acl;
+pub(crate) mod audit;
+pub(crate) mod oauth;
+pub(crate) mod pending;
+mod reload;
+pub(crate) mod sasl;
+pub(crate) mod secret;
+pub(crate) mod tls;
+pub(crate) mod token;
+
+pub(crate) use crate::config::PeerMode;
+
+use crate::config::{ConfigError, ServerConfig};
+use crate::quota::Quotas;
+use rustls::pki_types::UnixTime;
+use secret::ClusterSecret;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The security components of one node. With default settings, all of them are off.
+pub(crate) struct Security {
+    pub tls: tls::Acceptors,
+    pub secret: Option<Arc<ClusterSecret>>,
+    pub peer_mode: PeerMode,
+    pub sasl: Arc<sasl::Sasl>,
+    pub authorizer: Option<Arc<acl::Authorizer>>,
+    pub quotas: Arc<Quotas>,
+    pub audit: audit::Audit,
+    secures_clients: bool,
+}
+
+impl Security {
+    /// Reads the files that the settings name. Starts no task.
+    pub fn new(config: &ServerConfig) -> Result<Arc<Self>, ConfigError> {
+        const SECRET_FILE: &str = "cluster.secret.file";
+        let settings = &config.settings;
+        let path = Some(settings.text(SECRET_FILE)).filter(|path| !path.is_empty());
+        let secret = path.map(|path| ClusterSecret::load(Path::new(path))).transpose();
+        let secret = secret.map_err(|why| settings.invalid(SECRET_FILE, format!("a cluster secret, but {why}")))?;
+        let audit = audit::Audit::new(config, secret.clone())?;
+        Ok(Arc::new(Self {
+            tls: tls::Acceptors::new(config)?,
+            peer_mode: settings.peer_mode()?,
+            sasl: sasl::Sasl::new(config, secret.clone())?,
+            authorizer: acl::Authorizer::new(settings, audit.clone())?,
+            quotas: Quotas::new(config)?,
+            secures_clients: settings.secures_clients(),
+            secret,
+            audit,
+        }))
+    }
+
+    /// Reloads the certificates and the secret periodically and whenever `requests` is notified.
+    /// Returns at once if the node has neither.
+    pub async fn keep_reloading(self: Arc<Self>, requests: Arc<Notify>) {
+        while self.secret.is_some() || self.tls.iter().next().is_some() {
+            let security = self.clone();
+            let reload = move || {
+                security.secret.iter().for_each(|secret| secret.reload());
+                security.tls.iter().for_each(|acceptor| acceptor.reload());
+            };
+            let _ = tokio::task::spawn_blocking(reload).await;
+            let _ = tokio::time::timeout(RELOAD_INTERVAL, requests.notified()).await;
+        }
+    }
+
+    /// What needs the operator's attention, for health checks.
+    pub fn warnings(&self) -> Vec<String> {
+        let remedy = match self.peer_mode {
+            PeerMode::Off => self.secures_clients.then_some("set cluster.secret.file"),
+            PeerMode::Accept | PeerMode::Send => Some("complete the move to peer.security=require"),
+            PeerMode::Require => None,
+        };
+        let open = remedy.map(|remedy| format!("the peer port gives full access without authentication: {remedy}"));
+        let mut warnings = Vec::from_iter(open);
+        warnings.extend(self.secret.as_ref().and_then(|secret| secret.status.warning()));
+        warnings.extend(self.tls.iter().flat_map(|acceptor| acceptor.warnings(UnixTime::now())));
+        warnings.extend(self.sasl.warnings());
+        warnings.extend(self.authorizer.iter().flat_map(|authorizer| authorizer.warnings()));
+        warnings
+    }
+}

@@ -1,0 +1,31 @@
+//! TLS 1.2 and 1.3 with rustls, configured by Kafka's `ssl.*` settings.
+//!
+//! | file | job |
+//! |---|---|
+//! | `acceptor` | the server side of one listener: handshakes, reload, expiry |
+//! | `client` | the client side, for the command line and for JWKS endpoints |
+//! | `unverified` | TLS for the peer port, where the cluster secret replaces certificates |
+//! | `options`, `store` | the settings of both sides; PEM and PKCS12 stores |
+//! | `subject`, `mapping` | from a client certificate to a principal |
+//! | `stream` | the encrypted stream and its buffers |
+//! | `authority` | issues certificates for `rookery security` |
+//!
+//! Sessions are never resumed, so every connection is checked against the current truststore and
+//! the current time. A reload affects only later handshakes.
+
+mod acceptor;
+pub(crate) mod authority;
+mod client;
+mod mapping;
+mod options;
+mod store;
+mod stream;
+mod subject;
+#[cfg(test)]
+mod tests;
+mod unverified;
+
+pub(crate) use acceptor::{Accepted, Acceptor, Acceptors, HandshakeError};
+pub(crate) use client::ClientTls;
+pub(crate) use stream::TlsStream;
+pub(crate) use unverified::UnverifiedTls;

@@ -1,0 +1,203 @@
+//! Reads keys and certificates from PEM and PKCS12 stores. Errors never quote their content.
+//!
+//! The content decides the format: `ssl.keystore.type` defaults to JKS, while `keytool` has written
+//! PKCS12 since Java 9, also into files named `.jks`.
+
+use super::subject::distinguished_name;
+use crate::config::Secret;
+use crate::security::reload::{self, Content};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use p12_keystore::Pkcs12Archive;
+use rustls::RootCertStore;
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use std::path::Path;
+use x509_parser::certificate::X509Certificate;
+
+const PEM_BEGIN: &str = "-----BEGIN ";
+
+/// A setting that names a file or holds PEM text.
+pub(super) struct Input {
+    pub setting: &'static str,
+    pub value: Secret,
+}
+
+impl Input {
+    /// PEM text in a setting for a path must not be printed as a file name.
+    fn path(&self) -> Option<&str> {
+        Some(self.value.expose()).filter(|value| self.setting.ends_with(".location") && !value.contains(PEM_BEGIN))
+    }
+}
+
+/// A keystore or a truststore, which may consist of several inputs.
+pub(super) struct Store {
+    pub inputs: Vec<Input>,
+    pub password: Option<Secret>,
+    pub key_password: Option<Secret>,
+}
+
+/// A private key and its certificate chain, the key's own certificate first.
+pub(super) struct Identity {
+    pub key: PrivateKeyDer<'static>,
+    pub certified: CertifiedKey,
+    /// When the first certificate of the chain expires, in seconds since the Unix epoch.
+    pub expires: i64,
+}
+
+#[derive(Default)]
+struct Entries {
+    keys: Vec<PrivateKeyDer<'static>>,
+    certificates: Vec<CertificateDer<'static>>,
+    /// Issuers that a PKCS12 store holds only for a key's chain. Java does not trust them either.
+    untrusted: Vec<CertificateDer<'static>>,
+}
+
+impl Store {
+    /// The content of each input. Blocks on files.
+    pub fn read(&self) -> Result<Vec<Content>, String> {
+        let read = |input: &Input| match input.path() {
+            Some(path) => reload::read(Path::new(path)).map_err(|why| self.error(&why)),
+            None => Ok(Content::new(input.value.expose().into())),
+        };
+        self.inputs.iter().map(read).collect()
+    }
+
+    /// The first key, with a chain that is valid now.
+    pub fn identity(&self, contents: &[Content]) -> Result<Identity, String> {
+        self.decode(contents).and_then(Entries::into_identity).map_err(|why| self.error(&why))
+    }
+
+    pub fn trusted(&self, contents: &[Content]) -> Result<Vec<CertificateDer<'static>>, String> {
+        let certificates = self.decode(contents).map_err(|why| self.error(&why))?.certificates;
+        if certificates.is_empty() || roots(&certificates).len() < certificates.len() {
+            return Err(self.error("it has no certificate, or a malformed one"));
+        }
+        Ok(certificates)
+    }
+
+    fn error(&self, why: &str) -> String {
+        let name = |input: &Input| match input.path() {
+            Some(path) => format!("{} = {path}", input.setting),
+            None => input.setting.to_owned(),
+        };
+        format!("{}: {why}", self.inputs.iter().map(name).collect::<Vec<_>>().join(", "))
+    }
+
+    fn decode(&self, contents: &[Content]) -> Result<Entries, String> {
+        let mut entries = Entries::default();
+        for content in contents {
+            match content[..] {
+                [0xFE, 0xED, 0xFE, 0xED, ..] | [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
+                    return Err("the JKS format is not supported; convert the store with `keytool -importkeystore \
+                                -srckeystore OLD -destkeystore NEW -deststoretype pkcs12`"
+                        .to_owned());
+                }
+                // A long ASN.1 sequence, which no text begins with.
+                [0x30, 0x80..=0x84, ..] => entries.add_pkcs12(content, self.password.as_ref())?,
+                _ => entries.add_pem(&String::from_utf8_lossy(content), self.key_password.as_ref())?,
+            }
+        }
+        Ok(entries)
+    }
+}
+
+impl Entries {
+    fn add_pkcs12(&mut self, content: &[u8], password: Option<&Secret>) -> Result<(), String> {
+        let archive = Pkcs12Archive::from_pkcs12(content, password.map_or("", Secret::expose)).map_err(|error| {
+            format!("the password is wrong, the key has another password, or this is no valid PKCS12 store ({error})")
+        })?;
+        self.keys.extend(archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())));
+        for bag in &archive.certs {
+            // OpenSSL marks no certificate as trusted.
+            let is_trusted = bag.trusted || bag.local_key_id.is_some() || archive.keys.is_empty();
+            let list = if is_trusted { &mut self.certificates } else { &mut self.untrusted };
+            list.push(bag.cert.as_der().to_vec().into());
+        }
+        Ok(())
+    }
+
+    /// Line breaks are optional, because a properties file joins continued lines.
+    fn add_pem(&mut self, text: &str, password: Option<&Secret>) -> Result<(), String> {
+        const MALFORMED: &str = "a PEM block is incomplete or malformed";
+        if !text.contains(PEM_BEGIN) {
+            return Err("it is neither PEM nor PKCS12".to_owned());
+        }
+        for block in text.split(PEM_BEGIN).skip(1) {
+            let (label, rest) = block.split_once("-----").ok_or(MALFORMED)?;
+            let (body, _) = rest.split_once("-----END ").ok_or(MALFORMED)?;
+            if body.contains("DEK-Info") {
+                return Err(
+                    "the key uses OpenSSL's legacy encryption; convert it with `openssl pkcs8 -topk8`".to_owned()
+                );
+            }
+            let der = BASE64_STANDARD.decode(body.split_whitespace().collect::<String>()).map_err(|_| MALFORMED)?;
+            match label {
+                "CERTIFICATE" => self.certificates.push(der.into()),
+                "PRIVATE KEY" => self.keys.push(PrivateKeyDer::Pkcs8(der.into())),
+                "RSA PRIVATE KEY" => self.keys.push(PrivateKeyDer::Pkcs1(der.into())),
+                "EC PRIVATE KEY" => self.keys.push(PrivateKeyDer::Sec1(der.into())),
+                "ENCRYPTED PRIVATE KEY" => self.keys.push(decrypt(&der, password)?),
+                "X509 CRL" => return Err("certificate revocation lists are not supported".to_owned()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn into_identity(self) -> Result<Identity, String> {
+        let key = self.keys.into_iter().next().ok_or("it has no private key")?;
+        let signer = any_supported_type(&key)
+            .map_err(|_| "the private key must be RSA (2048 to 8192 bits), ECDSA (P-256, P-384, P-521) or Ed25519")?;
+        let all = self.untrusted.iter().chain(&self.certificates);
+        let mut unused = all.map(|der| Ok((der, parse(der)?))).collect::<Result<Vec<_>, String>>()?;
+        // A store may hold both an expired certificate and its renewal.
+        unused.sort_by_key(|(_, certificate)| !certificate.validity().is_valid());
+        let is_own = |certificate: &X509Certificate| {
+            signer.public_key().is_some_and(|key| *key == *certificate.public_key().raw)
+        };
+        let mut next = unused.iter().position(|(_, certificate)| is_own(certificate));
+        let mut chain = Vec::new();
+        let mut expires = i64::MAX;
+        while let Some((der, certificate)) = next.map(|at| unused.remove(at)) {
+            let [subject, issuer] = [certificate.subject(), certificate.issuer()].map(distinguished_name);
+            let validity = certificate.validity();
+            if !validity.is_valid() {
+                return Err(format!(
+                    "the certificate {subject:?} is valid only from {} to {}",
+                    validity.not_before, validity.not_after
+                ));
+            }
+            expires = expires.min(validity.not_after.timestamp());
+            chain.push(der.clone());
+            next =
+                unused.iter().position(|(_, other)| subject != issuer && distinguished_name(other.subject()) == issuer);
+        }
+        if chain.is_empty() {
+            return Err("no certificate matches the private key".to_owned());
+        }
+        Ok(Identity { key, certified: CertifiedKey::new(chain, signer), expires })
+    }
+}
+
+fn decrypt(der: &[u8], password: Option<&Secret>) -> Result<PrivateKeyDer<'static>, &'static str> {
+    let password = password.ok_or("the key is encrypted, and ssl.key.password is not set")?;
+    let key = pkcs8::EncryptedPrivateKeyInfoRef::try_from(der).and_then(|key| key.decrypt(password.expose()));
+    let key = key
+        .map_err(|_| "ssl.key.password is wrong, or the key does not use PBES2 (`openssl pkcs8 -topk8 -v2 aes256`)")?;
+    Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into()))
+}
+
+pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, &'static str> {
+    x509_parser::parse_x509_certificate(der)
+        .map(|(_, certificate)| certificate)
+        .map_err(|_| "a certificate is malformed")
+}
+
+/// Leaves out malformed certificates.
+pub(super) fn roots(certificates: &[CertificateDer<'static>]) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates.iter().cloned());
+    roots
+}

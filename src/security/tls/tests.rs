@@ -1,0 +1,1 @@
+//! TLS between a listener and a client, over loopback.
