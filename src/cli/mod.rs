@@ -35,6 +35,7 @@ mod record_input;
 mod record_json;
 mod record_output;
 mod retention;
+mod security;
 mod server;
 mod topic;
 mod topic_delete;
@@ -93,6 +94,7 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     Group(group::GroupArguments),
     Transaction(transaction::TransactionArguments),
     Config(config::ConfigArguments),
+    Security(security::SecurityArguments),
     Health(health::HealthArguments),
     Doctor(Box<doctor::DoctorArguments>),
     /// Print completions for a shell
@@ -148,6 +150,7 @@ fn execute() -> u8 {
         Command::Group(arguments) => block_on(group::run(arguments)),
         Command::Transaction(arguments) => transaction::run(arguments),
         Command::Config(arguments) => block_on(config::run(arguments)),
+        Command::Security(arguments) => security::run(&arguments),
         Command::Health(arguments) => health::show(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Completions { shell } => completions(shell),

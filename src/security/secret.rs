@@ -1,15 +1,15 @@
 //! The cluster secret (`cluster.secret.file`). A process that holds it is trusted as a node.
 //!
-//! The file has one base64 key per line. The first key signs, and all keys verify. HKDF-SHA-256
+//! The file has a key in base64, and a second, labelled key during a rotation. HKDF-SHA-256
 //! (RFC 5869) derives a separate HMAC key for each [`Purpose`].
 //!
 //! A rotation has three steps. Nodes that are one step apart accept each other's signatures.
 //!
 //! | step | file | signs | verifies |
 //! |---|---|---|---|
-//! | add | `OLD`, `NEW` | old | both |
-//! | promote | `NEW`, `OLD` | new | both |
-//! | retire | `NEW`, `retired OLD` | new | new; old only for audit entries |
+//! | add | `OLD`, `next NEW` | old | both |
+//! | promote | `NEW`, `previous OLD` | new | both |
+//! | retire | `NEW` | new | new |
 
 use super::reload::{self, ReloadStatus};
 use crate::config::Secret;
@@ -24,10 +24,6 @@ use zeroize::Zeroizing;
 /// The length of a signature.
 pub(crate) const TAG_BYTES: usize = 32;
 pub(crate) const KEY_BYTES: usize = 32;
-/// Begins the line of a key that verifies only audit entries.
-pub(crate) const RETIRED: &str = "retired ";
-/// Bounds the work that an invalid signature causes.
-const ACTIVE_KEYS_MAX: usize = 4;
 
 /// What a signature is for. It is valid for no other purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,32 +40,50 @@ pub(crate) enum Purpose {
 const LABELS: [&str; 6] = ["peer", "gossip", "http session", "audit", "scram salt", "operator"];
 
 /// The keys of a secret file, in base64.
-#[derive(Default, PartialEq)]
+#[derive(PartialEq)]
 pub(crate) struct SecretFile {
-    pub active: Vec<Secret>,
-    pub retired: Vec<Secret>,
+    pub current: Secret,
+    pub rotation: Option<Rotation>,
+}
+
+/// The key that verifies but does not sign.
+#[derive(PartialEq)]
+pub(crate) enum Rotation {
+    Next(Secret),
+    Previous(Secret),
 }
 
 impl SecretFile {
     /// Errors never quote the file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let content = reload::read(path)?;
-        let mut file = Self::default();
-        for (line, number) in String::from_utf8_lossy(&content).lines().map(str::trim).zip(1..) {
-            let (keys, key) = match line.strip_prefix(RETIRED) {
-                Some(key) => (&mut file.retired, key.trim()),
-                None if line.is_empty() || line.starts_with('#') => continue,
-                None => (&mut file.active, line),
-            };
-            if !BASE64_STANDARD.decode(key).map(Zeroizing::new).is_ok_and(|key| key.len() >= KEY_BYTES) {
-                return Err(format!("line {number} is not a key of at least {KEY_BYTES} bytes in base64"));
-            }
-            keys.push(key.into());
+        let text = String::from_utf8_lossy(&content);
+        let (current, rotation) = match text.split_whitespace().collect::<Vec<_>>()[..] {
+            [key] => (key, None),
+            [key, "next", next] => (key, Some(Rotation::Next(next.into()))),
+            [key, "previous", previous] => (key, Some(Rotation::Previous(previous.into()))),
+            _ => return Err("the file must have one key, and at most one line `next KEY` or `previous KEY`".to_owned()),
+        };
+        let file = Self { current: current.into(), rotation };
+        let length = |key: &Secret| BASE64_STANDARD.decode(key.expose()).map_or(0, |key| Zeroizing::new(key).len());
+        if file.keys().any(|key| length(key) < KEY_BYTES) {
+            return Err(format!("a key must have at least {KEY_BYTES} random bytes, in base64"));
         }
-        match file.active.len() {
-            1..=ACTIVE_KEYS_MAX => Ok(file),
-            count => Err(format!("the file has {count} active keys instead of 1 to {ACTIVE_KEYS_MAX}")),
-        }
+        Ok(file)
+    }
+
+    pub fn text(&self) -> Secret {
+        let current = self.current.expose();
+        Secret::from(match &self.rotation {
+            None => format!("{current}\n"),
+            Some(Rotation::Next(key)) => format!("{current}\nnext {}\n", key.expose()),
+            Some(Rotation::Previous(key)) => format!("{current}\nprevious {}\n", key.expose()),
+        })
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &Secret> {
+        let second = self.rotation.iter().map(|(Rotation::Next(key) | Rotation::Previous(key))| key);
+        std::iter::once(&self.current).chain(second)
     }
 }
 
@@ -95,18 +109,17 @@ impl DerivedKeys {
 
 struct KeyRing {
     file: SecretFile,
-    /// Of the active keys, then of the retired ones.
+    /// The first one signs.
     derived: Vec<DerivedKeys>,
 }
 
 impl KeyRing {
     fn new(file: SecretFile) -> Self {
-        Self { derived: file.active.iter().chain(&file.retired).map(DerivedKeys::new).collect(), file }
+        Self { derived: file.keys().map(DerivedKeys::new).collect(), file }
     }
 
     fn verify(&self, purpose: Purpose, parts: &[&[u8]], tag: &[u8]) -> bool {
-        let usable = if purpose == Purpose::Audit { self.derived.len() } else { self.file.active.len() };
-        let mut expected = self.derived[..usable].iter().map(|keys| keys.sign(purpose, parts));
+        let mut expected = self.derived.iter().map(|keys| keys.sign(purpose, parts));
         expected.any(|expected| constant_time::verify_slices_are_equal(&expected, tag).is_ok())
     }
 }
@@ -137,7 +150,7 @@ impl ClusterSecret {
         self.ring.borrow().verify(purpose, parts, tag)
     }
 
-    /// Resolves once `tag` no longer verifies, because its key was retired or removed.
+    /// Resolves once `tag` no longer verifies, because its key was removed.
     pub async fn revoked(&self, purpose: Purpose, parts: &[&[u8]], tag: &[u8]) {
         let _ = self.ring.subscribe().wait_for(|ring| !ring.verify(purpose, parts, tag)).await;
     }
@@ -165,11 +178,14 @@ mod tests {
     }
 
     fn file(seeds: &[u8]) -> SecretFile {
-        SecretFile { active: seeds.iter().map(|seed| key(*seed).into()).collect(), retired: Vec::new() }
+        SecretFile {
+            current: key(seeds[0]).into(),
+            rotation: seeds.get(1).map(|seed| Rotation::Next(key(*seed).into())),
+        }
     }
 
     impl ClusterSecret {
-        /// A secret with one active key for each seed.
+        /// A secret that signs with the first seed's key, and also accepts the second one's.
         pub fn of(seeds: &[u8]) -> Arc<Self> {
             Self::new(PathBuf::new(), file(seeds))
         }
@@ -191,21 +207,22 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_file_changes_nothing_and_a_retired_key_verifies_only_audit_entries() {
+    fn a_reload_applies_a_valid_file_and_ignores_a_broken_one() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, key(1)).unwrap();
         let secret = ClusterSecret::load(file.path()).unwrap();
-        let signed = [Purpose::Peer, Purpose::Audit].map(|purpose| (purpose, secret.sign(purpose, &[])));
-        let verified_with = |content: &str| {
+        let tag = secret.sign(Purpose::Peer, &[]);
+        let verifies_with = |content: &str| {
             std::fs::write(&file, content).unwrap();
             secret.reload();
-            signed.map(|(purpose, tag)| secret.verify(purpose, &[], &tag))
+            secret.verify(Purpose::Peer, &[], &tag)
         };
-        for broken in ["", "hunter22", &format!("retired {}", key(2)), &format!("{}\nhunter2", key(2))] {
-            assert_eq!(verified_with(broken), [true, true]);
+        for broken in ["", "hunter22", &format!("next {}", key(2)), &format!("{}\nnext hunter2", key(2))] {
+            assert!(verifies_with(broken));
             assert!(!secret.status.warning().unwrap().contains("hunter"));
         }
-        assert_eq!(verified_with(&format!("# rotated\r\n{}\r\nretired {}", key(2), key(1))), [false, true]);
+        assert!(verifies_with(&format!("{}\r\nprevious {}", key(2), key(1))));
         assert_eq!(secret.status.warning(), None);
+        assert!(!verifies_with(&key(2)));
     }
 }

@@ -1,0 +1,73 @@
+//! `rookery security secret`: creates a cluster secret, and takes it through a rotation.
+
+use super::files::{self, random_secret};
+use crate::cli::output::OutputArgument;
+use crate::security::secret::{Rotation, SecretFile};
+use anyhow::{Result, anyhow, bail};
+use base64::prelude::BASE64_STANDARD;
+use clap::{Args, ValueEnum};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// Create or rotate a cluster secret; every node must load the file after each step
+#[derive(Args)]
+pub(super) struct SecretArguments {
+    /// What to do; a rotation is add, promote, retire
+    step: Step,
+    /// The secret file [cluster.secret.file]
+    file: PathBuf,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Step {
+    /// Write a new file with one key
+    Create,
+    /// Add a new key, which nodes accept but do not use yet
+    Add,
+    /// Use the new key, and still accept the old one
+    Promote,
+    /// Remove the old key
+    Retire,
+}
+
+pub(super) fn new_file() -> Result<SecretFile> {
+    Ok(SecretFile { current: random_secret(&BASE64_STANDARD)?, rotation: None })
+}
+
+pub(super) fn run(arguments: &SecretArguments, output: OutputArgument) -> Result<()> {
+    let path = &arguments.file;
+    let file = match arguments.step {
+        Step::Create => new_file().and_then(|file| files::create(path, file.text().expose()).map(|()| file))?,
+        step => advance(path, step)?,
+    };
+    let next = next_step(file.rotation.as_ref());
+    output.show(&json!({ "file": path.to_string_lossy(), "next_step": next }), || {
+        let then = next
+            .map(|step| format!("\nOnce every node has logged `reloaded the cluster secret`, run the step `{step}`."));
+        format!("Wrote {}. Copy it to every node.{}", path.display(), then.unwrap_or_default())
+    })
+}
+
+fn advance(path: &Path, step: Step) -> Result<SecretFile> {
+    let SecretFile { current, rotation } =
+        SecretFile::read(path).map_err(|why| anyhow!("{}: {why}", path.display()))?;
+    let file = match (step, rotation) {
+        (Step::Add, None) => SecretFile { current, rotation: Some(Rotation::Next(new_file()?.current)) },
+        (Step::Promote, Some(Rotation::Next(new))) => {
+            SecretFile { current: new, rotation: Some(Rotation::Previous(current)) }
+        }
+        (Step::Retire, Some(Rotation::Previous(_))) => SecretFile { current, rotation: None },
+        (_, rotation) => {
+            bail!("the next step for {} is `{}`", path.display(), next_step(rotation.as_ref()).unwrap_or("add"))
+        }
+    };
+    files::replace(path, file.text().expose())?;
+    Ok(file)
+}
+
+fn next_step(rotation: Option<&Rotation>) -> Option<&'static str> {
+    rotation.map(|rotation| match rotation {
+        Rotation::Next(_) => "promote",
+        Rotation::Previous(_) => "retire",
+    })
+}
