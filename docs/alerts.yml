@@ -148,6 +148,20 @@ groups:
         annotations:
           summary: "Records on {{ $labels.instance }} were deleted before a share group finished them"
           what_to_do: "Add consumers, or keep the topic's retention above the group's lag and delays"
+      - alert: RookeryCertificateExpires
+        expr: rookery_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires soon"
+          what_to_do: "Replace the keystore file; the node reloads it without a restart"
+      - alert: RookerySecurityReloadFailed
+        expr: rookery_security_reload_failed > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload the {{ $labels.item }}"
+          what_to_do: "`rookery health` shows why; fix the file, or the node's next start fails"
       - alert: RookerySlowCommits
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(rookery_storage_commit_seconds_bucket[5m]))) > 0.25
         for: 10m

@@ -1,7 +1,7 @@
 //! Authenticates datagrams with the cluster secret. They are not encrypted.
 //!
 //! A signed datagram is a complete packet whose flags are then set to 1, followed by an HMAC of all
-//! those bytes. The payload limit stays the same, so nodes with and without signatures interoperate;
+//! those bytes. The payload limit is unchanged, so nodes with and without signatures interoperate;
 //! the largest datagram has 1,432 bytes and still fits an Ethernet frame over IPv6.
 //!
 //! A replayed datagram is a delayed duplicate, which SWIM tolerates. It can at most raise a

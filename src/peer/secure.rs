@@ -68,7 +68,8 @@ impl PeerSecurity {
         hello: &Hello,
     ) -> Result<(PeerStream, HelloReply), HelloError> {
         let hello = Hello { auth_kind: AUTH_SECRET, ..*hello }.encode();
-        tcp.write_all(&self.announcement(&hello)).await?;
+        let tag = self.secret.sign(Purpose::Peer, &[HELLO, &hello]);
+        tcp.write_all(&[&hello::message(&hello)[..], &tag].concat()).await?;
         let mut tls = self.tls.connect(tcp).await.map_err(|error| match error.kind() {
             // A plain refusal arrived instead of the server's TLS handshake.
             io::ErrorKind::InvalidData => HelloError::Unauthenticated,
@@ -78,10 +79,6 @@ impl PeerSecurity {
         let proof = self.check(&mut tls, SERVER, &hello).await?;
         let reply = hello::read_reply(&mut tls).await?;
         Ok((PeerStream::Secured(tls, proof), reply))
-    }
-
-    pub(super) fn announcement(&self, hello: &[u8]) -> Vec<u8> {
-        [&hello::message(hello)[..], &self.secret.sign(Purpose::Peer, &[HELLO, hello])].concat()
     }
 
     /// Reads and checks the HMAC that follows the payload `hello`.

@@ -1,5 +1,7 @@
 //! Two ends over real loopback sockets.
 
+mod secured;
+
 use super::frame::{self, Coverage, Role};
 use super::hello::{self, Hello};
 use super::*;

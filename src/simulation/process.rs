@@ -6,7 +6,7 @@
 use super::network::{Arrived, Outbox, Sent, SimulatedCarrier, SimulatedSocket, address};
 use crate::broker::{Metadata, MetadataQuorum, VoterChange};
 use crate::config::{ServerConfig, Settings, Source};
-use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile};
+use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
 use crate::handlers::Handlers;
 use crate::peer::{PeerIdentity, PeerPool, PeerServices};
 use crate::replica::ReplicaManager;
@@ -316,7 +316,7 @@ impl SimulatedNode {
         };
         Gossip::start_on(
             config,
-            crate::gossip::Signatures::OFF,
+            Signatures::OFF,
             self.metadata.gossip_seeds.clone(),
             self.metadata.gossip_events.clone(),
         )

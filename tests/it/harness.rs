@@ -1,5 +1,7 @@
 //! Clusters of real processes on real disks, driven through the command line and the HTTP API.
 
+pub mod secured;
+
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_protocol::codec::Records;
 use rookery_protocol::error::ErrorCode;
@@ -12,7 +14,7 @@ use rookery_protocol::messages::{
 };
 use serde_json::Value;
 use std::fmt::Write as _;
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -26,6 +28,8 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The binary under test.
 pub const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
+
+const COMMAND_CONFIG: &str = "ROOKERY_COMMAND_CONFIG";
 
 /// What a node is (`process.roles`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +76,8 @@ pub struct Cluster {
     pub listed: usize,
     /// The binary that subsequent launches and client commands run.
     pub binary: PathBuf,
+    /// Whether subsequent launches and clients use the files of [`Cluster::secure`].
+    pub is_secured: bool,
     /// After those who use it.
     dir: tempfile::TempDir,
 }
@@ -91,7 +97,13 @@ impl Cluster {
             Node { role: *role, kafka, peer, http, process: None }
         };
         let nodes = roles.iter().map(node).collect();
-        Cluster { dir: tempfile::tempdir().unwrap(), nodes, listed: roles.len(), binary: BINARY.into() }
+        Cluster {
+            dir: tempfile::tempdir().unwrap(),
+            nodes,
+            listed: roles.len(),
+            binary: BINARY.into(),
+            is_secured: false,
+        }
     }
 
     /// Launches every node and waits until all are ready.
@@ -127,6 +139,10 @@ impl Cluster {
         let node = &self.nodes[i];
         let mut args =
             server_args(i + 1, node.role, &self.data_dir(i), [node.kafka, node.peer, node.http], &self.voters());
+        if self.is_secured {
+            args.push(format!("--config={}", self.security_file("server.properties").display()));
+            args.push(format!("--set=listeners=SASL_SSL://127.0.0.1:{}", node.kafka));
+        }
         args.extend(more.iter().map(|arg| (*arg).to_owned()));
         command.args(&args);
         self.spawn(i, command);
@@ -170,8 +186,8 @@ impl Cluster {
 
     /// Why a node is not ready; nothing while it is. A node that does not answer HTTP says so.
     pub fn not_ready(&self, i: usize) -> Option<String> {
-        let url = format!("http://127.0.0.1:{}/health/ready", self.nodes[i].http);
-        match agent().get(&url).config().http_status_as_error(false).build().call() {
+        let url = self.url(i, "/health/ready");
+        match self.anonymous_agent().get(&url).config().http_status_as_error(false).build().call() {
             Ok(answer) if answer.status().is_success() => None,
             Ok(mut answer) => Some(answer.body_mut().read_to_string().unwrap()),
             Err(error) => Some(error.to_string()),
@@ -184,7 +200,8 @@ impl Cluster {
         self.until(&format!("node {} is ready", i + 1), || {
             let ended = process.0.try_wait().unwrap();
             assert!(ended.is_none(), "node {} ended: {}", i + 1, tail(&log));
-            self.not_ready(i).is_none().then_some(())
+            // The first admin is created just after the cluster has formed.
+            (self.not_ready(i).is_none() && (!self.is_secured || self.view(i).is_some())).then_some(())
         });
         self.nodes[i].process = Some(process);
     }
@@ -197,8 +214,8 @@ impl Cluster {
 
     /// `/admin/v1/cluster` of a node.
     pub fn view(&self, i: usize) -> Option<Value> {
-        let url = format!("http://127.0.0.1:{}/admin/v1/cluster", self.nodes[i].http);
-        agent().get(&url).call().ok()?.body_mut().read_json().ok()
+        let url = self.url(i, "/admin/v1/cluster");
+        self.agent().get(&url).call().ok()?.body_mut().read_json().ok()
     }
 
     /// Waits until a node sees no partition out of sync.
@@ -222,20 +239,20 @@ impl Cluster {
 
     /// `/metrics` of a node.
     pub fn metrics(&self, i: usize) -> String {
-        let url = format!("http://127.0.0.1:{}/metrics", self.nodes[i].http);
-        agent().get(&url).call().unwrap().body_mut().read_to_string().unwrap()
+        let url = self.url(i, "/metrics");
+        self.agent().get(&url).call().unwrap().body_mut().read_to_string().unwrap()
     }
 
     /// JSON from a node's admin API.
     pub fn get(&self, i: usize, path: &str) -> Option<Value> {
-        let url = format!("http://127.0.0.1:{}{path}", self.nodes[i].http);
-        agent().get(&url).call().ok()?.body_mut().read_json().ok()
+        let url = self.url(i, path);
+        self.agent().get(&url).call().ok()?.body_mut().read_json().ok()
     }
 
     /// Asks a node's admin API for something that needs no more words.
     pub fn post(&self, i: usize, path: &str) {
-        let url = format!("http://127.0.0.1:{}{path}", self.nodes[i].http);
-        agent().post(&url).header("content-type", "application/json").send("{}").unwrap();
+        let url = self.url(i, path);
+        self.agent().post(&url).header("content-type", "application/json").send("{}").unwrap();
     }
 
     /// kill -9.
@@ -304,7 +321,12 @@ impl Cluster {
 
     /// Runs a client command.
     pub fn rookery_fallible(&self, args: &[&str], input: &str) -> Output {
-        run(&self.binary, &[args, &["--bootstrap", &self.bootstrap()]].concat(), input)
+        run_as(
+            self.admin_config().as_deref(),
+            &self.binary,
+            &[args, &["--bootstrap", &self.bootstrap()]].concat(),
+            input,
+        )
     }
 
     /// `rookery quorum add` of a node, asked of another one.
@@ -314,8 +336,8 @@ impl Cluster {
 
     /// `rookery quorum …`, asked of a node.
     pub fn quorum(&self, args: &[&str], ask: usize) -> Output {
-        let http = format!("http://127.0.0.1:{}", self.nodes[ask].http);
-        run(&self.binary, &[&["quorum"], args, &["--http", &http]].concat(), "")
+        let http = self.url(ask, "");
+        run_as(self.admin_config().as_deref(), &self.binary, &[&["quorum"], args, &["--http", &http]].concat(), "")
     }
 
     pub fn produce(&self, topic: &str, records: std::ops::Range<usize>) {
@@ -329,7 +351,7 @@ impl Cluster {
     /// Writes lines with the command-line producer; whether all were acknowledged.
     pub fn try_produce(&self, topic: &str, lines: &[String]) -> bool {
         let arguments = ["produce", topic, "--bootstrap", &self.bootstrap()];
-        run(&self.binary, &arguments, &(lines.join("\n") + "\n")).status.success()
+        run_as(self.admin_config().as_deref(), &self.binary, &arguments, &(lines.join("\n") + "\n")).status.success()
     }
 
     /// One record to partition 0 of a topic, asked of one node and once: the name of the error.
@@ -384,6 +406,7 @@ impl Cluster {
     /// A producer that writes record after record until it is told to stop.
     pub fn stream(&self, topic: &str) -> Stream {
         let process = Command::new(&self.binary)
+            .envs(self.admin_config().map(|file| (COMMAND_CONFIG, file)))
             .args(["produce", topic, "--bootstrap", &self.bootstrap()])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -483,9 +506,20 @@ pub fn ask<R: Request>(port: u16, version: i16, request: &R) -> R::Response {
     ask_on(&mut TcpStream::connect(("127.0.0.1", port)).unwrap(), version, request)
 }
 
+/// A connection with or without TLS.
+pub trait Socket: Read + Write {
+    fn tcp(&self) -> &TcpStream;
+}
+
+impl Socket for TcpStream {
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
+
 /// One request on an open connection.
-pub fn ask_on<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> R::Response {
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+pub fn ask_on<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> R::Response {
+    stream.tcp().set_read_timeout(Some(PATIENCE)).unwrap();
     for piece in request_frame(request, version, 1, Some("test")).unwrap().parts() {
         stream.write_all(piece).unwrap();
     }
@@ -531,7 +565,13 @@ pub fn rookery(args: &[&str], input: &str) -> Output {
 
 /// Like [`rookery`], with any build of the binary.
 pub fn run(binary: &Path, args: &[&str], input: &str) -> Output {
+    run_as(None, binary, args, input)
+}
+
+/// Like [`run`], with a client config.
+pub fn run_as(config: Option<&Path>, binary: &Path, args: &[&str], input: &str) -> Output {
     let mut command = Command::new("timeout")
+        .envs(config.map(|file| (COMMAND_CONFIG, file)))
         .args(["--foreground", "--verbose", "--kill-after=5", &(3 * PATIENCE.as_secs()).to_string()])
         .arg(binary)
         .args(args)

@@ -16,6 +16,7 @@
 //! | `kafka_requests` | large groups, text that is not UTF-8, misrouted connections, broker loggers |
 //! | `kafka_settings` | starts from Kafka's settings: bootstrap servers, IPv6, late names, SIGTERM |
 //! | `listeners` | several named listeners, and what they advertise |
+//! | `security` | `rookery security`, certificates, securing a running cluster, secret rotation |
 //! | `service` | systemd notifications, SIGHUP, readiness for rolling restarts |
 //! | `settings` | settings of nodes that are defaults of topics' configs, and changes of configs while the cluster runs |
 //! | `share_groups` | queues by raw requests: delivery, dead letters, bad input, failover |
@@ -117,6 +118,8 @@ mod roles;
 mod scaling;
 #[cfg(feature = "rocksdb")]
 mod scrub;
+#[cfg(feature = "rocksdb")]
+mod security;
 #[cfg(feature = "rocksdb")]
 mod service;
 #[cfg(feature = "rocksdb")]

@@ -42,7 +42,7 @@ fn a_node_survives_sighup() {
     let mut cluster = Cluster::start(1);
     cluster.signal(0, "HUP");
     let log = || std::fs::read_to_string(cluster.log(0)).unwrap();
-    cluster.until("the signal is logged", || log().contains("ignoring SIGHUP").then_some(()));
+    cluster.until("the signal is logged", || log().contains("SIGHUP reloads only").then_some(()));
     cluster.rookery(&["topic", "create", "t"], "");
     cluster.produce("t", 0..10);
     assert_eq!(cluster.consume("t"), expected(10));

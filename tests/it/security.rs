@@ -1,0 +1,179 @@
+//! `rookery security`, certificates on a running node, and the move from plaintext to secured.
+
+use crate::harness::{Cluster, Role, Stream, ask_on, expected, free_ports, refused, rookery, server_args};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::{DescribeLogDirsRequest, MetadataRequest};
+use std::fs;
+use std::io::Read;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+fn mode(path: &Path) -> u32 {
+    path.metadata().unwrap().permissions().mode() & 0o777
+}
+
+fn logged(cluster: &Cluster, i: usize, text: &str) -> usize {
+    fs::read_to_string(cluster.log(i)).unwrap().matches(text).count()
+}
+
+fn flags<'a>(settings: &[&'a str]) -> Vec<&'a str> {
+    settings.iter().flat_map(|setting| ["--set", setting]).collect()
+}
+
+#[test]
+fn security_files_are_private_and_never_overwritten_by_mistake() {
+    let mut cluster = Cluster::planned(&[]);
+    cluster.secure();
+    let [directory, secret] = ["", "cluster.secret"].map(|name| cluster.security_file(name).display().to_string());
+    let files = || fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path());
+    let contents = || files().map(|path| fs::read(path).unwrap()).collect::<Vec<_>>();
+    assert!(mode(directory.as_ref()) == 0o700 && files().all(|path| mode(&path) == 0o600));
+    let before = contents();
+    for (arguments, cause) in [
+        (&["init", &directory][..], "nothing was changed"),
+        (&["certificate", &directory, "node"], "--replace"),
+        (&["certificate", &directory, "ca", "--replace"], "is the CA"),
+        (&["certificate", &directory, "a/b"], "letters"),
+        (&["certificate", &directory, "a", "--host", "localhost:9092"], "without a port"),
+        (&["secret", "create", &secret], "exists"),
+        (&["secret", "retire", &secret], "is `add`"),
+    ] {
+        let output = rookery(&[&["security"], arguments].concat(), "");
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
+    }
+    assert!(contents() == before);
+}
+
+#[test]
+fn a_security_setting_that_cannot_be_honoured_stops_the_start() {
+    let cluster = Cluster::planned(&[]);
+    let ports = free_ports();
+    for (setting, cause) in [
+        ("listener.security.protocol.map=PLAINTEXT:SSL", "ssl.keystore.location is not set"),
+        ("http.ssl.enable=true", "ssl.keystore.location is not set"),
+        ("cluster.secret.file=/dev/null", "expected a cluster secret"),
+    ] {
+        let mut args = server_args(1, Role::Both, &cluster.data_dir(0), ports, "");
+        args.push(format!("--set={setting}"));
+        let (line, code) = refused(&args);
+        assert!(line.contains(cause) && code == Some(2) && !cluster.data_dir(0).exists(), "{line}");
+    }
+}
+
+#[test]
+fn a_node_authenticates_certificates_and_renews_its_own_without_dropping_connections() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.secure();
+    let [mutual] = free_ports();
+    let listeners = format!("listeners=SASL_SSL://127.0.0.1:{},SSL://127.0.0.1:{mutual}", cluster.nodes[0].kafka);
+    cluster.launch_with(
+        0,
+        &flags(&[&listeners, "ssl.client.auth=required", "super.users=User:CN=ops", "max.connections=50"]),
+    );
+    cluster.wait_ready(0);
+    assert_eq!(mode(&cluster.data_dir(0)), 0o700);
+
+    let stalled: Vec<_> = (0..200).map(|_| TcpStream::connect(("127.0.0.1", mutual)).unwrap()).collect();
+    for (name, error) in [("ops", ErrorCode::None), ("guest", ErrorCode::ClusterAuthorizationFailed)] {
+        let response = ask_on(&mut cluster.connect_tls(mutual, Some(name)), 4, &DescribeLogDirsRequest::default());
+        assert_eq!(response.error_code, error.code());
+    }
+    drop(stalled);
+    let error = cluster.connect_tls(mutual, None).read(&mut [0]).unwrap_err();
+    assert!(error.to_string().contains("CertificateRequired"), "{error}");
+    cluster.until("one log line", || (logged(&cluster, 0, "TLS handshake failed") == 1).then_some(()));
+
+    let login = || cluster.login(0, "admin", &cluster.admin_password());
+    let wait_for_warning =
+        |text| cluster.until(text, || cluster.get(0, "/admin/v1/health")?.to_string().contains(text).then_some(()));
+    let mut first = login();
+    fs::write(cluster.security_file("node.pem"), "-----BEGIN PRIVATE KEY-----\nhunter2").unwrap();
+    cluster.signal(0, "HUP");
+    wait_for_warning("cannot reload the certificates of listener SASL_SSL");
+    assert_eq!(login().conn.peer_certificates(), first.conn.peer_certificates());
+    cluster.security(&["certificate"], "", &["node", "--host=localhost", "--host=127.0.0.1", "--days=3", "--replace"]);
+    wait_for_warning("listener SASL_SSL expires within 3 days");
+    assert_ne!(login().conn.peer_certificates(), first.conn.peer_certificates());
+    assert_eq!(ask_on(&mut first, 12, &MetadataRequest::default()).brokers.len(), 1);
+
+    let shown = cluster.metrics(0) + &fs::read_to_string(cluster.log(0)).unwrap();
+    assert!(shown.contains("rookery_tls_certificate_expiry_timestamp_seconds{listener=\"SSL\"}"));
+    let secret = fs::read_to_string(cluster.security_file("cluster.secret")).unwrap();
+    assert!([secret.trim(), &cluster.admin_password(), "hunter2"].iter().all(|secret| !shown.contains(secret)));
+}
+
+/// Restarts one node at a time with the settings that `settings` returns for it.
+fn roll(cluster: &mut Cluster, settings: impl Fn(usize) -> String) {
+    let config = cluster.security_file("server.properties");
+    for i in 0..cluster.nodes.len() {
+        assert!(cluster.terminate(i).success());
+        let settings = settings(i);
+        let mut args = flags(&settings.split_whitespace().collect::<Vec<_>>());
+        if !cluster.is_secured {
+            args.extend(["--config", config.to_str().unwrap()]);
+        }
+        cluster.launch_with(i, &args);
+        cluster.wait_ready(i);
+        cluster.wait_in_sync(i);
+    }
+}
+
+fn assert_complete(cluster: &Cluster, topic: &str, stream: Stream) {
+    let written = stream.finish();
+    assert!(written > 0 && cluster.consume(topic) == expected(written), "records of {topic} are lost or duplicated");
+}
+
+/// Follows docs/security.md.
+#[test]
+fn a_plaintext_cluster_is_secured_and_its_secret_rotated_under_load() {
+    let mut cluster = Cluster::start(3);
+    for topic in ["plain", "secured"] {
+        cluster.rookery(&["topic", "create", topic, "--partitions", "3", "--replication-factor", "3"], "");
+    }
+    cluster.security(&["init"], "", &[]);
+    let old: Vec<u16> = cluster.nodes.iter().map(|node| node.kafka).collect();
+    let new: [u16; 3] = free_ports();
+    let plain = cluster.stream("plain");
+    for mode in ["accept", "send"] {
+        roll(&mut cluster, |i| {
+            format!(
+                "listeners=PLAINTEXT://127.0.0.1:{},SASL_SSL://127.0.0.1:{} peer.security={mode} authorizer.mode=log \
+                 http.ssl.enable=false http.authentication=optional",
+                old[i], new[i]
+            )
+        });
+    }
+    assert_complete(&cluster, "plain", plain);
+    assert!(cluster.get(0, "/admin/v1/health").unwrap().to_string().contains("peer.security=require"));
+
+    cluster.nodes.iter_mut().zip(new).for_each(|(node, port)| node.kafka = port);
+    cluster.is_secured = true;
+    let secured = cluster.stream("secured");
+    roll(&mut cluster, |_| String::new());
+    let anonymous = cluster.anonymous_agent().get(cluster.url(0, "/admin/v1/cluster")).call();
+    assert!(matches!(anonymous, Err(ureq::Error::StatusCode(401))), "{anonymous:?}");
+    assert!(!cluster.rookery_as(&cluster.client_config("admin", "wrong"), &["topic", "list"], "").status.success());
+
+    let stale = cluster.security_file("stale.secret");
+    fs::copy(cluster.security_file("cluster.secret"), &stale).unwrap();
+    for (step, reloads) in ["add", "promote", "retire"].into_iter().zip(1..) {
+        cluster.security(&["secret", step], "cluster.secret", &[]);
+        for i in 0..3 {
+            cluster.signal(i, "HUP");
+            cluster.until(step, || (logged(&cluster, i, "reloaded the cluster secret") == reloads).then_some(()));
+        }
+    }
+    cluster.wait_in_sync(0);
+    for i in 0..3 {
+        assert_eq!(logged(&cluster, i, "share no cluster secret"), 0, "{}", cluster.tail(i));
+        assert!(!cluster.metrics(i).contains("datagrams_total{reason=\"unauthenticated\"}"));
+    }
+
+    // The others take over from a killed node, which cannot return with the retired key.
+    cluster.kill(2);
+    cluster.launch_with(2, &flags(&[&format!("cluster.secret.file={}", stale.display())]));
+    cluster.until("the node is refused", || (logged(&cluster, 2, "share no cluster secret") > 0).then_some(()));
+    assert_complete(&cluster, "secured", secured);
+    assert!(cluster.not_ready(2).is_some());
+}
