@@ -3,7 +3,7 @@
 //! `docs/memory.md` has the parts, what happens when one is used up, and what comes on top. They are counted with [`crate::memory`].
 
 use super::sources::{Settings, Source};
-use super::{ConfigError, definitions, size};
+use super::{ConfigError, SecurityProtocol, definitions, size};
 use crate::state_budget::StateKind;
 use std::fs;
 
@@ -20,6 +20,8 @@ const MOST: u64 = 1 << 45;
 const WRITE_BUFFERS_MAX: usize = 256 << 20;
 /// What a connection takes beside its requests and answers.
 const CONNECTION: usize = 12 << 10;
+/// The same with the keys and record buffers of TLS.
+const TLS_CONNECTION: usize = 32 << 10;
 /// Those that the node's own part has room for.
 const OWN_CONNECTIONS: usize = (16 << 20) / CONNECTION;
 /// Unless more are asked for: each takes a file descriptor, too.
@@ -116,7 +118,12 @@ impl MemoryShares {
 
     /// Makes the settings that are not set say what they are with these shares, and the budget its bytes.
     pub(super) fn set_defaults(&self, s: &mut Settings) -> Result<(), ConfigError> {
-        let named = self.parts().into_iter().chain([("max.connections", self.connections_max())]);
+        let has_tls = s
+            .listener_protocols()
+            .any(|protocol| matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl));
+        let connections =
+            (self.connections_max() * CONNECTION).div_ceil(if has_tls { TLS_CONNECTION } else { CONNECTION });
+        let named = self.parts().into_iter().chain([("max.connections", connections)]);
         for (name, value) in named.filter(|(name, _)| definitions::find(name).is_some()) {
             if *s.source(name) == Source::Default {
                 s.set(name, value.to_string(), Source::Default)?;

@@ -58,12 +58,16 @@ impl Settings {
         }
     }
 
+    /// Includes the advertised listeners, from which `listeners` may be derived.
+    pub(super) fn listener_protocols(&self) -> impl Iterator<Item = SecurityProtocol> {
+        let listeners = self.list("listeners").chain(self.list("advertised.listeners"));
+        listeners.filter_map(|listener| listener.split_once("://")).map(|(name, _)| self.security_protocol(name))
+    }
+
     /// Whether the node encrypts, authenticates or authorizes any client traffic.
     pub(crate) fn secures_clients(&self) -> bool {
-        let named = ["listeners", "advertised.listeners"].into_iter().flat_map(|name| self.list(name));
-        let mut names = named.filter_map(|listener| listener.split_once("://"));
         let is_on = |name: &&str| self.is_set(name) && !["", "false", "none"].contains(&self.text(name));
-        names.any(|(name, _)| self.security_protocol(name) != SecurityProtocol::Plaintext)
+        self.listener_protocols().any(|protocol| protocol != SecurityProtocol::Plaintext)
             || ["authorizer.class.name", "http.ssl.enable", "http.authentication"].iter().any(is_on)
     }
 }

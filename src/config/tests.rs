@@ -151,6 +151,14 @@ fn references_are_resolved_or_refused() {
 }
 
 #[test]
+fn fewer_tls_connections_fit_the_memory_budget() {
+    for (listener, connections) in [("SASL_PLAINTEXT", "6826"), ("SASL_SSL", "2560")] {
+        let config = load(&format!("memory.budget=1280MiB; listeners={listener}://h:1")).unwrap();
+        assert_eq!(config.settings.text("max.connections"), connections);
+    }
+}
+
+#[test]
 fn passwords_may_come_from_providers_and_from_the_environment() {
     let file = b"listeners=SSL://h:1\nconfig.providers=e\nconfig.providers.e.class=a.EnvVarConfigProvider";
     let environment =

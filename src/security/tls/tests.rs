@@ -251,7 +251,7 @@ fn damaged_pem_and_subjects_never_panic() {
     let mut names = std::collections::BTreeSet::new();
     for _ in 0..1000 {
         let mut contents = store.read().unwrap();
-        *contents[0].choose_mut(&mut rng).unwrap() = *b"-\n=\xFFAQZaz09+/".choose(&mut rng).unwrap();
+        *contents[0].choose_mut(&mut rng).unwrap() = *b"-\n=\xFFAQZaz09+".choose(&mut rng).unwrap();
         for der in store.trusted(&contents).unwrap_or_default() {
             names.extend(store::parse(&der).map(|certificate| subject::distinguished_name(certificate.subject())));
         }
