@@ -155,6 +155,8 @@ fn only_reads(key: ApiKey) -> bool {
             | DescribeAcls
             | DescribeCluster
             | DescribeConfigs
+            | DescribeDelegationToken
+            | DescribeUserScramCredentials
             | DescribeGroups
             | ConsumerGroupDescribe
             | DescribeLogDirs

@@ -7,7 +7,13 @@
 //! | `max.connections.per.ip`, with its overrides | a connection of that address is closed at once |
 //!
 //! A lower bound ends no connection that there is: it counts for the next ones.
+//!
+//! Connections that have not authenticated cannot use up these bounds. At `max.connections.per.ip`
+//! a new connection evicts the oldest login of its address. At `max.connections` it evicts the
+//! oldest login of the address with the most, once that has had [`LOGIN_GRACE`].
 
+use super::login::LOGIN_TIME_MAX;
+use crate::security::pending::{PendingLogin, PendingLogins};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,6 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+
+const PENDING_LOGINS_MAX: usize = 2048;
+/// Keeps clients that compete for the last connection from evicting each other forever.
+const LOGIN_GRACE: Duration = Duration::from_millis(500);
 
 /// The bounds; the default is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +59,7 @@ pub struct Admission {
     by_address: Mutex<BTreeMap<IpAddr, usize>>,
     /// When the next connection is due.
     pace: Mutex<Instant>,
+    logins: Arc<PendingLogins>,
 }
 
 impl Admission {
@@ -59,7 +70,13 @@ impl Admission {
             open: watch::Sender::new(0),
             by_address: Mutex::default(),
             pace: Mutex::new(Instant::now()),
+            logins: PendingLogins::new(PENDING_LOGINS_MAX, LOGIN_TIME_MAX),
         })
+    }
+
+    /// Marks a connection that has its place as unauthenticated, until the result is dropped.
+    pub(super) fn begin_login(&self, address: IpAddr) -> PendingLogin {
+        self.logins.admit(address)
     }
 
     /// These bounds count from now on.
@@ -81,11 +98,19 @@ impl Admission {
     pub async fn room(&self) {
         let (mut open, mut bounds) = (self.open.subscribe(), self.bounds.subscribe());
         loop {
-            if *open.borrow_and_update() < bounds.borrow_and_update().connections {
+            let count = *open.borrow_and_update();
+            let max = bounds.borrow_and_update().connections;
+            if count < max {
+                return;
+            }
+            // Above the bound, an evicted connection has yet to close.
+            let evictable = self.logins.next_victim_began().filter(|_| count == max).map(|began| began + LOGIN_GRACE);
+            if evictable.is_some_and(|at| at <= Instant::now()) {
                 return;
             }
             // Both senders live as long as this future.
             tokio::select! {
+                () = sleep_until(evictable.unwrap_or_else(Instant::now)), if evictable.is_some() => {}
                 _ = open.changed() => {}
                 _ = bounds.changed() => {}
             }
@@ -119,9 +144,16 @@ impl Place {
         // An IPv4 client of an IPv6 socket is the same client.
         let address = address.to_canonical();
         let max = self.admission.bounds.borrow().of(address);
+        let open = *self.admission.open.borrow();
+        let is_node_full = open > self.admission.bounds.borrow().connections;
         let mut by_address = self.admission.by_address.lock();
         let count = by_address.entry(address).or_default();
-        if *count >= max {
+        let logins = &self.admission.logins;
+        if *count < max {
+            if is_node_full {
+                logins.evict(None);
+            }
+        } else if max == 0 || !logins.evict(Some(address)) {
             if *count == 0 {
                 by_address.remove(&address);
             }
@@ -171,6 +203,27 @@ mod tests {
         assert!(waiting.as_mut().now_or_never().is_none(), "one is what there may be now");
         drop(second);
         waiting.await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_logins_give_way_at_both_bounds_and_authenticated_connections_do_not() {
+        let address = IpAddr::from([127, 0, 0, 1]);
+        for (connections, per_address, wait) in [(1, 9, LOGIN_GRACE), (9, 1, Duration::ZERO)] {
+            let admission = Admission::new(ConnectionBounds { connections, per_address, ..Default::default() });
+            let connect = async || {
+                tokio::time::timeout(LOGIN_TIME_MAX, admission.room()).await.ok()?;
+                let mut place = admission.place();
+                place.take(address).then(|| (place, admission.begin_login(address)))
+            };
+            let began = Instant::now();
+            let stalled = connect().await.unwrap();
+            let (_place, valid) = connect().await.unwrap();
+            stalled.1.cut().await;
+            assert_eq!(began.elapsed(), wait);
+            assert_eq!(valid.cut().now_or_never(), None);
+            drop((stalled, valid));
+            assert!(connect().await.is_none());
+        }
     }
 
     #[tokio::test]

@@ -1,15 +1,17 @@
 //! One client connection: a reader that runs requests in order, a writer that answers in order.
 
 use super::activity::{Activity, Due};
+use super::authenticator::{Authenticator, Route};
 use super::backlog::{Backlog, Unanswered};
 use super::budget::{FRAME_STEP_BYTES, RequestBudget, TINY_BYTES};
+use super::login::Login;
 use super::outgoing::Outgoing;
 use super::pace::{Pace, TooSlow};
 use super::request_clock::{RequestClock, waited_for_room};
-use super::{ConnectionInfo, Handled, Reply, RequestHandler, Session};
+use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session};
 use crate::memory::{self, Held};
 use bytes::{Buf, Bytes, BytesMut};
-use futures_util::future::poll_immediate;
+use futures_util::future::{OptionFuture, poll_immediate};
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -46,9 +48,11 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 type Answered<'a> = (Handled, RequestClock, Due<'a>, Option<Unanswered<'a>>);
 
 /// The fixed and the mutable state of a connection.
-struct Client<'a> {
-    info: &'a Arc<ConnectionInfo>,
-    session: Arc<Session>,
+pub(super) struct Client<'a> {
+    pub info: &'a Arc<ConnectionInfo>,
+    pub session: Arc<Session>,
+    /// On a SASL listener.
+    pub authenticator: Option<Box<Authenticator>>,
 }
 
 /// Notifies the handler however the connection ends, also by a panic or an aborted task.
@@ -65,7 +69,7 @@ impl Drop for CloseGuard<'_> {
 
 /// Why a connection ended, where that is worth a line.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+pub(super) enum Ended {
     #[error("invalid request size {0}; the limit is {1} bytes (socket.request.max.bytes)")]
     FrameLength(i32, usize),
     #[error("only {arrived} of a request's {length} bytes arrived in {} s, and {cause}", .after.as_secs())]
@@ -76,6 +80,10 @@ enum Ended {
     SlowResponse { after: Duration, cause: TooSlow },
     #[error("no request for {} s", .0.as_secs())]
     Idle(Duration),
+    #[error("the SASL session has expired, and the client did not re-authenticate")]
+    SessionExpired,
+    #[error("the client's credential was deleted or has expired")]
+    Revoked,
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
@@ -88,18 +96,51 @@ enum Ended {
 /// splits without the lock that [`tokio::io::split`] needs for other streams.
 pub async fn run(
     input: impl AsyncRead + Unpin,
-    mut output: impl AsyncWrite + Unpin,
+    output: impl AsyncWrite + Unpin,
     info: &Arc<ConnectionInfo>,
     handler: &dyn RequestHandler,
     budget: &RequestBudget,
     limits: &ConnectionLimits,
     stop: CancellationToken,
 ) {
+    let client = Client { info, session: Arc::default(), authenticator: None };
+    serve(BufReader::with_capacity(READ_BUFFER_BYTES, input), output, client, handler, budget, limits, stop).await;
+}
+
+/// Like [`run`], after the client has completed `login`.
+#[allow(clippy::too_many_arguments, reason = "those of `run`, and the login")]
+pub(super) async fn run_secured(
+    input: impl AsyncRead + Unpin,
+    mut output: impl AsyncWrite + Unpin,
+    info: &Arc<ConnectionInfo>,
+    handler: &dyn RequestHandler,
+    budget: &RequestBudget,
+    limits: &ConnectionLimits,
+    stop: CancellationToken,
+    login: Login,
+) {
+    let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, input);
+    let login = Box::pin(login.complete(&mut input, &mut output, info, handler, budget));
+    match stop.run_until_cancelled(login).await.flatten() {
+        Some(client) => serve(input, output, client, handler, budget, limits, stop).await,
+        None => drop(poll_immediate(output.shutdown()).await),
+    }
+}
+
+async fn serve(
+    mut input: impl AsyncBufRead + Unpin,
+    mut output: impl AsyncWrite + Unpin,
+    mut client: Client<'_>,
+    handler: &dyn RequestHandler,
+    budget: &RequestBudget,
+    limits: &ConnectionLimits,
+    stop: CancellationToken,
+) {
+    let info = client.info;
     let close_guard = CloseGuard { handler, info };
-    let mut client = Client { info, session: Arc::default() };
     let activity = Activity::new();
     let (queue, mut responses) = mpsc::channel::<Answered>(IN_FLIGHT_MAX);
-    let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, input);
+    let revoked = client.authenticator.as_ref().map(|authenticator| Box::pin(authenticator.revoked()));
 
     let read = async {
         let result = tokio::select! {
@@ -125,9 +166,13 @@ pub async fn run(
         tokio::time::sleep(DRAIN_MAX).await;
     };
     let result = tokio::select! {
-        result = memory::track_holdings(both(read, write)) => result,
+        // After a revocation, no request is read and no response is written.
+        biased;
+        Some(()) = OptionFuture::from(revoked) => Err(Ended::Revoked),
         () = drained => Ok(()),
+        result = memory::track_holdings(both(read, write)) => result,
     };
+    client.session.closing.cancel();
     // A buffering stream writes during shutdown, so a client that does not read can block it.
     // Release the memory of the queued requests first.
     drop(responses);
@@ -139,7 +184,10 @@ pub async fn run(
         Err(reason @ Ended::Idle(_)) => tracing::debug!(peer = %info.peer, %reason, "connection closed"),
         Err(reason) => {
             let client_software = client.session.client_software.as_deref();
-            tracing::warn!(peer = %info.peer, listener = %info.listener, client_software, %reason, "connection closed");
+            let ConnectionInfo { peer, listener, .. } = &**info;
+            let principal = Some(&client.session.principal).filter(|principal| !principal.is_anonymous());
+            let user = principal.map(|principal| principal.name());
+            tracing::warn!(%peer, %listener, user, client_software, %reason, "connection closed");
         }
     }
 }
@@ -158,7 +206,7 @@ async fn both(
 }
 
 /// Ends if the end of the connection is the next thing to be read.
-async fn has_left(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> {
+pub(super) async fn has_left(input: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Ended> {
     if input.fill_buf().await?.is_empty() { Ok(()) } else { pending().await }
 }
 
@@ -172,11 +220,30 @@ async fn read_requests<'a>(
     queue: &mpsc::Sender<Answered<'a>>,
 ) -> Result<(), Ended> {
     loop {
-        let Some((frame, held)) = read_frame(input, budget, limits, activity).await? else {
+        let Some((frame, held)) = read_frame(input, budget, limits, activity, &client.session.read_pause).await? else {
             return Ok(());
         };
         let (due, clock, length) = (activity.due(), RequestClock::start(&frame), frame.len());
         metrics::counter!("rookery_net_request_bytes_total").increment(length as u64 + 4);
+        if let Some(authenticator) = &mut client.authenticator {
+            match authenticator.route(&frame) {
+                Route::Handler => {}
+                Route::Expired => return Err(Ended::SessionExpired),
+                Route::Authenticator => {
+                    let result = Box::pin(authenticator.receive(frame, &mut client.session)).await;
+                    drop(held);
+                    let has_failed = result.is_err();
+                    let response = match result {
+                        Ok(response) => response,
+                        Err(failure) => authenticator.fail(failure).await,
+                    };
+                    if queue.send((response, clock, due, None)).await.is_err() || has_failed {
+                        return Ok(());
+                    }
+                    continue;
+                }
+            }
+        }
         // Long polls and heartbeats are tiny, and are no load while they wait.
         let admitted = if length > TINY_BYTES { Some(limits.backlog.admit(length).await) } else { None };
         let handled = match handler.handle_in_session(client.info, &mut client.session, frame, held).await {
@@ -208,21 +275,29 @@ async fn read_frame(
     budget: &RequestBudget,
     limits: &ConnectionLimits,
     activity: &Activity,
+    pause: &ReadPause,
 ) -> Result<Option<(Bytes, Held)>, Ended> {
+    // A pause is not idle time.
+    let idle_at = || {
+        let at = activity.idle_at(limits.idle_max)?;
+        Some(pause.end().map_or(at, |end| at.max(end + limits.idle_max)))
+    };
     let mut prefix = [0u8; 4];
     loop {
         // While an answer is due there is nothing to reckon with: look again later.
-        let idle_at = activity.idle_at(limits.idle_max).unwrap_or_else(|| Instant::now() + limits.idle_max);
-        match timeout_at(idle_at, input.read(&mut prefix[..1])).await {
+        let deadline = idle_at().unwrap_or_else(|| Instant::now() + limits.idle_max);
+        match timeout_at(deadline, input.read(&mut prefix[..1])).await {
             Ok(Ok(0)) => return Ok(None),
             Ok(read) => {
                 read?;
                 break;
             }
-            Err(_) if activity.idle_at(limits.idle_max).is_none_or(|at| at > Instant::now()) => {}
+            Err(_) if idle_at().is_none_or(|at| at > Instant::now()) => {}
             Err(_) => return Err(Ended::Idle(limits.idle_max)),
         }
     }
+    // After the first byte, because an earlier request may begin a pause while the reader waits.
+    pause.wait().await;
     let mut pace = Pace::begin(limits.idle_max);
     let too_slow =
         |pace: &Pace, length, arrived, cause| Ended::SlowRequest { length, arrived, after: pace.elapsed(), cause };
@@ -269,7 +344,7 @@ async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) 
     Ok(held)
 }
 
-async fn write_response(
+pub(super) async fn write_response(
     output: &mut (impl AsyncWrite + Unpin),
     mut handled: Handled,
     clock: &RequestClock,

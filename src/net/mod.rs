@@ -1,8 +1,8 @@
 //! Kafka listeners: sockets in, frames to the handlers, responses out in request order.
 //!
 //! This module accepts connections (`listener.rs`), passes whole frames to a [`RequestHandler`] and
-//! writes its responses (`connection.rs`). It never decodes a request; it reads only the API key,
-//! for metrics.
+//! writes its responses (`connection.rs`). It authenticates clients (`secured.rs`, `login.rs`,
+//! `authenticator.rs`). Of all requests but SASL's, it reads only the API key.
 //!
 //! # A connection
 //!
@@ -46,10 +46,12 @@
 
 mod activity;
 mod admission;
+mod authenticator;
 mod backlog;
 mod budget;
 mod connection;
 mod listener;
+mod login;
 mod outgoing;
 mod pace;
 mod read_pause;

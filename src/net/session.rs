@@ -6,6 +6,7 @@
 
 use super::ReadPause;
 use crate::principal::Principal;
+use crate::security::acl::Access;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,8 @@ pub struct Session {
     /// The identity on whose behalf requests run.
     pub(crate) principal: Principal,
     pub(crate) login: LoginKind,
+    /// The cached ACL decisions for `principal`. The dispatcher sets it, if there is an authorizer.
+    pub(crate) access: Option<Arc<Access>>,
     /// Stops the reading of requests, to enforce a quota.
     pub(crate) read_pause: Arc<ReadPause>,
     /// `NAME/VERSION` of the client library, from its last valid ApiVersions request (KIP-511).
@@ -39,7 +42,14 @@ pub struct Session {
 
 impl Session {
     pub(crate) fn new(principal: Principal, login: LoginKind) -> Self {
-        Self { principal, login, read_pause: Arc::default(), client_software: None, closing: CancellationToken::new() }
+        Self {
+            principal,
+            login,
+            access: None,
+            read_pause: Arc::default(),
+            client_software: None,
+            closing: CancellationToken::new(),
+        }
     }
 }
 

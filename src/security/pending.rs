@@ -1,4 +1,4 @@
-//! Bounds the connections that have not authenticated yet, in number and in time.
+//! Bounds the connections that have not authenticated yet, in number, time and memory.
 //!
 //! A full table never refuses a new connection, because stalled logins would then lock out valid
 //! clients. It evicts the oldest connection of the address that has the most.
@@ -11,6 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
+
+/// A frame of this size is part of its connection's own memory.
+const SMALL_FRAME_BYTES: usize = 8 << 10;
+/// For the larger frames of all logins together.
+const LARGE_FRAMES_BYTES_MAX: usize = 4 << 20;
 
 /// Why a login was cut short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +35,7 @@ pub(crate) struct PendingLogins {
 }
 
 /// The logins of one address, by order of arrival.
-type Logins = BTreeMap<u64, CancellationToken>;
+type Logins = BTreeMap<u64, (Instant, CancellationToken)>;
 
 #[derive(Debug, Default)]
 struct Table {
@@ -39,9 +44,20 @@ struct Table {
     by_address: BTreeMap<IpAddr, Logins>,
     /// Each address with its number of logins and its oldest one. The last entry is evicted next.
     ranking: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
+    /// The size of each login's large frame.
+    frames: BTreeMap<u64, (usize, CancellationToken)>,
 }
 
 impl Table {
+    fn busiest(&self) -> Option<IpAddr> {
+        self.ranking.last().map(|(_, _, address)| *address)
+    }
+
+    fn evict(&mut self, address: Option<IpAddr>) -> bool {
+        let oldest = address.or(self.busiest()).and_then(|address| self.update(address, Logins::pop_first));
+        oldest.inspect(|(_, (_, evicted))| evicted.cancel()).is_some()
+    }
+
     fn update<T>(&mut self, address: IpAddr, change: impl FnOnce(&mut Logins) -> T) -> T {
         let rank = |logins: &Logins| logins.keys().next().map(|oldest| (logins.len(), Reverse(*oldest), address));
         let mut logins = self.by_address.remove(&address).unwrap_or_default();
@@ -65,18 +81,26 @@ impl PendingLogins {
         Arc::new(Self { max, limit, table: Mutex::default() })
     }
 
+    /// Evicts the oldest login of `address`, or of the address with the most. False if it has none.
+    pub fn evict(&self, address: Option<IpAddr>) -> bool {
+        self.table.lock().evict(address)
+    }
+
+    /// When the login that `evict(None)` would end was admitted.
+    pub fn next_victim_began(&self) -> Option<Instant> {
+        let table = self.table.lock();
+        table.by_address.get(&table.busiest()?)?.values().next().map(|(began, _)| *began)
+    }
+
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
         let mut table = self.table.lock();
-        if table.count >= self.max
-            && let Some(&(_, _, busiest)) = table.ranking.last()
-            && let Some((_, oldest)) = table.update(busiest, Logins::pop_first)
-        {
-            oldest.cancel();
+        if table.count >= self.max {
+            table.evict(None);
         }
         table.last_id += 1;
         let id = table.last_id;
         let evicted = CancellationToken::new();
-        table.update(address, |logins| logins.insert(id, evicted.clone()));
+        table.update(address, |logins| logins.insert(id, (Instant::now(), evicted.clone())));
         PendingLogin { logins: self.clone(), address, id, evicted, deadline: Instant::now() + self.limit }
     }
 }
@@ -97,6 +121,23 @@ impl PendingLogin {
         timeout_at(self.deadline, self.evicted.cancelled()).await.map_or(LoginCut::TimedOut, |()| LoginCut::Evicted)
     }
 
+    /// Counts a frame in place of this login's previous one. If memory is short, the login with the
+    /// largest frame is evicted, which may be this one. Waiting would let stalled logins block it.
+    pub fn reserve(&self, bytes: usize) -> Result<(), LoginCut> {
+        let frames = &mut self.logins.table.lock().frames;
+        frames.remove(&self.id);
+        if bytes > SMALL_FRAME_BYTES {
+            frames.insert(self.id, (bytes.min(LARGE_FRAMES_BYTES_MAX), self.evicted.clone()));
+            if frames.values().map(|(bytes, _)| bytes).sum::<usize>() > LARGE_FRAMES_BYTES_MAX
+                && let Some((&largest, _)) = frames.iter().min_by_key(|(_, (bytes, _))| Reverse(*bytes))
+                && let Some((_, evicted)) = frames.remove(&largest)
+            {
+                evicted.cancel();
+            }
+        }
+        if self.evicted.is_cancelled() { Err(LoginCut::Evicted) } else { Ok(()) }
+    }
+
     /// Runs one step of the login.
     pub async fn bound<T>(&self, step: impl Future<Output = T>) -> Result<T, LoginCut> {
         tokio::select! {
@@ -109,13 +150,27 @@ impl PendingLogin {
 
 impl Drop for PendingLogin {
     fn drop(&mut self) {
-        self.logins.table.lock().update(self.address, |logins| logins.remove(&self.id));
+        let mut table = self.logins.table.lock();
+        table.frames.remove(&self.id);
+        table.update(self.address, |logins| logins.remove(&self.id));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_frames_evict_each_other_and_not_a_smaller_one() {
+        let logins = PendingLogins::new(1000, Duration::from_secs(10));
+        let all: Vec<_> = (0..100).map(|_| logins.admit([127, 0, 0, 1].into())).collect();
+        all[0].reserve(2 * SMALL_FRAME_BYTES).unwrap();
+        all[1..].iter().for_each(|login| login.reserve(LARGE_FRAMES_BYTES_MAX / 4).unwrap());
+        assert!((0..100).filter(|index| !all[*index].evicted.is_cancelled()).eq([0, 97, 98, 99]));
+        assert_eq!(all[99].reserve(LARGE_FRAMES_BYTES_MAX), Err(LoginCut::Evicted));
+        drop(all);
+        assert!(logins.table.lock().frames.is_empty());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_address_evicts_only_its_own_oldest_logins() {

@@ -1,0 +1,100 @@
+//! AlterUserScramCredentials (key 51): sets and deletes SCRAM credentials (KIP-554).
+//!
+//! A salted password is enough to log in, so only the keys derived from it leave this broker.
+
+use super::Handlers;
+use super::context::RequestContext;
+use super::errors::channel_code;
+use crate::security::sasl::scram::{self, ScramKeys};
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use rookery_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use rookery_raft::controller::security_control::{ScramChange, SecurityCommand, SecurityResponse};
+use rookery_raft::controller::{CommandResponse, ControllerCommand};
+use rookery_raft::record::{ScramMechanism, UserScramCredential};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The request has no timeout of its own.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+type Validated<T> = Result<T, (ErrorCode, &'static str)>;
+
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    let mut results = Vec::new();
+    let mut users = Vec::new();
+    let mut changes = Vec::new();
+    for (user, change) in by_user(&request) {
+        match change {
+            Ok(change) => {
+                users.push(user);
+                changes.push(change);
+            }
+            Err((error, message)) => results.push(result(user, error.code(), Some(message))),
+        }
+    }
+    if !changes.is_empty() {
+        let command = ControllerCommand::Security(SecurityCommand::AlterScram(changes));
+        let response = handlers.broker.command(command, TIMEOUT).await;
+        results.extend(users.into_iter().enumerate().map(|(index, user)| match &response {
+            Ok(CommandResponse::Security(SecurityResponse::Results(all))) if index < all.len() => match &all[index] {
+                Ok(()) => result(user, ErrorCode::None.code(), None),
+                Err(error) => result(user, error.code(), Some(&error.to_string())),
+            },
+            Ok(_) => result(user, ErrorCode::UnknownServerError.code(), None),
+            Err(error) => result(user, channel_code(error).code(), Some(&error.to_string())),
+        }));
+    }
+    AlterUserScramCredentialsResponse { results, ..Default::default() }
+}
+
+fn result(user: SmolStr, error_code: i16, message: Option<&str>) -> AlterUserScramCredentialsResult {
+    AlterUserScramCredentialsResult { user, error_code, error_message: message.map(SmolStr::new) }
+}
+
+/// As in Kafka, a request may change one credential of each user.
+fn by_user(request: &AlterUserScramCredentialsRequest) -> BTreeMap<SmolStr, Validated<ScramChange>> {
+    let deletions = request.deletions.iter().map(|item| (&item.name, deletion(item)));
+    let upsertions = request.upsertions.iter().map(|item| (&item.name, upsertion(item)));
+    let mut changes = BTreeMap::new();
+    for (user, change) in deletions.chain(upsertions) {
+        if changes.insert(user.clone(), change).is_some() {
+            changes.insert(
+                user.clone(),
+                Err((ErrorCode::DuplicateResource, "the request changes this user more than once")),
+            );
+        }
+    }
+    changes
+}
+
+fn mechanism(id: i8) -> Validated<ScramMechanism> {
+    ScramMechanism::from_id(id as u8).ok_or((ErrorCode::UnsupportedSaslMechanism, "unknown SCRAM mechanism"))
+}
+
+fn deletion(item: &ScramCredentialDeletion) -> Validated<ScramChange> {
+    Ok(ScramChange::Delete { user: item.name.to_string(), mechanism: mechanism(item.mechanism)? })
+}
+
+fn upsertion(item: &ScramCredentialUpsertion) -> Validated<ScramChange> {
+    let mechanism = mechanism(item.mechanism)?;
+    if item.salted_password.len() != scram::key_bytes(mechanism) {
+        return Err((ErrorCode::UnacceptableCredential, "the salted password has the wrong length for its mechanism"));
+    }
+    let ScramKeys { stored_key, server_key, .. } = ScramKeys::new(mechanism, &item.salted_password);
+    Ok(ScramChange::Upsert(UserScramCredential {
+        user: item.name.to_string(),
+        mechanism,
+        salt: item.salt.to_vec(),
+        stored_key,
+        server_key,
+        iterations: item.iterations,
+    }))
+}

@@ -1,0 +1,111 @@
+//! A connection before it has authenticated: one frame at a time, within its [`PendingLogin`].
+//!
+//! Its frames take nothing from the request budget, so it cannot delay authenticated clients.
+
+use super::authenticator::{Authenticator, Failure, Route};
+use super::connection::{Client, Ended, has_left, write_response};
+use super::request_clock::RequestClock;
+use super::{ConnectionInfo, LoginKind, RequestBudget, RequestHandler, Session};
+use crate::principal::Principal;
+use crate::security::audit::Audit;
+use crate::security::pending::PendingLogin;
+use crate::security::sasl::SaslServer;
+use bytes::Bytes;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncBufRead, AsyncReadExt, AsyncWrite};
+
+/// For the TLS handshake and SASL together.
+pub(super) const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
+/// The record type and major version with which a TLS handshake begins.
+const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
+
+/// What the listener knows about a new connection with TLS, SASL or both.
+pub(super) struct Login {
+    pub pending: PendingLogin,
+    /// The principal of the client's certificate. SASL takes precedence, as in Kafka.
+    pub certificate: Option<Principal>,
+    pub sasl: Option<Arc<SaslServer>>,
+    pub audit: Audit,
+}
+
+impl Login {
+    /// Returns `None` if the connection must close. The reason is already logged.
+    pub async fn complete<'a>(
+        self,
+        input: &mut (impl AsyncBufRead + Unpin),
+        output: &mut (impl AsyncWrite + Unpin),
+        info: &'a Arc<ConnectionInfo>,
+        handler: &dyn RequestHandler,
+        budget: &RequestBudget,
+    ) -> Option<Client<'a>> {
+        let Self { pending, certificate, sasl, audit } = self;
+        let Some(server) = sasl else {
+            let session = certificate.map(|principal| Session::new(principal, LoginKind::Certificate));
+            return Some(Client { info, session: Arc::new(session.unwrap_or_default()), authenticator: None });
+        };
+        let mut authenticator = Box::new(Authenticator::new(server, audit, info.clone()));
+        let mut session = Arc::new(Session::new(Principal::anonymous(), LoginKind::Pending));
+        let exchange = async {
+            while session.login == LoginKind::Pending {
+                let frame = read_frame(input, authenticator.frame_bytes_max(), &pending).await?;
+                let clock = RequestClock::start(&frame);
+                let response = if authenticator.route(&frame) == Route::Handler {
+                    handler.handle_in_session(info, &mut session, frame, budget.take(0).await).await
+                } else {
+                    tokio::select! {
+                        biased;
+                        response = authenticator.receive(frame, &mut session) => match response {
+                            Ok(response) => response,
+                            Err(failure) => return Ok(Some((failure, clock))),
+                        },
+                        // Gives up its place in the queue for the CPU.
+                        _ = has_left(input) => return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into())),
+                    }
+                };
+                write_response(output, response, &clock, LOGIN_TIME_MAX).await?;
+            }
+            Ok::<Option<(Failure, RequestClock)>, Ended>(None)
+        };
+        match pending.bound(exchange).await {
+            Ok(Ok(None)) => return Some(Client { info, session, authenticator: Some(authenticator) }),
+            Ok(Ok(Some((failure, clock)))) => {
+                let response = authenticator.fail(failure);
+                let _ =
+                    pending.bound(async { write_response(output, response.await, &clock, LOGIN_TIME_MAX).await }).await;
+            }
+            // Port probes and version checks end here.
+            Ok(Err(Ended::Io(error))) if !authenticator.has_begun() => {
+                tracing::debug!(peer = %info.peer, %error, "connection lost")
+            }
+            Ok(Err(Ended::Io(_))) => authenticator.report(None, "the client disconnected during its login"),
+            Ok(Err(reason)) => authenticator.report(None, &reason.to_string()),
+            Err(cut) => authenticator.report(None, &cut.to_string()),
+        }
+        None
+    }
+}
+
+async fn read_frame(
+    input: &mut (impl AsyncBufRead + Unpin),
+    bytes_max: usize,
+    pending: &PendingLogin,
+) -> Result<Bytes, Ended> {
+    let announced = input.read_u32().await?;
+    let length = announced as usize;
+    if length > bytes_max {
+        return Err(Ended::Refused(if announced.to_be_bytes().starts_with(&TLS_PREFIX) {
+            "the client began a TLS handshake; check its security.protocol".to_owned()
+        } else {
+            format!("the request exceeds {bytes_max} bytes (sasl.server.max.receive.size)")
+        }));
+    }
+    pending.reserve(length).map_err(|cut| Ended::Refused(cut.to_string()))?;
+    let mut frame = vec![0; length];
+    input.read_exact(&mut frame).await?;
+    Ok(frame.into())
+}
+
+#[cfg(test)]
+mod tests;

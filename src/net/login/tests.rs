@@ -1,0 +1,1 @@
+//! Logins over an in-memory stream.

@@ -1,0 +1,191 @@
+//! SASL mechanisms: PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) and OAUTHBEARER (RFC 7628).
+//!
+//! Messages go in, and an [`Identity`] or an [`AuthError`] comes out. This module never touches a
+//! client's socket: `net/authenticator.rs` carries the messages, and logs and audits the result.
+//!
+//! | file | job |
+//! |---|---|
+//! | `server.rs` | the mechanisms and settings of one listener |
+//! | `exchange.rs`, `client.rs` | the server's and the client's side of one login |
+//! | `messages.rs`, `jaas.rs` | parsers |
+//! | `scram.rs` | SCRAM's key derivation and proofs |
+//! | `credentials.rs` | the users and delegation tokens in the metadata |
+//! | `cpu_queue.rs` | bounds and shares the CPU time of logins |
+//!
+//! # Invariants
+//!
+//! 1. A login succeeds only against a credential that is current when the login completes.
+//! 2. An unknown user gets the same messages as a wrong password.
+//! 3. No error contains a password, a key or a token. Secrets are compared in constant time.
+
+pub(crate) mod client;
+mod cpu_queue;
+mod credentials;
+mod exchange;
+pub(crate) mod jaas;
+mod messages;
+pub(crate) mod scram;
+mod server;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub(crate) use credentials::CredentialId;
+pub(crate) use exchange::{Exchange, Step};
+pub(crate) use server::SaslServer;
+
+use super::oauth::JwtVerifier;
+use super::secret::ClusterSecret;
+use super::token::TokenIssuer;
+use crate::config::{ConfigError, ServerConfig};
+use crate::principal::Principal;
+use credentials::Credentials;
+use futures_util::future::join_all;
+use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::{ScramMechanism, SecurityProtocol, StateTable};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+use tokio_util::sync::CancellationToken;
+
+/// An error keeps this many characters of the user name that a client has claimed.
+const CLAIMED_CHARS_MAX: usize = 128;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mechanism {
+    Plain,
+    ScramSha256,
+    ScramSha512,
+    OAuthBearer,
+}
+
+impl Mechanism {
+    pub const ALL: [Self; 4] = [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::ScramSha256 => "SCRAM-SHA-256",
+            Self::ScramSha512 => "SCRAM-SHA-512",
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// Names are case-sensitive, as in Kafka.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+    }
+
+    pub fn scram(self) -> Option<ScramMechanism> {
+        match self {
+            Self::ScramSha256 => Some(ScramMechanism::Sha256),
+            Self::ScramSha512 => Some(ScramMechanism::Sha512),
+            Self::Plain | Self::OAuthBearer => None,
+        }
+    }
+}
+
+/// The result of a successful login.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub principal: Principal,
+    /// When the bearer token or delegation token expires, in milliseconds since 1970.
+    pub expires_at_ms: Option<i64>,
+    pub credential: CredentialId,
+}
+
+/// A failed login. The reason is for the log: it would show a client which users exist.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub(crate) struct AuthError {
+    /// The name that the client claimed, shortened but not escaped.
+    pub user: Option<String>,
+    pub reason: &'static str,
+}
+
+impl AuthError {
+    pub fn of(user: &str, reason: &'static str) -> Self {
+        Self { user: Some(user.chars().take(CLAIMED_CHARS_MAX).collect()), reason }
+    }
+}
+
+impl From<&'static str> for AuthError {
+    fn from(reason: &'static str) -> Self {
+        Self { user: None, reason }
+    }
+}
+
+/// The SASL servers of a node, and the credentials that they share.
+pub(crate) struct Sasl {
+    credentials: Arc<Credentials>,
+    listeners: BTreeMap<String, Arc<SaslServer>>,
+    http: Arc<SaslServer>,
+}
+
+impl Sasl {
+    /// Fails if a SASL listener has a setting that cannot be honoured.
+    pub fn new(config: &ServerConfig, secret: Option<Arc<ClusterSecret>>) -> Result<Arc<Self>, ConfigError> {
+        let settings = &config.settings;
+        let credentials = Credentials::new(TokenIssuer::new(&settings.node())?, secret.as_deref());
+        let mut listeners = BTreeMap::new();
+        for listener in &config.listeners {
+            let protocol = settings.security_protocol(&listener.name);
+            if matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
+                let server = SaslServer::for_listener(&settings.listener(&listener.name), credentials.clone())?;
+                listeners.insert(listener.name.to_string(), server);
+            }
+        }
+        let has_oauth_listener = listeners.values().any(|server| server.jwt.is_some());
+        let http = SaslServer::for_http(&settings.http(), has_oauth_listener, credentials.clone())?;
+        Ok(Arc::new(Self { credentials, listeners, http }))
+    }
+
+    /// `None` if the listener does not use SASL.
+    pub fn listener(&self, name: &str) -> Option<&Arc<SaslServer>> {
+        self.listeners.get(name)
+    }
+
+    /// Verifies the passwords and bearer tokens of the HTTP API.
+    pub fn http(&self) -> &Arc<SaslServer> {
+        &self.http
+    }
+
+    /// `None` without `delegation.token.secret.key`.
+    pub fn tokens(&self) -> Option<&TokenIssuer> {
+        self.credentials.tokens.as_ref()
+    }
+
+    /// Keeps the keys of the OAuth providers current. Returns at once if there are none.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let refreshing: Vec<_> = self.verifiers().into_iter().map(|verifier| verifier.keys.refresh()).collect();
+        stop.run_until_cancelled(join_all(refreshing)).await;
+    }
+
+    /// Problems for the health report.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings: Vec<_> = self.verifiers().iter().filter_map(|verifier| verifier.keys.warning()).collect();
+        warnings.dedup();
+        warnings
+    }
+
+    fn verifiers(&self) -> Vec<&JwtVerifier> {
+        self.listeners.values().chain([&self.http]).filter_map(|server| server.jwt.as_deref()).collect()
+    }
+}
+
+impl MetadataPublisher for Sasl {
+    fn name(&self) -> &str {
+        "credentials"
+    }
+
+    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let [before, after] = [delta.base(), image].map(|image| image.configs.table(StateTable::DelegationTokens));
+        self.credentials.update(image, delta.scram_changed() || !before.is_same(after));
+    }
+}
+
+/// Milliseconds since 1970.
+pub(super) fn unix_ms() -> i64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
