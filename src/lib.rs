@@ -17,6 +17,7 @@
 //! | 4 | [`handlers`] | the Kafka request dispatcher, and one file per API |
 //! | 4 | [`net`] | Kafka listeners: connections, sessions, frames, back-pressure |
 //! | 4 | [`admin`] | the HTTP API: Confluent REST v3, health, events, `why` |
+//! | 3 | `balancer` | rebuilds the replicas of failed brokers, and evens out load |
 //! | 3 | `share` | share groups on the partition leader: locks, retries, dead letters |
 //! | 3 | [`coordinator`] | the group and transaction coordinators, and their runtime |
 //! | 3 | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
@@ -64,6 +65,7 @@
 #![warn(missing_docs)]
 
 pub mod admin;
+mod balancer;
 pub mod broker;
 #[cfg(feature = "rocksdb")]
 pub mod cli;

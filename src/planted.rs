@@ -333,6 +333,18 @@ mod switch {
         LossyReopenKeepsEpoch,
         /// Produces keep waiting on an isolated leader.
         KeepWaitersWithoutLease,
+        /// The balancer replaces a broker as soon as it is down.
+        HealWithoutDelay,
+        /// The balancer ignores `balancer.copies.per.broker`.
+        UnlimitedCopies,
+        /// The balancer keeps its rate while producers suffer.
+        NoBackOff,
+        /// The balancer never cancels a copy that makes no progress.
+        KeepStuckCopy,
+        /// The balancer starts moves from a plan that predates a broker's change of state.
+        KeepPlanAfterBrokerChange,
+        /// A follower does not throttle the balancer's copies.
+        UnthrottledMove,
         /// An isolated broker names itself as leader.
         AdvertiseStaleLeader,
         /// An isolated broker stays in its own broker list.

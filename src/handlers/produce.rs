@@ -206,6 +206,7 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     context.memory.frame.keep(WAITING_BYTES * waiting);
     let broker = handlers.broker.clone();
     let connection = context.connection.clone();
+    let latency = handlers.replicas.produce_latency().clone();
     let appended = tokio::time::Instant::now();
     Outcome::Pending(
         async move {
@@ -233,7 +234,9 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
                 }
             }))
             .await;
-            by_durability!("rookery_produce_acknowledge_seconds", fsync).record(appended.elapsed().as_secs_f64());
+            let waited = appended.elapsed();
+            latency.record(waited);
+            by_durability!("rookery_produce_acknowledge_seconds", fsync).record(waited.as_secs_f64());
             if began.elapsed() > SLOW {
                 tracing::debug!(took = ?began.elapsed(), appended = ?(appended - began), "slow produce");
             }

@@ -14,6 +14,7 @@
 //! | `context` | what partitions share: settings, clock, broker epoch, leader lease |
 //! | [`message`], `replica_lane` | the messages between brokers, and their peer-port endpoint |
 //! | `producer_admission`, `unpackers` | limits on producer state and on decompression |
+//! | `load` | sizes, traffic and latency for the balancer |
 //! | [`traffic`], [`named_topic`], [`error`] | per-topic counters; topics by name or id; errors |
 //!
 //! # Where to start
@@ -33,6 +34,7 @@ mod context;
 pub mod error;
 pub mod follower;
 pub mod leader;
+mod load;
 pub mod message;
 pub mod named_topic;
 pub mod partition;
@@ -74,6 +76,7 @@ pub use error::ReplicaError;
 pub use fetch_session::{ConsumerFetch, FetchContext, FetchNews, FetchSessionCache};
 pub use fetch_task::{KIND_FETCH, KIND_PROGRESS};
 pub use isr_task::IsrChannel;
+pub(crate) use load::{CopyProgress, LeaderLoad, ProduceLatency};
 pub use named_topic::{NamedPartition, NamedTopic};
 pub use partition::{Clock, Partition, ReplicaConfig, Role};
 pub use partition_leader::{AppendOutcome, AppendRequest, RequiredAcks};

@@ -4,10 +4,13 @@
 use super::follower::throttle::Throttle;
 use super::partition::Partition;
 use super::table::PartitionTable;
+use crate::planted::planted;
+use rookery_raft::controller::balancer_control::running_move;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS, is_listed_replica};
+use rookery_raft::record::StateTable;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +36,8 @@ pub(super) struct LocalReplicas {
     /// Memory for all replication responses, in both directions.
     memory_bytes: usize,
     throttle: Throttle,
+    /// For the replicas that the balancer is adding to this broker.
+    balancer_throttle: Throttle,
 }
 
 impl LocalReplicas {
@@ -42,13 +47,38 @@ impl LocalReplicas {
         broker_configs: Arc<BrokerConfigs>,
         memory_bytes: usize,
     ) -> Self {
-        Self { node, table, broker_configs, memory_bytes, throttle: Throttle::default() }
+        Self {
+            node,
+            table,
+            broker_configs,
+            memory_bytes,
+            throttle: Throttle::default(),
+            balancer_throttle: Throttle::default(),
+        }
     }
 
-    /// Reads the throttle's rate after a config change.
+    /// Reads the throttles' rates after a config change.
     pub fn refresh_throttle(&self, image: &MetadataImage) {
         let rate = self.broker_configs.number(image, FOLLOWER_THROTTLED_RATE);
         self.throttle.set_rate(u64::try_from(rate).unwrap_or_default());
+        self.balancer_throttle.set_rate(self.configured_balancer_rate(image));
+    }
+
+    pub fn set_balancer_rate(&self, bytes_per_second: Option<u64>) {
+        let rate = bytes_per_second.unwrap_or_else(|| self.configured_balancer_rate(&self.table.image.load()));
+        self.balancer_throttle.adjust_rate(rate);
+    }
+
+    fn configured_balancer_rate(&self, image: &MetadataImage) -> u64 {
+        u64::try_from(self.broker_configs.number(image, "balancer.bytes.per.second")).unwrap_or_default()
+    }
+
+    fn is_balancer_copy(&self, id: TopicIdPartition) -> bool {
+        let image = self.table.image.load();
+        !image.configs.table(StateTable::AutomaticMoves).is_empty()
+            && image.partition(id).is_some_and(|p| p.adding.contains(&self.node) && !p.isr.contains(&self.node))
+            && running_move(&image, id).is_some()
+            && !planted!(UnthrottledMove)
     }
 
     /// A replica in the ISR is never throttled, because producers wait for it. So the topic's list
@@ -72,6 +102,9 @@ impl Replicas for LocalReplicas {
     }
 
     fn pause_after_copying(&self, id: TopicIdPartition, bytes: usize, now: Duration) -> Duration {
+        if bytes > 0 && self.is_balancer_copy(id) {
+            return self.balancer_throttle.pause_after(bytes, now);
+        }
         if !self.throttle.is_on() || !self.is_throttled(id) {
             return Duration::ZERO;
         }

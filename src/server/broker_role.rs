@@ -85,6 +85,7 @@ impl BrokerRole {
         if config.settings.text("log.cleaner.enable") != "false" {
             replicas.enable_cleaner(config.limits.memory.cleaner());
         }
+        node.balancer.report_on(replicas.clone(), space.reading());
         let wiring = Wiring::new(node, replicas.clone(), space);
         let broker = wiring.start_broker();
 

@@ -2,6 +2,7 @@
 
 use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
+use crate::balancer::Balancer;
 use crate::broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
 use crate::config::ServerConfig;
 use crate::coordinator::transaction::TransactionService;
@@ -31,6 +32,7 @@ pub struct NodeContext {
     pub replica_lane: ReplicaLane,
     pub transaction_service: Arc<TransactionService>,
     pub share_router: Arc<ShareRouter>,
+    pub balancer: Balancer,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
     pub unpackers: Unpackers,
@@ -66,6 +68,7 @@ impl NodeContext {
                 Arc::new(clock),
                 share_memory,
             ),
+            balancer: Balancer::new(config.node_id, Arc::new(metadata.clone()), &pool),
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             unpackers: Unpackers::new(config.limits.memory.unpacking),
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),

@@ -13,6 +13,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Every node polls, and each response lists every broker, so a large cluster polls less often.
+const POLL_INTERVAL_PER_BROKER: Duration = Duration::from_millis(20);
 const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longer than an election, including the time lost on a controller that hangs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,7 +70,7 @@ impl ControllerWatch {
                 tracing::info!("the metadata quorum is available again after {seconds} s");
             }
             last_response = Instant::now();
-            sleep(POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL.max(POLL_INTERVAL_PER_BROKER * metadata.image().cluster.len() as u32)).await;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The metadata role: every node follows the metadata log, as a voter or as an observer.
 //!
-//! A voter also runs the controller and the failure watch. This file is shared with the cluster
-//! simulation; `startup` opens the role from a data directory.
+//! A voter also runs the controller, the failure watch and the balancer. This file is shared with
+//! the cluster simulation; `startup` opens the role from a data directory.
 
 #[cfg(feature = "rocksdb")]
 mod startup;
@@ -70,6 +70,7 @@ impl MetadataRole {
             FailureWatch::new(config.node_id, config.timing.broker_heartbeat, pool.clone(), node.departures.clone());
         let watching = watch.clone().run(quorum.clone(), parts.connections, gossip_receiver, tasks.stop_token());
         tasks.spawn_vital_on_control("the failure detector", watching);
+        tasks.spawn(node.balancer.clone().run(quorum.clone(), config.broker_configs.clone()));
         node.metadata.open(LocalMetadata::Voter { quorum, watch, candidates: candidates(config) });
         Ok(Self { metadata: node.metadata.clone(), gossip_seeds, gossip_events })
     }

@@ -41,7 +41,7 @@
 //! | runtime | tasks |
 //! |---|---|
 //! | control | gossip, metadata log, controller, failure watch, heartbeats, their connections |
-//! | data | clients, HTTP, replicas and their connections, coordinators |
+//! | data | clients, HTTP, replicas and their connections, coordinators, the balancer |
 //!
 //! No record passes between the two. A broker whose data runtime is stalled still responds to
 //! gossip and probes, so it withholds its heartbeats (`pulse`) and is fenced when its session ends.

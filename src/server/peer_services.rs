@@ -1,6 +1,7 @@
 //! What other nodes ask of this one: who answers which kind of request, on which lane.
 
 use super::context::NodeContext;
+use crate::balancer;
 use crate::broker::links::probe::{FencingStatusService, KIND_FENCING_STATUS};
 use crate::broker::{
     ControllerService, KIND_CHANGE_VOTERS, KIND_COMMAND, KIND_CONTROLLER, KIND_QUORUM, KIND_TRANSFER_CONTROLLER,
@@ -25,5 +26,6 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
         .with(Lane::Probe, KIND_FENCING_STATUS..=KIND_FENCING_STATUS, Arc::new(FencingStatusService(metadata.clone())))
         .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))
         .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())
+        .with(Lane::Replication, balancer::KINDS, Arc::new(node.balancer.clone()))
         .with(Lane::Replication, share::rpc::KINDS, node.share_router.clone())
 }

@@ -180,7 +180,11 @@ impl ConsumerFetches {
             let Some(_permit) = permit else {
                 memory.keep(size);
                 for (of, read) in found().filter(|(_, read)| read.size > 0) {
-                    of.id.iter().for_each(|id| self.traffic.sent(id.topic_id, &read.batches));
+                    let Some(id) = of.id else { continue };
+                    self.traffic.sent(id.topic_id, &read.batches);
+                    if let Some(partition) = self.table.load().get(&id) {
+                        partition.meter.sent(read.size);
+                    }
                 }
                 // A follower without consumers may not have received the high watermark yet.
                 self.followers.call_back(reads.iter().filter_map(PartitionResult::preferred_replica));

@@ -36,6 +36,11 @@ impl Throttle {
         }
     }
 
+    /// Changes the rate, and keeps the pauses that earlier copies have incurred.
+    pub fn adjust_rate(&self, bytes_per_s: u64) {
+        self.bytes_per_s.store(bytes_per_s, Ordering::Relaxed);
+    }
+
     /// Whether there is a rate. Looked at for every answer of a leader: mostly there is none.
     pub fn is_on(&self) -> bool {
         self.bytes_per_s.load(Ordering::Relaxed) != UNLIMITED

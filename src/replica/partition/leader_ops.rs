@@ -149,7 +149,7 @@ impl Partition {
         if let Some(refusal) = self.refused.refusal_before(first, || self.log()) {
             return Err(refusal.into());
         }
-        let appended = self.try_append(first, records, how, check);
+        let appended = self.try_append(first, records, how, check).inspect(|_| self.meter.received(header.size()));
         appended.map_err(|error| error.map(|error| self.certain(first, error))).inspect_err(|error| match error {
             CheckedAppendError::Other(error) => self.refused.note(first, error),
             CheckedAppendError::StaleVerification => self.refused.note(first, &ReplicaError::NotEnoughReplicas),

@@ -76,6 +76,7 @@ use super::error::ReplicaError;
 use super::follower::fetcher::FetchPosition;
 use super::leader::high_watermark::HighWatermark;
 use super::leader::state::{BrokerView, IsrProposal, LeaderState, PartitionState};
+use super::load::PartitionMeter;
 use crate::planted::planted;
 use crate::storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, RepairError, StorageError, StoreGeneration};
 use bytes::Bytes;
@@ -183,6 +184,7 @@ pub struct Partition {
     pub(super) produces: Arc<Mutex<Purgatory<ProduceWaiter>>>,
     pub(super) readers: Arc<Readers>,
     pub(super) refused: RefusedProducers,
+    pub(crate) meter: PartitionMeter,
     unknown_producers: UnknownProducers,
     compaction: Mutex<horizon::Compaction>,
     truncation: Mutex<()>,
@@ -223,6 +225,7 @@ impl Partition {
             produces: Arc::default(),
             readers: Arc::default(),
             refused: RefusedProducers::default(),
+            meter: PartitionMeter::default(),
             unknown_producers: UnknownProducers::default(),
             compaction: Mutex::default(),
             truncation: Mutex::default(),
@@ -382,6 +385,7 @@ impl Partition {
         let me = (self.context.node, self.context.broker_epoch());
         let term = LeaderState::new(me, state, brokers, offsets.log_end, now, self.context.config.lag_max);
         role.role = Role::Leader;
+        self.meter.restart(now);
         let mut replication = self.replication.lock();
         #[cfg(test)]
         let term = replication.remembering(term);

@@ -77,6 +77,7 @@ use super::follower::fetcher::FetcherConfig;
 use super::follower::streams::FollowerStreams;
 use super::leader::isr_task::IsrChannel;
 use super::leader::replica_service::ReplicaService;
+use super::load::{BrokerLoad, LatencyMeter};
 use super::message::{BatchRequest, BatchResponse, CompactionStates};
 use super::named_topic::NamedTopic;
 use super::partition::Partition;
@@ -140,6 +141,7 @@ pub struct ReplicaManager {
     reconciler: Arc<Reconciler>,
     maintenance: Maintenance,
     fetches: Arc<ConsumerFetches>,
+    produce_latency: Arc<LatencyMeter>,
     offsets: OffsetFinder,
     deleter: Arc<RecordDeleter>,
     /// Built from `session_seed` when the metadata first names the cluster.
@@ -235,6 +237,7 @@ impl ReplicaManager {
             }),
             offsets: OffsetFinder::new(table.clone(), config.replica.unpackers.clone()),
             deleter: Arc::new(RecordDeleter { node, table: table.clone(), sessions: events.sessions.clone() }),
+            produce_latency: Arc::default(),
             service: OnceLock::new(),
             session_seed,
             config,
@@ -287,6 +290,22 @@ impl ReplicaManager {
     /// What clients have produced and consumed here, by topic.
     pub fn traffic(&self) -> &TopicTraffic {
         &self.fetches.traffic
+    }
+
+    /// Where produce requests record how long they waited.
+    pub(crate) fn produce_latency(&self) -> &Arc<LatencyMeter> {
+        &self.produce_latency
+    }
+
+    /// The load since the last call. **Blocks**: it takes the lock of every log.
+    pub(crate) fn take_load(&self, with_leaders: bool) -> BrokerLoad {
+        let load = BrokerLoad::measure(&self.table, self.config.node, with_leaders, self.context.clock.now());
+        BrokerLoad { latency: self.produce_latency.take(), ..load }
+    }
+
+    /// Sets the rate of the balancer's copies. `None` is `balancer.bytes.per.second`.
+    pub(crate) fn set_balancer_rate(&self, bytes_per_second: Option<u64>) {
+        self.replicas.set_balancer_rate(bytes_per_second);
     }
 
     /// This node's threads and memory for decompression.

@@ -92,7 +92,11 @@ impl<'a> Acquisition<'a> {
     pub fn send(mut self) -> Option<(TopicIdPartition, Acquired)> {
         let token = self.slot.with(|active| active.token).ok()?;
         let partition = self.slot.key.partition;
-        self.slot.context.parts.replicas.traffic().sent(partition.topic_id, &self.batches);
+        let replicas = &self.slot.context.parts.replicas;
+        replicas.traffic().sent(partition.topic_id, &self.batches);
+        if let Some(replica) = replicas.partition(partition) {
+            replica.meter.sent(self.batches.iter().map(|batch| batch.len()).sum());
+        }
         self.is_sent = true;
         let acquired = Acquired {
             batches: mem::take(&mut self.batches),

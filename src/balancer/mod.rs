@@ -1,0 +1,42 @@
+//! The balancer: rebuilds the replicas of failed brokers and evens out load.
+//!
+//! It runs on the active controller's node, on the data runtime, and changes the cluster only
+//! through [`rookery_raft::controller::balancer_control`]. `docs/internals/balancer.md` has the
+//! design.
+//!
+//! | file | job |
+//! |---|---|
+//! | `handle`, `status` | [`Balancer`]: status, dry runs, plans and maintenance, on any node |
+//! | `report` | a broker's response to the controller's load poll |
+//! | `task` | the loop on the active controller; all of the balancer's I/O |
+//! | `engine` | the loop's decisions, from the image, the reports and the time |
+//! | [`planner`] | which partitions should move where |
+//! | `load`, `history` | averaged load; which brokers are dead, and which partitions moved recently |
+//! | `admission` | which planned moves may start now |
+//! | `copies` | running moves: progress, rate and cancellation |
+//! | `config` | the `balancer.*` configs |
+//!
+//! # Invariants
+//!
+//! - Running moves, applied plans and overrides are in the metadata log. All other state is rebuilt
+//!   after a controller change, which restarts the timers and repeats no move.
+//! - No move starts from a plan that is older than the last change of a broker's state.
+//! - A broker receives at most `balancer.copies.per.broker` copies at once, and they are throttled.
+//! - A broker is replaced only after this controller has seen it down for `balancer.heal.delay.ms`.
+//! - Nothing is sent before `metadata.version` 5. In mode `off` without moves, no timer runs.
+
+mod admission;
+mod config;
+mod copies;
+mod engine;
+mod handle;
+mod history;
+mod load;
+pub(crate) mod planner;
+mod report;
+mod status;
+mod task;
+
+pub(crate) use config::Mode;
+pub(crate) use handle::{Balancer, BalancerError, KINDS};
+pub(crate) use status::{RunningMove, State, Status};
