@@ -90,6 +90,8 @@ pub(crate) struct Conditions {
     pub dead: BTreeSet<NodeId>,
     /// Brokers in maintenance. They keep their replicas, even if they are in `dead`.
     pub maintenance: BTreeSet<NodeId>,
+    /// Brokers on which a copy got stuck recently. They receive nothing.
+    pub avoided: BTreeSet<NodeId>,
     /// Brokers that returned recently. They pause load balancing.
     pub returned: BTreeSet<NodeId>,
     /// Partitions that the balancer or an operator reassigned recently. They move only to replace

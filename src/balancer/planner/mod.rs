@@ -56,7 +56,7 @@ pub(crate) fn plan(input: Input<'_>) -> Plan {
         }
     }
     plan.moves = model.moves();
-    plan.forecast = forecast::of(&plan.moves, input.load, input.settings);
+    plan.forecast = forecast::of(&plan.moves, input);
     plan.brokers = model.broker_changes();
     plan
 }

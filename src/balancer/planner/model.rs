@@ -299,7 +299,7 @@ fn brokers(input: Input<'_>) -> Vec<Broker> {
             id,
             is_up,
             is_dead: dies || (!is_up && !in_maintenance && conditions.dead.contains(&id)),
-            receives: is_up && !in_maintenance && !is_cordoned,
+            receives: is_up && !in_maintenance && !is_cordoned && !conditions.avoided.contains(&id),
             disk: load.disks.get(&id).copied().filter(|disk| disk.capacity_bytes > 0),
             ..Broker::default()
         };

@@ -62,6 +62,8 @@ impl Metric {
 pub(crate) struct Plan {
     /// At most one per partition, most urgent first. Any subset is safe in any order.
     pub moves: Vec<Move>,
+    /// The number of moves that a caller has cut off the list.
+    pub omitted_moves: usize,
     /// At most one of each kind and metric.
     pub obstacles: Vec<Obstacle>,
     pub forecast: Forecast,
@@ -117,8 +119,6 @@ impl Reason {
 /// The cost of a plan, including the records that are produced while it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Forecast {
-    /// The number of moves, also after a caller has truncated their list.
-    pub moves: usize,
     pub bytes: u64,
     pub duration: Duration,
 }
