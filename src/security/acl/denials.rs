@@ -14,6 +14,7 @@ const LINES_PER_WINDOW: usize = 200;
 #[derive(Default)]
 pub(super) struct Denials {
     count: AtomicU64,
+    last: Mutex<Option<Instant>>,
     log: Mutex<DenialLog>,
 }
 
@@ -28,6 +29,7 @@ struct DenialLog {
 impl Denials {
     pub fn increment(&self, is_enforced: bool) {
         self.count.fetch_add(1, Ordering::Relaxed);
+        *self.last.lock() = Some(Instant::now());
         match is_enforced {
             true => metrics::counter!("rookery_acl_denials_total", "mode" => "enforce").increment(1),
             false => metrics::counter!("rookery_acl_denials_total", "mode" => "log").increment(1),
@@ -65,6 +67,10 @@ impl Denials {
 
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
+    }
+
+    pub fn since_last(&self) -> Option<Duration> {
+        self.last.lock().map(|at| at.elapsed())
     }
 
     pub fn recent(&self) -> Vec<String> {

@@ -36,6 +36,7 @@ use policy::Policy;
 use rookery_raft::image::AclsImage;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The group config that makes brokers write to a topic. Setting it needs Write on that topic.
 pub(crate) const DEAD_LETTER_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
@@ -93,6 +94,11 @@ impl Authorizer {
     /// The number of denials since the node started, enforced or not.
     pub fn denials(&self) -> u64 {
         self.denials.count()
+    }
+
+    /// `None` if there has been no denial.
+    pub fn since_last_denial(&self) -> Option<Duration> {
+        self.denials.since_last()
     }
 
     /// The latest distinct denials, oldest first, escaped for a terminal.
