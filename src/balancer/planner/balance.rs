@@ -256,7 +256,9 @@ impl<'m, 'a> Balance<'m, 'a> {
         }
         // How far the receiver stays below where the source was. Near zero, they only trade places.
         let lead = self.excess(from, metric) - target_after;
-        let margin = source.tolerance().min(target.tolerance()) / 2.0;
+        // Few heavy partitions are noisier than many light ones, so the margin grows with weight.
+        let start = source.start.min(target.start);
+        let margin = (weight / 2.0).min(start * 2.0).max(start / 4.0);
         let copied = shift[Metric::StoredBytes] as f64 / self.shares.of(from, Metric::StoredBytes).start;
         let is_worthwhile = lead >= margin && weight.min(lead) / source.start >= COPY_COST * copied;
         (is_worthwhile || planted!(BalanceWithoutMargin))

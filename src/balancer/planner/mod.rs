@@ -35,6 +35,8 @@ mod output;
 mod ranking;
 mod repair;
 mod shares;
+#[cfg(test)]
+pub(crate) mod tests;
 mod triggers;
 
 pub(crate) use input::*;
