@@ -12,6 +12,7 @@
 //! | `/admin/v1/quorum` | `quorum` | each node's position in the metadata log |
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
+//! | `/admin/v1/balancer` | `balancer` | the balancer's status and plans; maintenance mode |
 //! | `/admin/v1/leaders` | `elections` | manual leader elections |
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
 //! | `/admin/v1/{,blocking-}transactions` | `transactions` | open and hanging transactions |
@@ -30,6 +31,7 @@
 //!    which Kafka has no sessionless API, is reached by peer requests.
 
 mod backlog;
+mod balancer;
 mod bounds;
 mod caller;
 mod cluster;

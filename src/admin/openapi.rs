@@ -28,6 +28,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .version(env!("CARGO_PKG_VERSION"));
     OpenApiRouter::with_openapi(OpenApiBuilder::new().info(info.build()).build())
         .merge(v1::routes())
+        .merge(super::balancer::routes())
         .merge(moves::routes())
         .merge(v3::routes())
         .routes(routes!(openapi_json))

@@ -20,6 +20,7 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -145,6 +146,8 @@ struct BrokerState {
     broker: BrokerSummary,
     /// Whether the broker is unreachable; without a controller such a broker is not fenced.
     unreachable: bool,
+    /// When the broker's maintenance mode ends (RFC 3339); null outside maintenance.
+    maintenance_until: Option<String>,
     /// The broker's problems; empty if it is healthy. `/admin/v1/why/brokers/{id}` has the causes.
     troubles: Vec<String>,
 }
@@ -171,7 +174,13 @@ async fn brokers(caller: Caller, query: Result<Query<PageQuery>, QueryRejection>
     let (page, next) = query.cut(BrokerSummary::all(&scene.image), |broker| broker.node_id)?;
     let state = |broker: BrokerSummary| {
         let id = NodeId(broker.node_id);
-        BrokerState { unreachable: scene.is_unreachable(id), troubles: why::broker_troubles(&scene, id), broker }
+        let maintenance_until = maintenance_deadline(&scene.image, id).map(super::time::rfc3339);
+        BrokerState {
+            maintenance_until,
+            unreachable: scene.is_unreachable(id),
+            troubles: why::broker_troubles(&scene, id),
+            broker,
+        }
     };
     Ok(Json(BrokerPage { brokers: page.into_iter().map(state).collect(), next }))
 }

@@ -2,6 +2,7 @@
 
 use super::confirm::Confirm;
 use super::http::{HttpAddress, rows, text};
+use super::maintenance::{self, MaintenanceArguments};
 use super::output::{OutputArgument, progress, say, table};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
@@ -22,6 +23,9 @@ To add a broker, start it with the cluster's voters and an unused node id.
 
   rookery broker storage              show disk usage and the largest replicas
   rookery broker storage --topic orders
+
+  rookery broker can-stop 2           exit with 1 if stopping it would block writes
+  rookery broker maintenance 2        move leadership away before a restart; --end afterwards
 
   rookery broker drain 2              cordon broker 2 and move all its replicas away
   rookery broker remove 2             unregister it after it has stopped")]
@@ -56,6 +60,14 @@ enum BrokerCommand {
         #[command(flatten)]
         output: OutputArgument,
     },
+    /// Check that stopping a broker keeps min.insync.replicas and the quorum's majority
+    CanStop {
+        /// Node id
+        id: i32,
+        #[command(flatten)]
+        output: OutputArgument,
+    },
+    Maintenance(MaintenanceArguments),
     /// Move all replicas off a broker and cordon it, so that it gets no new ones
     Drain {
         /// Node id
@@ -103,6 +115,8 @@ pub fn run(arguments: &BrokerArguments) -> Result<()> {
             let found = http.get_with("/admin/v1/storage", &parameters)?;
             output.show(&found, || storage(&found))
         }
+        BrokerCommand::CanStop { id, output } => maintenance::can_stop(http, id, output),
+        BrokerCommand::Maintenance(ref arguments) => maintenance::run(http, arguments),
         BrokerCommand::Drain { id, no_wait, throttle, output } => {
             let left = drain(http, id, throttle, !no_wait)?;
             let status = if left > 0 { "draining" } else { "drained" };
@@ -192,6 +206,7 @@ pub fn state(broker: &Value) -> &'static str {
         () if is("fenced") => "fenced",
         () if is("unreachable") => "unreachable",
         () if is("shutting_down") => "leaving",
+        () if broker["maintenance_until"].is_string() => "maintenance",
         () if is("cordoned") && broker["replicas"] == 0 => "drained",
         () if is("cordoned") => "draining",
         () => "in service",

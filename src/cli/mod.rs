@@ -4,6 +4,7 @@
 //! exit code, which `exit` makes of an error and `rookery --help` explains.
 
 mod address;
+mod balancer;
 mod bench;
 mod broker;
 mod client;
@@ -23,6 +24,7 @@ mod group_offsets;
 mod health;
 mod http;
 mod lines;
+mod maintenance;
 mod member;
 mod output;
 mod produce;
@@ -90,6 +92,7 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     Bench(Box<bench::BenchArguments>),
     Cluster(cluster::ClusterArguments),
     Broker(broker::BrokerArguments),
+    Balancer(balancer::BalancerArguments),
     Reassign(reassign::ReassignArguments),
     Group(group::GroupArguments),
     Transaction(transaction::TransactionArguments),
@@ -146,6 +149,7 @@ fn execute() -> u8 {
         Command::Bench(arguments) => bench::run(*arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Broker(arguments) => broker::run(&arguments),
+        Command::Balancer(arguments) => balancer::run(&arguments),
         Command::Reassign(arguments) => reassign::run(&arguments),
         Command::Group(arguments) => block_on(group::run(arguments)),
         Command::Transaction(arguments) => transaction::run(arguments),

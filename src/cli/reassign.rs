@@ -4,7 +4,7 @@
 //! cancels. What nobody has waited for is left to `rookery reassign wait`, and told by `rookery reassign status`.
 
 mod losses;
-mod plan_file;
+pub(super) mod plan_file;
 
 use super::confirm::Confirm;
 use super::exit::Failure;

@@ -18,7 +18,8 @@ If the subject is healthy, the output says so and shows its most recent event.
   rookery why partition orders 3
   rookery why broker 2
   rookery why group billing
-  rookery why queue jobs")]
+  rookery why queue jobs
+  rookery why balancer")]
 pub struct WhyArguments {
     #[command(subcommand)]
     subject: Subject,
@@ -48,6 +49,8 @@ enum Subject {
         /// Group id
         id: String,
     },
+    /// Explain why the balancer is idle, moving or stalled
+    Balancer,
 }
 
 /// Ask and print.
@@ -56,6 +59,7 @@ pub fn show(arguments: &WhyArguments) -> Result<()> {
         Subject::Partition { topic, number } => format!("partitions/{}/{number}", segment(topic)),
         Subject::Broker { id } => format!("brokers/{id}"),
         Subject::Group { id } => format!("groups/{}", segment(id)),
+        Subject::Balancer => "balancer".to_owned(),
     };
     let answer = arguments.address.get(&format!("/admin/v1/why/{path}"))?;
     arguments.output.show(&answer, || told(&answer))

@@ -220,6 +220,16 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     for count in [-1, 0, i32::MAX] {
         all.push(("PATCH", "/topics/orders", json!({ "partitions_count": count })));
     }
+    all.push(("POST", "/admin/v1/balancer/mode", json!({ "mode": "on" })));
+    for topic_id in ["", "AAAAAAAAAAAAAAAAAAAABw"] {
+        let planned = json!({
+            "topic": "orders", "topic_id": topic_id, "partition": 0, "partition_epoch": 0, "to": [1], "goal": "bytes"
+        });
+        all.push(("POST", "/admin/v1/balancer/apply", json!({ "moves": [planned] })));
+    }
+    for duration_ms in [0, u64::MAX] {
+        all.push(("POST", "/admin/v1/brokers/1/maintenance", json!({ "duration_ms": duration_ms, "force": true })));
+    }
     for path in ["/admin/v1/quorum/add", "/admin/v1/quorum/remove"] {
         all.push(("POST", path, json!({ "node_id": -1 })));
     }

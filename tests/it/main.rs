@@ -49,6 +49,7 @@ mod bad_frames;
 #[cfg(feature = "rocksdb")]
 mod bad_input;
 #[cfg(feature = "rocksdb")]
+mod balancing;
 mod bench;
 #[cfg(feature = "rocksdb")]
 mod bootstrap;

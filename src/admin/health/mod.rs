@@ -2,9 +2,10 @@
 //!
 //! From a [`Scene`], [`availability`] reports what has failed, and [`tolerance`] what would not
 //! survive the loss of one node. [`transactions`] reports what holds back `read_committed`
-//! consumers, and [`queues`] stalled share groups. No check needs a controller.
+//! consumers, and [`queues`] stalled share groups. Only [`balancer`] needs a controller.
 
 mod availability;
+mod balancer;
 pub(super) mod compaction;
 pub(super) mod queues;
 mod tolerance;
@@ -48,7 +49,7 @@ pub enum HealthStatus {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
-    /// `min ISR`, `transactions` or `queues`.
+    /// `min ISR`, `transactions`, `queues` or `balancer`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,
@@ -111,11 +112,15 @@ impl ClusterHealth {
 /// Get the health of the cluster: what has failed, and what would not survive a failure
 #[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
 async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
-    let (scene, blocking, queues) =
-        tokio::join!(caller.view().scene(), BlockingTransactions::in_cluster(caller.kafka()), queues::check(&caller));
+    let (scene, blocking, queues, balancer) = tokio::join!(
+        caller.view().scene(),
+        BlockingTransactions::in_cluster(caller.kafka()),
+        queues::check(&caller),
+        balancer::check(&caller)
+    );
     let node = availability::node(scene.node, &caller.view().not_ready(), &caller.view().warnings());
     let health = ClusterHealth::of(&scene, node, &caller.view().lagging_voters()).with(transactions::check(&blocking));
-    Json(queues.into_iter().fold(health, ClusterHealth::with))
+    Json(queues.into_iter().chain(balancer).fold(health, ClusterHealth::with))
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

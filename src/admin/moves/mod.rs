@@ -30,6 +30,7 @@ mod tests;
 
 #[cfg(feature = "rocksdb")]
 pub(crate) use requests::PartitionToMove;
+pub(super) use requests::refuse_query;
 
 use super::Api;
 use utoipa_axum::router::OpenApiRouter;

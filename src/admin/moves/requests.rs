@@ -82,7 +82,7 @@ pub(super) struct ReplicationFactorChange {
 }
 
 /// Ignoring `?dry_run=true` or `?topic=t` would change more than the caller intends.
-pub(super) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
+pub(in crate::admin) fn refuse_query(RawQuery(query): RawQuery) -> Result<(), Problem> {
     match query.filter(|query| !query.is_empty()) {
         Some(query) => Err(Problem::bad_request(format!("this request takes no query parameters: `{query}`"))),
         None => Ok(()),

@@ -6,6 +6,7 @@ use crate::admin::Problem;
 use crate::admin::events::{because, concerns_broker, what};
 use crate::admin::time::rfc3339;
 use crate::broker::VoterState;
+use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::BrokerRegistration;
 use rookery_raft::image::events::{Event, Happening};
@@ -39,6 +40,9 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
     ];
     for (count, how) in hangs.into_iter().filter(|(count, _)| *count > 0) {
         chain.now(format!("{count} of its {} {how}", share.replicas));
+    }
+    if let Some(until) = maintenance_deadline(&scene.image, id).map(rfc3339) {
+        chain.now(format!("it is in maintenance until {until}: it keeps its replicas, and leads only if it must"));
     }
     let place = broker.record.peer_address.clone();
     let is_undecidable = scene.undecidable().filter(|_| troubles.is_empty());

@@ -6,6 +6,7 @@ use crate::admin::PartitionToMove;
 use crate::cli::exit::WrongUsage;
 use crate::config::text::decode;
 use anyhow::{Result, ensure};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::fs::File;
@@ -25,14 +26,28 @@ struct PlanFile {
 
 /// Returns the body for `POST /admin/v1/reassignments`. The path `-` is standard input.
 pub(super) fn read(path: &Path) -> Result<Value, WrongUsage> {
-    let load = || if path == Path::new("-") { parse(stdin()) } else { parse(File::open(path)?) };
+    read_with(path, parse)
+}
+
+/// Reads a plan in another JSON format.
+pub(in crate::cli) fn read_as<T: DeserializeOwned>(path: &Path) -> Result<T, WrongUsage> {
+    read_with(path, |input| Ok(serde_json::from_str(&decode(&bounded(input)?))?))
+}
+
+fn read_with<T>(path: &Path, parse: fn(Box<dyn Read>) -> Result<T>) -> Result<T, WrongUsage> {
+    let load = || parse(if path == Path::new("-") { Box::new(stdin()) } else { Box::new(File::open(path)?) });
     load().map_err(|error| WrongUsage(format!("cannot read the plan {}: {error}", path.display())))
 }
 
-fn parse(input: impl Read) -> Result<Value> {
+fn bounded(input: impl Read) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "it is larger than {} MiB", FILE_BYTES_MAX >> 20);
+    Ok(bytes)
+}
+
+fn parse(input: impl Read) -> Result<Value> {
+    let bytes = bounded(input)?;
     let text = decode(&bytes);
     ensure!(
         text.trim_start().starts_with('{'),

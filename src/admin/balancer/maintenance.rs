@@ -1,0 +1,134 @@
+//! Maintenance mode, and the check whether a broker can stop.
+
+use crate::admin::moves::refuse_query;
+use crate::admin::named::number;
+use crate::admin::{Api, Caller, Problem};
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, PathRejection};
+use axum::extract::{Path, RawQuery};
+use axum::http::StatusCode;
+use rookery_raft::controller::balancer_control::{BlockedPartition, StopCheck};
+use rookery_raft::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const DURATION_DEFAULT: Duration = Duration::from_secs(3600);
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default().routes(routes!(can_stop)).routes(routes!(begin_maintenance, end_maintenance))
+}
+
+/// What would break if the broker stopped, together with all brokers in maintenance.
+#[derive(Serialize, ToSchema)]
+struct CanStop {
+    broker_id: i32,
+    can_stop: bool,
+    /// The result in one sentence.
+    summary: String,
+    /// Whether the metadata quorum would lose its majority.
+    breaks_quorum: bool,
+    /// The number of partitions that would be below `min.insync.replicas`.
+    partition_count: usize,
+    /// The first 100 of them.
+    partitions: Vec<PartitionBelowMinIsr>,
+}
+
+/// A partition that needs the broker.
+#[derive(Serialize, ToSchema)]
+struct PartitionBelowMinIsr {
+    topic: String,
+    partition: i32,
+    /// The number of in-sync replicas that would remain.
+    remaining: usize,
+    min_insync_replicas: usize,
+}
+
+impl CanStop {
+    fn of(broker: NodeId, check: &StopCheck) -> Self {
+        let partitions = check.partitions.first().map(|first| match check.partition_count {
+            1 => format!("partition {} would be below min.insync.replicas", first.partition),
+            count => format!("{count} partitions, such as {}, would be below min.insync.replicas", first.partition),
+        });
+        let quorum = check.breaks_quorum.then(|| "the metadata quorum would lose its majority".to_owned());
+        let causes: Vec<String> = partitions.into_iter().chain(quorum).collect();
+        let listed = |blocked: &BlockedPartition| PartitionBelowMinIsr {
+            topic: blocked.partition.topic.to_string(),
+            partition: blocked.partition.partition,
+            remaining: blocked.remaining,
+            min_insync_replicas: blocked.min_isr,
+        };
+        Self {
+            broker_id: broker.0,
+            can_stop: check.is_safe(),
+            summary: match check.is_safe() {
+                true => format!("broker {broker} can stop"),
+                false => format!("broker {broker} cannot stop: {}", causes.join(", and ")),
+            },
+            breaks_quorum: check.breaks_quorum,
+            partition_count: check.partition_count,
+            partitions: check.partitions.iter().map(listed).collect(),
+        }
+    }
+}
+
+/// Check whether a broker can stop without blocking writes or the metadata quorum
+#[utoipa::path(get, path = "/admin/v1/brokers/{broker}/can-stop", responses((status = 200, body = CanStop)))]
+async fn can_stop(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<CanStop>, Problem> {
+    let id = NodeId(number("broker", &id?)?);
+    Ok(Json(CanStop::of(id, &caller.balancer()?.can_stop(id).await?)))
+}
+
+/// Options for maintenance mode.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct MaintenanceToBegin {
+    /// The time until the mode ends by itself (default: one hour; at most 30 days).
+    duration_ms: Option<u64>,
+    /// Start it even if the broker cannot stop safely.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Start or extend a broker's maintenance mode
+///
+/// Leadership moves to other brokers, and the broker's replicas are not replaced while it is down.
+/// Unless `force` is set, the response is 409 if the broker cannot stop.
+#[utoipa::path(
+    post,
+    path = "/admin/v1/brokers/{broker}/maintenance",
+    request_body = MaintenanceToBegin,
+    responses((status = 200, body = CanStop))
+)]
+async fn begin_maintenance(
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+    query: RawQuery,
+    body: Result<Json<MaintenanceToBegin>, JsonRejection>,
+) -> Result<Json<CanStop>, Problem> {
+    refuse_query(query)?;
+    let id = NodeId(number("broker", &id?)?);
+    let Json(MaintenanceToBegin { duration_ms, force }) = body?;
+    let duration = duration_ms.map_or(DURATION_DEFAULT, Duration::from_millis);
+    let check = CanStop::of(id, &caller.balancer()?.begin_maintenance(id, duration, force).await?);
+    if check.can_stop || force { Ok(Json(check)) } else { Err(Problem::conflict(check.summary)) }
+}
+
+/// End a broker's maintenance mode
+#[utoipa::path(
+    delete,
+    path = "/admin/v1/brokers/{broker}/maintenance",
+    responses((status = 204, description = "The broker is not in maintenance"))
+)]
+async fn end_maintenance(
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+    query: RawQuery,
+) -> Result<StatusCode, Problem> {
+    refuse_query(query)?;
+    let id = NodeId(number("broker", &id?)?);
+    caller.balancer()?.end_maintenance(id).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

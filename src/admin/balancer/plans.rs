@@ -1,0 +1,243 @@
+//! Dry runs of the balancer, and applying their result.
+
+use super::ids;
+use crate::admin::moves::refuse_query;
+use crate::admin::{Api, Caller, Problem};
+use crate::balancer::BalancerError;
+use crate::balancer::planner::{BrokerChange, Metric, Move, Usage, WhatIf};
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, RawQuery};
+use axum::http::StatusCode;
+use rookery_raft::controller::balancer_control::{MoveReason, ProposedMove};
+use rookery_raft::ids::{NodeId, PartitionEpoch, TopicId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The moves that a plan lists. They must fit into the body of the request that applies them.
+const LISTED_MAX: usize = 2_000;
+const JOINS_MAX: usize = 1_000;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default().routes(routes!(balancer_plan)).routes(routes!(apply_balancer_plan))
+}
+
+/// The changes that a dry run assumes.
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+struct PlanQuery {
+    /// New brokers, comma-separated, each as `ID` or `ID:RACK`.
+    if_joins: Option<String>,
+    /// The ids of brokers that are lost, comma-separated.
+    if_dies: Option<String>,
+}
+
+impl PlanQuery {
+    fn what_if(&self, image: &MetadataImage) -> Result<WhatIf, Problem> {
+        let id = |name: &str, text: &str| {
+            let id = text.parse().ok().filter(|id| *id >= 0).map(NodeId);
+            id.ok_or_else(|| Problem::bad_request(format!("{name}: `{text}` is not a broker id")))
+        };
+        let mut what_if = WhatIf::default();
+        for text in self.if_dies.iter().flat_map(|list| list.split(',')) {
+            let id = id("if_dies", text)?;
+            image.cluster.broker(id).ok_or(BalancerError::UnknownBroker(id))?;
+            what_if.dies.insert(id);
+        }
+        let has_racks = image.cluster.brokers().all(|broker| broker.record.rack.is_some());
+        for text in self.if_joins.iter().flat_map(|list| list.split(',')) {
+            let (number, rack) = text.split_once(':').unwrap_or((text, ""));
+            let id = id("if_joins", number)?;
+            let refuse = |why: String| Err(Problem::bad_request(format!("if_joins: {why}")));
+            if image.cluster.broker(id).is_some() || what_if.joins.iter().any(|(other, _)| *other == id) {
+                return refuse(format!("broker id {id} is already in use"));
+            }
+            if has_racks && rack.is_empty() {
+                return refuse(format!("the cluster uses racks, so name one: `{id}:RACK`"));
+            }
+            if what_if.joins.len() == JOINS_MAX {
+                return refuse(format!("at most {JOINS_MAX} brokers can be assumed"));
+            }
+            what_if.joins.push((id, (!rack.is_empty()).then(|| rack.to_owned())));
+        }
+        Ok(what_if)
+    }
+}
+
+/// What the balancer would do in mode `full`.
+#[derive(Serialize, ToSchema)]
+struct BalancerPlan {
+    /// The first 2000 moves, most urgent first.
+    moves: Vec<PlannedMove>,
+    /// The number of all moves. The forecast and the loads cover all of them.
+    move_count: usize,
+    /// The forecast of the bytes to copy.
+    bytes: u64,
+    /// The forecast of the duration, at `balancer.bytes.per.second`.
+    duration_ms: u64,
+    /// The load of each broker.
+    brokers: Vec<BrokerLoadChange>,
+    /// The goals that the plan does not reach, with the causes.
+    obstacles: Vec<String>,
+}
+
+/// One reassignment of a plan.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct PlannedMove {
+    topic: String,
+    topic_id: String,
+    partition: i32,
+    /// The epoch that the plan assumes. Null in a what-if plan, which cannot be applied.
+    partition_epoch: Option<i32>,
+    #[serde(default)]
+    from: Vec<i32>,
+    /// The target replicas, preferred leader first.
+    to: Vec<i32>,
+    /// `repair`, `racks`, `disk`, `leader_traffic`, `bytes` or `counts`.
+    goal: String,
+    /// Why the partition moves.
+    #[serde(default)]
+    reason: String,
+    /// The bytes to copy; 0 if only the leader changes.
+    #[serde(default)]
+    bytes: u64,
+}
+
+impl PlannedMove {
+    fn of(planned: &Move, is_applicable: bool) -> Self {
+        Self {
+            topic: planned.topic.to_string(),
+            topic_id: planned.partition.topic_id.to_string(),
+            partition: planned.partition.partition,
+            partition_epoch: is_applicable.then_some(planned.partition_epoch.0),
+            from: ids(&planned.from),
+            to: ids(&planned.to),
+            goal: MoveReason::from(planned.reason.goal()).name().to_owned(),
+            reason: planned.reason.to_string(),
+            bytes: planned.bytes,
+        }
+    }
+
+    /// The controller checks the rest, against its own metadata.
+    fn proposed(&self, image: &MetadataImage) -> Result<ProposedMove, Problem> {
+        let invalid = |why: &str| Problem::bad_request(format!("{}-{}: {why}", self.topic, self.partition));
+        let epoch =
+            self.partition_epoch.ok_or_else(|| invalid("no partition_epoch; a what-if plan cannot be applied"))?;
+        let topic_id: TopicId = self.topic_id.parse().map_err(|_| invalid("topic_id is not valid"))?;
+        if image.topics.by_id(topic_id).is_some_and(|topic| *topic.name != *self.topic) {
+            return Err(invalid("topic_id belongs to another topic"));
+        }
+        Ok(ProposedMove {
+            partition: TopicIdPartition { topic_id, partition: self.partition },
+            partition_epoch: PartitionEpoch(epoch),
+            target: self.to.iter().copied().map(NodeId).collect(),
+            reason: MoveReason::from_name(&self.goal).ok_or_else(|| invalid("unknown goal"))?,
+        })
+    }
+}
+
+/// A broker's load now, and after the plan and the running reassignments.
+#[derive(Serialize, ToSchema)]
+struct BrokerLoadChange {
+    broker_id: i32,
+    /// The disk space that its logs can use; null without a load report.
+    capacity_bytes: Option<u64>,
+    before: BrokerLoad,
+    after: BrokerLoad,
+}
+
+impl From<BrokerChange> for BrokerLoadChange {
+    fn from(BrokerChange { broker, capacity_bytes, before, after }: BrokerChange) -> Self {
+        Self { broker_id: broker.0, capacity_bytes, before: before.into(), after: after.into() }
+    }
+}
+
+/// The load of a broker.
+#[derive(Serialize, ToSchema)]
+struct BrokerLoad {
+    /// Produced to and consumed from the partitions that it leads.
+    leader_bytes_per_second: i64,
+    /// Written to all its replicas.
+    written_bytes_per_second: i64,
+    stored_bytes: i64,
+    replicas: i64,
+    leaders: i64,
+}
+
+impl From<Usage> for BrokerLoad {
+    fn from(usage: Usage) -> Self {
+        Self {
+            leader_bytes_per_second: usage[Metric::LeaderTraffic],
+            written_bytes_per_second: usage[Metric::BytesIn],
+            stored_bytes: usage[Metric::StoredBytes],
+            replicas: usage[Metric::Replicas],
+            leaders: usage[Metric::Leaders],
+        }
+    }
+}
+
+/// Get a plan for all of the balancer's goals, without running it
+#[utoipa::path(
+    get,
+    path = "/admin/v1/balancer/plan",
+    params(PlanQuery),
+    responses((status = 200, body = BalancerPlan))
+)]
+async fn balancer_plan(
+    caller: Caller,
+    query: Result<Query<PlanQuery>, QueryRejection>,
+) -> Result<Json<BalancerPlan>, Problem> {
+    let what_if = query?.what_if(&caller.image())?;
+    let is_applicable = what_if == WhatIf::default();
+    let plan = caller.balancer()?.plan(what_if).await?;
+    Ok(Json(BalancerPlan {
+        moves: plan.moves.iter().take(LISTED_MAX).map(|planned| PlannedMove::of(planned, is_applicable)).collect(),
+        move_count: plan.moves.len() + plan.omitted_moves,
+        bytes: plan.forecast.bytes,
+        duration_ms: plan.forecast.duration.as_millis() as u64,
+        brokers: plan.brokers.into_iter().map(Into::into).collect(),
+        obstacles: plan.obstacles.iter().map(ToString::to_string).collect(),
+    }))
+}
+
+/// The moves to run.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct PlanToApply {
+    /// All or some of the `moves` of a plan. They replace the waiting moves of an earlier plan.
+    moves: Vec<PlannedMove>,
+}
+
+/// Apply a plan of the balancer
+///
+/// The balancer runs the moves with its throttle, in any mode. If one of the partitions has changed
+/// since the plan was made, the response is 409 and nothing moves.
+#[utoipa::path(
+    post,
+    path = "/admin/v1/balancer/apply",
+    request_body = PlanToApply,
+    responses((status = 204, description = "The moves are queued"))
+)]
+async fn apply_balancer_plan(
+    caller: Caller,
+    query: RawQuery,
+    body: Result<Json<Box<RawValue>>, JsonRejection>,
+) -> Result<StatusCode, Problem> {
+    refuse_query(query)?;
+    let Json(body) = body?;
+    // Serde would read `[[]]` as an empty plan, which drops the queue.
+    if !body.get().starts_with('{') {
+        return Err(Problem::bad_request("expected a JSON object with `moves`"));
+    }
+    let Json(PlanToApply { moves }) = Json::from_bytes(body.get().as_bytes())?;
+    let image = caller.image();
+    let moves = moves.iter().map(|planned| planned.proposed(&image)).collect::<Result<_, _>>()?;
+    caller.balancer()?.apply(moves).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

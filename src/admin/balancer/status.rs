@@ -1,0 +1,157 @@
+//! Shows and explains the balancer's state, and sets its mode.
+
+use super::ids;
+use crate::admin::moves::refuse_query;
+use crate::admin::why::{Reason, Why};
+use crate::admin::{Api, Caller, Problem};
+use crate::balancer::{RunningMove, State};
+use crate::client::configs;
+use axum::Json;
+use axum::extract::RawQuery;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use rookery_protocol::codec::SmolStr;
+use rookery_raft::record::ConfigResource;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(balancer_status))
+        .routes(routes!(why_balancer))
+        .routes(routes!(set_balancer_mode))
+}
+
+/// The state of the balancer.
+#[derive(Serialize, ToSchema)]
+struct BalancerStatus {
+    /// The node that runs the balancer.
+    controller: i32,
+    /// `off`, `advise`, `heal` or `full`.
+    mode: &'static str,
+    /// `idle`, `moving` or `stalled`.
+    state: &'static str,
+    /// Why it is in that state.
+    reason: String,
+    /// The goals that it cannot reach now, with the causes.
+    obstacles: Vec<String>,
+    /// The first 1000 running moves.
+    moves: Vec<BalancerMove>,
+    /// The number of running moves.
+    running: usize,
+    /// The number of moves that wait for their turn.
+    pending: usize,
+    /// The number of moves that mode `advise` recommends.
+    advised: usize,
+    /// The number of moves completed under this controller.
+    completed: u64,
+    /// The bytes that those moves copied.
+    copied_bytes: u64,
+    /// The copy rate of each receiving broker, after any back-off.
+    bytes_per_second: u64,
+}
+
+/// A reassignment that the balancer is running.
+#[derive(Serialize, ToSchema)]
+struct BalancerMove {
+    topic: String,
+    partition: i32,
+    from: Vec<i32>,
+    /// The target replicas, preferred leader first.
+    to: Vec<i32>,
+    /// The goal that the move serves.
+    goal: &'static str,
+    /// The total bytes to copy.
+    bytes: u64,
+    copied_bytes: u64,
+}
+
+impl From<RunningMove> for BalancerMove {
+    fn from(running: RunningMove) -> Self {
+        let RunningMove { topic, partition, from, to, reason, bytes, copied_bytes } = running;
+        Self { topic, partition, from: ids(&from), to: ids(&to), goal: reason.name(), bytes, copied_bytes }
+    }
+}
+
+/// Get the balancer's mode, state and running moves
+#[utoipa::path(get, path = "/admin/v1/balancer", responses((status = 200, body = BalancerStatus)))]
+async fn balancer_status(caller: Caller) -> Result<Json<BalancerStatus>, Problem> {
+    let status = caller.balancer()?.status().await?;
+    Ok(Json(BalancerStatus {
+        controller: status.controller.0,
+        mode: status.mode.as_str(),
+        state: status.state.as_str(),
+        reason: status.reason,
+        obstacles: status.problems.iter().map(ToString::to_string).collect(),
+        moves: status.moves.into_iter().map(Into::into).collect(),
+        running: status.running,
+        pending: status.pending,
+        advised: status.advised,
+        completed: status.completed,
+        copied_bytes: status.copied_bytes,
+        bytes_per_second: status.bytes_per_second,
+    }))
+}
+
+/// Explain why the balancer is idle, moving or stalled
+#[utoipa::path(get, path = "/admin/v1/why/balancer", responses((status = 200, body = Why)))]
+async fn why_balancer(caller: Caller) -> Result<Json<Why>, Problem> {
+    let (scene, status) = tokio::join!(caller.view().scene(), caller.balancer()?.status());
+    let mut why = Why {
+        subject: "balancer".to_owned(),
+        healthy: false,
+        summary: String::new(),
+        because: Vec::new(),
+        waiting_for: None,
+        what_to_do: None,
+        last_event: None,
+        node_id: scene.node.0,
+        applied_index: scene.image.offset.0,
+    };
+    let condition = |text| Reason { time: None, event: None, text };
+    match status {
+        Ok(status) => {
+            let obstacles = status.problems.iter().map(ToString::to_string);
+            why.healthy = status.state != State::Stalled;
+            why.summary = format!("{} in mode {}: {}", status.state.as_str(), status.mode.as_str(), status.reason);
+            why.because.extend(obstacles.filter(|text| *text != status.reason).map(condition));
+            why.waiting_for = (status.running > 0).then(|| "the new replicas to join their ISRs".to_owned());
+            why.what_to_do = (status.advised > 0).then(|| "review the moves with `rookery balancer plan`".to_owned());
+        }
+        Err(error) => {
+            why.summary = error.to_string();
+            why.because.extend(scene.undecidable().map(str::to_owned).map(condition));
+        }
+    }
+    Ok(Json(why))
+}
+
+/// A new mode for the balancer.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct BalancerModeChange {
+    /// `off`, `advise`, `heal` or `full`.
+    mode: String,
+}
+
+/// Set the balancer's mode (the cluster config `balancer.mode`)
+#[utoipa::path(
+    post,
+    path = "/admin/v1/balancer/mode",
+    request_body = BalancerModeChange,
+    responses((status = 204, description = "The mode is set"))
+)]
+async fn set_balancer_mode(
+    caller: Caller,
+    query: RawQuery,
+    body: Result<Json<BalancerModeChange>, JsonRejection>,
+) -> Result<StatusCode, Problem> {
+    refuse_query(query)?;
+    let Json(BalancerModeChange { mode }) = body?;
+    let change = (SmolStr::new("balancer.mode"), Some(SmolStr::new(mode)));
+    let response = caller.kafka().ask_any(&configs::alter(&ConfigResource::cluster(), [change], false)).await?;
+    configs::altered(&response)?;
+    Ok(StatusCode::NO_CONTENT)
+}

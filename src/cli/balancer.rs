@@ -1,0 +1,202 @@
+//! `rookery balancer`: the status, mode and plans of the controller's balancer.
+
+use super::http::{CHANGE_MAX, HttpAddress, rows, text};
+use super::output::{OutputArgument, counted, say, table};
+use super::reassign::plan_file;
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use indicatif::{BinaryBytes, FormattedDuration};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const PATH: &str = "/admin/v1/balancer";
+/// The moves that a table shows.
+const ROWS_MAX: usize = 50;
+
+/// Show and control automatic healing and load balancing
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  rookery balancer status                    idle, moving or stalled, and why
+  rookery balancer mode full                 also even out load, and fill new brokers
+  rookery balancer plan --if-dies 2          what would move if broker 2 were lost
+  rookery balancer plan --if-joins 4:east    what a new broker in rack east would receive
+  rookery balancer plan --save plan.json     review a plan ...
+  rookery balancer apply plan.json           ... and run exactly that plan")]
+pub struct BalancerArguments {
+    #[command(subcommand)]
+    command: BalancerCommand,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    address: HttpAddress,
+}
+
+#[derive(Subcommand)]
+enum BalancerCommand {
+    /// Show the mode, the state and the running moves
+    Status,
+    /// Show or set the mode
+    Mode {
+        /// `advise` only plans; `heal` fixes dead brokers, racks and full disks; `full` also evens
+        /// out load
+        #[arg(value_parser = ["off", "advise", "heal", "full"])]
+        mode: Option<String>,
+    },
+    /// Show what mode `full` would move, why, and at what cost; changes nothing
+    Plan {
+        /// Assume these new brokers
+        #[arg(long, value_name = "ID[:RACK],...", value_delimiter = ',', value_parser = new_broker)]
+        if_joins: Vec<String>,
+        /// Assume that these brokers are lost
+        #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+        if_dies: Vec<i32>,
+        /// Also write the plan to this file, for `rookery balancer apply`
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["if_joins", "if_dies"])]
+        save: Option<PathBuf>,
+    },
+    /// Queue the moves of a saved plan; refused if one of its partitions has changed since
+    Apply {
+        /// The plan, or - for standard input
+        file: PathBuf,
+    },
+    /// Drop the moves of an applied plan that have not started
+    Discard,
+}
+
+fn new_broker(text: &str) -> Result<String, &'static str> {
+    let id = text.split_once(':').map_or(text, |(id, _)| id);
+    id.parse::<u32>().map(|_| text.to_owned()).map_err(|_| "expected a node id with an optional rack, such as 4:east")
+}
+
+pub fn run(arguments: &BalancerArguments) -> Result<()> {
+    let BalancerArguments { command, output, address: http } = arguments;
+    match command {
+        BalancerCommand::Status => {
+            let status = http.get(PATH)?;
+            output.show(&status, || status_text(&status))
+        }
+        BalancerCommand::Mode { mode: None } => {
+            let status = http.get(PATH)?;
+            output.show(&json!({ "mode": status["mode"] }), || text(&status["mode"]))
+        }
+        BalancerCommand::Mode { mode: Some(mode) } => {
+            let change = json!({ "mode": mode });
+            http.post(&format!("{PATH}/mode"), &change, CHANGE_MAX)?;
+            say(format_args!("the balancer is in mode {mode}"));
+            output.tell(&change)
+        }
+        BalancerCommand::Plan { if_joins, if_dies, save } => {
+            let if_dies: Vec<String> = if_dies.iter().map(ToString::to_string).collect();
+            let mut parameters = vec![("if_joins", if_joins.join(",")), ("if_dies", if_dies.join(","))];
+            parameters.retain(|(_, list)| !list.is_empty());
+            let plan = http.get_with(&format!("{PATH}/plan"), &parameters)?;
+            if let Some(file) = save {
+                std::fs::write(file, format!("{plan:#}\n"))
+                    .with_context(|| format!("cannot write {}", file.display()))?;
+            }
+            output.show(&plan, || plan_text(&plan))
+        }
+        BalancerCommand::Apply { file } => output.tell(&json!({ "queued": apply(http, file)? })),
+        BalancerCommand::Discard => {
+            queue(http, &[])?;
+            say("no moves are queued; `rookery reassign cancel` also cancels the running ones");
+            output.tell(&json!({ "queued": 0 }))
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(expecting = "a plan from `rookery balancer plan --save`")]
+struct SavedPlan {
+    moves: Vec<Value>,
+    #[serde(default)]
+    move_count: usize,
+}
+
+/// Returns the number of queued moves.
+fn apply(http: &HttpAddress, file: &Path) -> Result<usize> {
+    let SavedPlan { moves, move_count } = plan_file::read_as(file)?;
+    if moves.is_empty() {
+        say("the plan is empty");
+        return Ok(0);
+    }
+    queue(http, &moves)?;
+    say(format_args!("queued {}: `rookery balancer status` shows the progress", counted(moves.len(), "move")));
+    if move_count > moves.len() {
+        say(format_args!("the whole plan has {move_count} moves: plan again when these have finished"));
+    }
+    Ok(moves.len())
+}
+
+fn queue(http: &HttpAddress, moves: &[Value]) -> Result<()> {
+    http.post(&format!("{PATH}/apply"), &json!({ "moves": moves }), CHANGE_MAX).map(drop)
+}
+
+fn status_text(status: &Value) -> String {
+    let field = |name: &str| text(&status[name]);
+    let mut lines = vec![format!("{} in mode {}: {}", field("state"), field("mode"), field("reason"))];
+    lines.extend(rows(&status["obstacles"]).filter(|obstacle| **obstacle != status["reason"]).map(note));
+    lines.push(format!(
+        "moves: {} running, {} pending, {} completed ({}); up to {}/s per broker",
+        field("running"),
+        field("pending"),
+        field("completed"),
+        bytes(&status["copied_bytes"]),
+        bytes(&status["bytes_per_second"]),
+    ));
+    let progress = |row: &Value| format!("{} of {}", bytes(&row["copied_bytes"]), bytes(&row["bytes"]));
+    lines.extend(moves_table(&status["moves"], "goal", progress));
+    lines.join("\n")
+}
+
+fn plan_text(plan: &Value) -> String {
+    let duration = Duration::from_secs(plan["duration_ms"].as_u64().unwrap_or_default().div_ceil(1000));
+    let cost = format!("{} to copy, in about {}", bytes(&plan["bytes"]), FormattedDuration(duration));
+    let mut lines = vec![match plan["move_count"].as_u64().unwrap_or_default() {
+        0 => "nothing to move".to_owned(),
+        count => format!("{}: {cost}", counted(count, "move")),
+    }];
+    lines.extend(rows(&plan["obstacles"]).map(note));
+    lines.extend(moves_table(&plan["moves"], "reason", |row| bytes(&row["bytes"])));
+    let mut brokers = table(["broker", "leader traffic/s", "written/s", "stored", "capacity", "replicas", "leaders"]);
+    for broker in rows(&plan["brokers"]) {
+        let change = |name: &str, show: fn(&Value) -> String| {
+            let [before, after] = ["before", "after"].map(|time| show(&broker[time][name]));
+            if before == after { before } else { format!("{before} -> {after}") }
+        };
+        brokers.add_row([
+            text(&broker["broker_id"]),
+            change("leader_bytes_per_second", bytes),
+            change("written_bytes_per_second", bytes),
+            change("stored_bytes", bytes),
+            bytes(&broker["capacity_bytes"]),
+            change("replicas", text),
+            change("leaders", text),
+        ]);
+    }
+    format!("{}\n\n{brokers}", lines.join("\n"))
+}
+
+/// `None` without moves. `why` names the field for the last column.
+fn moves_table(moves: &Value, why: &str, copy: impl Fn(&Value) -> String) -> Option<String> {
+    rows(moves).next()?;
+    let mut shown = table(["partition", "from", "to", "copy", why]);
+    for row in rows(moves).take(ROWS_MAX) {
+        let brokers = |name: &str| rows(&row[name]).map(text).collect::<Vec<_>>().join(",");
+        let name = format!("{}-{}", text(&row["topic"]), row["partition"]);
+        shown.add_row([name, brokers("from"), brokers("to"), copy(row), text(&row[why])]);
+    }
+    let more = if rows(moves).count() > ROWS_MAX { "\n--output json lists more" } else { "" };
+    Some(format!("\n{shown}{more}"))
+}
+
+fn note(obstacle: &Value) -> String {
+    format!("note: {}", text(obstacle))
+}
+
+fn bytes(value: &Value) -> String {
+    value.as_u64().map_or_else(|| "-".to_owned(), |bytes| BinaryBytes(bytes).to_string())
+}

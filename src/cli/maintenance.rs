@@ -1,0 +1,67 @@
+//! `rookery broker maintenance` and `rookery broker can-stop`.
+
+use super::http::{CHANGE_MAX, HttpAddress, rows, text};
+use super::output::{OutputArgument, say, table};
+use anyhow::{Result, ensure};
+use clap::Args;
+use rookery_raft::controller::balancer_control::MAINTENANCE_MAX;
+use rookery_raft::image::config_def::units;
+use serde_json::json;
+use std::time::Duration;
+
+/// Move leadership off a broker before it stops, and keep its replicas while it is down
+#[derive(Args)]
+pub struct MaintenanceArguments {
+    /// Node id
+    id: i32,
+    /// End maintenance mode automatically after this time
+    #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = duration)]
+    duration: Duration,
+    /// Start even if `rookery broker can-stop` fails
+    #[arg(long)]
+    force: bool,
+    /// End maintenance mode now
+    #[arg(long, conflicts_with_all = ["duration", "force"])]
+    end: bool,
+    #[command(flatten)]
+    output: OutputArgument,
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let is_allowed = |duration: &Duration| !duration.is_zero() && *duration <= MAINTENANCE_MAX;
+    units::duration(text).filter(is_allowed).ok_or("expected a duration of up to 30 days, such as 30m or 2h")
+}
+
+pub fn run(http: &HttpAddress, arguments: &MaintenanceArguments) -> Result<()> {
+    let &MaintenanceArguments { id, duration, force, end, output } = arguments;
+    let path = format!("/admin/v1/brokers/{id}/maintenance");
+    if end {
+        http.delete(&path)?;
+        say(format_args!("broker {id} is out of maintenance"));
+        return output.tell(&json!({ "node_id": id, "maintenance": false }));
+    }
+    let check = http.post(&path, &json!({ "duration_ms": duration.as_millis() as u64, "force": force }), CHANGE_MAX)?;
+    say(format_args!("broker {id} is in maintenance; end it with `rookery broker maintenance {id} --end`"));
+    say(text(&check["summary"]));
+    output.tell(&json!({ "node_id": id, "maintenance": true, "can_stop": check["can_stop"] }))
+}
+
+/// Fails if the broker cannot stop, so that a script can wait for it.
+pub fn can_stop(http: &HttpAddress, id: i32, output: OutputArgument) -> Result<()> {
+    let check = http.get(&format!("/admin/v1/brokers/{id}/can-stop"))?;
+    let is_safe = check["can_stop"] == true;
+    let shown = output.show(&check, || {
+        if is_safe {
+            return text(&check["summary"]);
+        }
+        let mut partitions = table(["partition", "in sync without it", "min.insync.replicas"]);
+        for row in rows(&check["partitions"]) {
+            let name = format!("{}-{}", text(&row["topic"]), row["partition"]);
+            partitions.add_row([name, text(&row["remaining"]), text(&row["min_insync_replicas"])]);
+        }
+        if partitions.is_empty() { String::new() } else { partitions.to_string() }
+    });
+    // Checked first, because a closed standard output would exit with 0.
+    ensure!(is_safe, "{}", text(&check["summary"]));
+    shown
+}
