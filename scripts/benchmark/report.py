@@ -2,6 +2,7 @@
 
 import statistics
 
+import balancing
 import compaction
 import exactly_once
 import queues
@@ -90,6 +91,8 @@ def goals(sizes, partitions, codecs):
     yield f"{exactly_once.TRANSFORM}, p99", "peer", AT_MOST, 0.5
     yield exactly_once.FAILOVER, None, AT_MOST, 1.0
     yield exactly_once.JOIN, "peer", AT_MOST, 0.5
+    for figure, limit in balancing.LIMITS.items():
+        yield figure, None, AT_MOST, limit
     yield compaction.P99, None, AT_MOST, 1.5
     yield f"{compaction.DISK}, maximum", None, AT_MOST, 2.0
     yield queues.THROUGHPUT, "peer", AT_LEAST, 1.5
