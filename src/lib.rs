@@ -96,3 +96,6 @@ pub mod state_budget;
 pub mod storage;
 pub mod telemetry;
 pub mod text;
+
+#[doc(hidden)]
+pub use balancer::benchmark::{BenchmarkBalancer, BenchmarkRound};

@@ -178,7 +178,7 @@ impl Engine {
         let mode = self.config.mode;
         self.next_plan = now + self.config.interval;
         self.history.update_partitions(&self.image, &self.config, now);
-        // The planner does not see an operator's queued moves, and would balance the same load twice.
+        // The planner does not see queued moves, and would balance the same load twice.
         let balances = matches!(mode, Mode::Advise | Mode::Full) && self.marks.queued.is_empty();
         let last_goal = if balances { Goal::Counts } else { Goal::Disk };
         let mut plan = self.plan(&self.conditions(now), last_goal, Some(&self.triggers), &WhatIf::default());

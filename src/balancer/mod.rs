@@ -15,6 +15,7 @@
 //! | `admission` | which planned moves may start now |
 //! | `copies` | running moves: progress, rate and cancellation |
 //! | `config` | the `balancer.*` configs |
+//! | `benchmark` | the entry point of the scale benchmark |
 //!
 //! # Invariants
 //!
@@ -26,6 +27,7 @@
 //! - Nothing is sent before `metadata.version` 5. In mode `off` without moves, no timer runs.
 
 mod admission;
+pub(crate) mod benchmark;
 mod config;
 mod copies;
 mod engine;
@@ -36,6 +38,8 @@ pub(crate) mod planner;
 mod report;
 mod status;
 mod task;
+#[cfg(test)]
+pub(crate) mod tests;
 
 pub(crate) use config::Mode;
 pub(crate) use handle::{Balancer, BalancerError, KINDS};

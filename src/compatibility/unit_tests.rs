@@ -11,6 +11,24 @@ pub fn of_config(name: &str) -> Option<&'static str> {
             "all_threads_together_fit_the_memory_whatever_is_configured"
         }
         "authorizer.class.name" => "every_version_of_every_api_is_authorized_as_in_kafka",
+        "balancer.mode" => "only_mode_full_evens_out_load_and_mode_off_has_no_timer",
+        "balancer.enable" => "a_topic_that_opts_out_is_not_repaired",
+        "balancer.heal.delay.ms" | "balancer.copies.per.broker" => {
+            "a_dead_broker_is_replaced_after_the_delay_within_the_copy_limit"
+        }
+        "balancer.bytes.per.second" | "balancer.load.window.ms" => {
+            "the_copy_rate_halves_while_producers_suffer_and_then_recovers"
+        }
+        "balancer.bytes.per.hour" => "the_hourly_budget_limits_balancing_but_not_repair",
+        "balancer.cooldown.ms" => "an_operators_layout_is_not_balanced_until_the_cooldown_ends",
+        "balancer.disk.max.percent" => "a_disk_is_relieved_above_the_configured_limit",
+        "balancer.stuck.timeout.ms" => "a_stuck_copy_is_cancelled_and_goes_to_another_broker",
+        "balancer.imbalance.min.bytes" => "stored_bytes_are_balanced_only_above_their_floor",
+        "balancer.imbalance.percent"
+        | "balancer.imbalance.min.bytes.per.second"
+        | "balancer.imbalance.duration.ms"
+        | "balancer.settle.ms"
+        | "balancer.interval.ms" => "each_threshold_and_delay_holds_back_balancing_until_it_is_lowered",
         "log.cleaner.io.max.bytes.per.second" => "a_pass_keeps_to_the_io_limit",
         "log.cleaner.io.buffer.load.factor" => "a_full_map_refuses_new_keys_and_still_updates_known_ones",
         "security.inter.broker.protocol" => "settings_that_would_start_a_different_cluster_are_refused",

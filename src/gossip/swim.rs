@@ -217,9 +217,9 @@ impl Swim {
         self.foca.identity()
     }
 
-    /// As if it had heard of all of them long ago.
-    #[cfg(test)]
-    pub(super) fn introduce(&mut self, others: impl Iterator<Item = GossipIdentity>, now: Instant) {
+    /// Adds members without gossiping about them. For simulations; not a supported API.
+    #[doc(hidden)]
+    pub fn introduce(&mut self, others: impl Iterator<Item = GossipIdentity>, now: Instant) {
         let members = others.map(|identity| Member::new(identity, 0, State::Alive));
         expect_sound(self.foca.apply_many(members, false, &mut self.effects));
         self.settle(now);

@@ -13,10 +13,14 @@
 //! | `queues` | a run with share consumers and a dead-letter topic |
 //! | `workload` | runs the applications of those two |
 //! | `schedules` | runs in which a certain thing happens |
+//! | `directed` | short runs that lead straight to a rare state |
+//! | `balancing` | runs in which the balancer heals, and maintenance mode |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
 
+pub(super) mod balancing;
 mod clients;
+pub(super) mod directed;
 mod faults;
 mod kafka;
 pub(super) mod links;

@@ -127,6 +127,16 @@ impl Row {
             "streams" => crate::coordinator::group::simulate_streams(seed).map(drop),
             "cluster" => cluster::run(seed).map(drop),
             "offsets" => crate::coordinator::group::simulate_offsets(seed).map(drop),
+            "balancer" => {
+                crate::balancer::tests::run_scenario(seed);
+                Ok(())
+            }
+            "healing" => cluster::balancing::healing(seed).map(drop),
+            "dead_target" => cluster::directed::move_to_dead_broker(seed).map(drop),
+            "lossy_reopen" => cluster::directed::lossy_reopen(seed).map(drop),
+            "power_cut" => cluster::directed::unsynced_power_cut(seed).map(drop),
+            "deposed_gap" => cluster::directed::gap_at_deposed_leader(seed).map(drop),
+            "pending_offset" => cluster::schedules::pending_offset(seed).map(drop),
             "majority" => cluster::schedules::without_majority(seed).map(drop),
             "links" => cluster::links::long_cut(seed).map(drop),
             "short_cut" => cluster::links::short_cut(seed).map(drop),

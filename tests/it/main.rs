@@ -115,6 +115,7 @@ mod released;
 mod retention;
 #[cfg(feature = "rocksdb")]
 mod roles;
+mod scale;
 #[cfg(feature = "rocksdb")]
 mod scaling;
 #[cfg(feature = "rocksdb")]

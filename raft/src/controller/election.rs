@@ -31,7 +31,7 @@ pub enum Suitability {
     /// Only where nobody else can: nothing can be appended there for now, but what it holds is read, and retention gives
     /// space back where a leader is.
     ReadOnly,
-    /// Only where nobody suits well: its disk is short of space, or it is in maintenance mode.
+    /// Only without a better candidate: it is short of disk space, or in maintenance mode.
     LastResort,
     /// It can.
     Good,

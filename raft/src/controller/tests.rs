@@ -1,8 +1,10 @@
 //! Decisions one by one, and random histories that must keep the invariants.
 
+mod balancer_configs;
 mod events;
 mod histories;
 mod internal_growth;
+mod large_clusters;
 mod moves;
 mod plans;
 mod stopped_broker;

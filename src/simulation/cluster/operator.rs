@@ -15,7 +15,7 @@ use rookery_raft::image::config_def::{
     DURABILITY, DURABILITY_FSYNC, DURABILITY_OS, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE,
 };
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
-use rookery_raft::record::ConfigResource;
+use rookery_raft::record::{ConfigResource, Conviction};
 use std::collections::BTreeMap;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
@@ -154,7 +154,12 @@ impl World {
     /// Mostly so that they count before they are synced. When all who had them lose power, an election may take some.
     pub(super) fn ask_for_durability(&mut self) {
         self.seen.add("durability_changes");
-        self.wishes.os = self.chance(70);
+        let os = self.chance(70);
+        self.set_os_durability(os);
+    }
+
+    pub(super) fn set_os_durability(&mut self, os: bool) {
+        self.wishes.os = os;
         self.wishes.unsynced_counted |= self.wishes.os;
         self.wishes.unclean_was_allowed |= self.wishes.os;
     }
@@ -172,6 +177,20 @@ impl World {
         }
         let replicas = (!self.chance(20)).then_some(brokers);
         self.wishes.moves.push(PartitionReassignment { partition, replicas });
+    }
+
+    /// Moves a partition to the machines with these indexes.
+    pub(super) fn reassign(&mut self, partition: i32, machines: &[usize]) {
+        let partition = TopicPartition { topic: TOPIC.into(), partition };
+        let replicas = Some(machines.iter().map(|at| self.machines[*at].id).collect());
+        self.wishes.moves.push(PartitionReassignment { partition, replicas });
+    }
+
+    /// Fences a running broker sooner than the failure watcher would.
+    pub(super) fn fence(&mut self, at: usize) {
+        let broker = self.machines[at].process.as_ref().expect("the broker runs").identity();
+        let why = Conviction::SilentAndPingsUnanswered;
+        self.submit(ControllerRequest::FenceBroker { id: broker.node_id, epoch: broker.broker_epoch, why });
     }
 
     /// What is to move now: everything everywhere, in the end.

@@ -44,6 +44,11 @@ pub(crate) fn transactions(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_transactions).0
 }
 
+/// A consumer fetches an offset that a transaction has yet to commit.
+pub(crate) fn pending_offset(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_pending_offset).0
+}
+
 /// Share consumers run while the brokers that they depend on fail.
 pub(crate) fn queues(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, |world| world.run_queue(seed)).0

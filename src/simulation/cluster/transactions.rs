@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `applications` | writers, consume-transform-produce loops, their zombies, and readers |
 //! | `producer`, `consumer` | the client side of both transaction protocols and `read_committed` |
+//! | `pending_offset` | a stable offset fetch during a commit |
 //! | `failover` | a test of how long a killed broker delays a producer |
 
 mod applications;
 mod consumer;
 mod failover;
+mod pending_offset;
 mod producer;
 
 use super::faults::Fault;

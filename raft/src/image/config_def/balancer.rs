@@ -22,7 +22,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     live("balancer.imbalance.duration.ms", Long(0, YEAR_MS), "300000", Does("Rookery extension: how long an imbalance lasts before the balancer acts, in milliseconds")),
     live("balancer.imbalance.min.bytes", Long(0, LONG), "1073741824", Does("Rookery extension: smallest difference in stored bytes that counts as an imbalance")),
     live("balancer.imbalance.min.bytes.per.second", Long(0, LONG), "1048576", Does("Rookery extension: smallest difference in traffic that counts as an imbalance")),
-    live("balancer.imbalance.percent", Int(2, 1000), "20", Does("Rookery extension: distance of a broker's load from the mean at which balancing starts; it stops at half of that")),
+    live("balancer.imbalance.percent", Int(2, 250), "20", Does("Rookery extension: distance of a broker's load from the mean at which balancing starts; it stops at half of that")),
     live("balancer.interval.ms", Long(50, 3_600_000), "10000", Does("Rookery extension: interval at which the balancer measures load and plans, in milliseconds")),
     live("balancer.load.window.ms", Long(1, YEAR_MS), "300000", Does("Rookery extension: time over which the balancer averages traffic, in milliseconds")),
     live("balancer.mode", OneOf(&["off", "advise", "heal", "full"]), "heal", Does("Rookery extension: `advise` only plans; `heal` replaces failed brokers and fixes racks and full disks; `full` also evens out load")),
