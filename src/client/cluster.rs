@@ -52,7 +52,11 @@ pub struct Cluster {
 impl Cluster {
     /// The one that the nodes at these addresses belong to.
     pub fn new(bootstrap: Bootstrap, config: ClientConfig) -> Self {
-        Self { bootstrap, brokers: BTreeMap::new(), connections: Connections::new(config) }
+        Self::over(bootstrap, Connections::new(config))
+    }
+
+    pub(crate) fn over(bootstrap: Bootstrap, connections: Connections) -> Self {
+        Self { bootstrap, brokers: BTreeMap::new(), connections }
     }
 
     /// Addresses of the brokers, as the metadata had them last.

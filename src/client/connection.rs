@@ -1,12 +1,13 @@
 //! One connection to one broker, over any stream type.
 
-use super::ClientError;
+use super::sasl::{RoundTrip, SaslSession};
 use super::stream::{self, CONNECT_MAX, Stream};
-use bytes::BytesMut;
+use super::{ClientError, ClientSecurity};
+use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use rookery_protocol::codec::Segments;
 use rookery_protocol::messages::header::read_response;
-use rookery_protocol::messages::{ApiVersionsRequest, Request, request_frame};
+use rookery_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request, request_frame};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -15,6 +16,8 @@ use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
 const HELLO_VERSION: i16 = 3;
+/// The first bytes of the record with which a TLS listener refuses plaintext.
+const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
 /// A broker answers with what it was asked for; more is no Kafka broker.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -23,6 +26,10 @@ pub const FRAME_BYTES_MAX: usize = 256 << 20;
 pub struct Offered(BTreeMap<i16, i16>);
 
 impl Offered {
+    pub(super) fn of(response: &ApiVersionsResponse) -> Self {
+        Self(response.api_keys.iter().map(|row| (row.api_key, row.max_version)).collect())
+    }
+
     /// The highest version of a request that both sides know, at most `version_max`.
     pub fn version<R: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
         let offered = self.0.get(&(R::KEY as i16));
@@ -39,6 +46,7 @@ pub struct Connection<S = TcpStream> {
     stream: S,
     offered: Offered,
     correlation_id: i32,
+    sasl: Option<SaslSession>,
 }
 
 impl Connection<TcpStream> {
@@ -54,10 +62,23 @@ impl Connection<TcpStream> {
 }
 
 impl Connection<Stream> {
-    /// Connects and requests the broker's API versions. The command line, the load tool and the
-    /// HTTP API make all their connections here.
-    pub(crate) async fn connect(address: &str, client_id: &'static str) -> Result<Self, ClientError> {
-        Self::handshake(stream::connect(address).await?, address, client_id).await
+    /// Connects, requests the broker's API versions and authenticates. The command line, the load
+    /// tool and the HTTP API make all their connections here.
+    pub(crate) async fn connect(
+        address: &str,
+        client_id: &'static str,
+        security: &ClientSecurity,
+    ) -> Result<Self, ClientError> {
+        let mut connection =
+            Self::handshake(stream::connect(address, security.tls.as_ref()).await?, address, client_id).await?;
+        connection.sasl = security.login.clone().map(|login| SaslSession::new(login, address, client_id));
+        connection.authenticate_if_due().await?;
+        Ok(connection)
+    }
+
+    /// For a caller of [`Self::into_parts`], which must then re-authenticate by itself.
+    pub(crate) fn take_sasl(&mut self) -> Option<SaslSession> {
+        self.sasl.take()
     }
 }
 
@@ -65,7 +86,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Requests the broker's API versions on a new stream. `address` names the broker in errors.
     async fn handshake(stream: S, address: &str, client_id: &'static str) -> Result<Self, ClientError> {
         let offered = Offered(BTreeMap::new());
-        let mut connection = Connection { address: address.to_owned(), client_id, stream, offered, correlation_id: 0 };
+        let mut connection =
+            Connection { address: address.to_owned(), client_id, stream, offered, correlation_id: 0, sasl: None };
         // A client id may be any text, but brokers validate the software name (KIP-511).
         let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let software = if client_id.split(['-', '.']).all(is_word) { client_id } else { "rookery" };
@@ -79,8 +101,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let answer = timeout(CONNECT_MAX, connection.exchange::<ApiVersionsRequest>(frame, HELLO_VERSION))
             .await
             .map_err(|_| ClientError::Unreachable(format!("{address}: {}", stream::timed_out())))?
-            .map_err(|why| ClientError::Unreachable(format!("the Kafka handshake with {address} failed: {why}")))?;
-        connection.offered = Offered(answer.api_keys.iter().map(|row| (row.api_key, row.max_version)).collect());
+            .map_err(|why| stream::handshake_failed("Kafka", address, &why))?;
+        connection.offered = Offered::of(&answer);
         Ok(connection)
     }
 
@@ -88,6 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     pub async fn ask<R: Request>(&mut self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
         let version = self.offered.version::<R>(version_max)?;
         let frame = self.frame(request, version)?;
+        self.authenticate_if_due().await?;
         let answered = self.exchange::<R>(frame, version).await;
         answered.map_err(|why| ClientError::Interrupted(format!("the request to {} failed: {why}", self.address)))
     }
@@ -104,6 +127,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         (self.stream, self.offered)
     }
 
+    async fn authenticate_if_due(&mut self) -> Result<(), ClientError> {
+        match &mut self.sasl {
+            // Boxed, because it is large and rarely runs.
+            Some(sasl) => Box::pin(sasl.authenticate_if_due(&mut Framed(&mut self.stream))).await,
+            None => Ok(()),
+        }
+    }
+
     fn frame<R: Request>(&mut self, request: &R, version: i16) -> Result<Segments, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         request_frame(request, version, self.correlation_id, Some(self.client_id))
@@ -111,23 +142,39 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     async fn exchange<R: Request>(&mut self, frame: Segments, version: i16) -> io::Result<R::Response> {
+        let body = Framed(&mut self.stream).round_trip(frame).await?;
+        let (header, response) = read_response::<R>(body, version).map_err(io::Error::other)?;
+        if header.correlation_id != self.correlation_id {
+            return Err(io::Error::other("the response has the wrong correlation id"));
+        }
+        Ok(response)
+    }
+}
+
+/// A stream on which no request is in flight.
+struct Framed<'a, S>(&'a mut S);
+
+impl<S: AsyncRead + AsyncWrite + Unpin> RoundTrip for Framed<'_, S> {
+    async fn round_trip(&mut self, frame: Segments) -> io::Result<Bytes> {
         let closed = |error: io::Error| match error.kind() {
             ErrorKind::UnexpectedEof => io::Error::other("the broker closed the connection"),
             _ => error,
         };
         for piece in frame.parts() {
-            self.stream.write_all(piece).await?;
+            self.0.write_all(piece).await?;
         }
-        self.stream.flush().await?;
-        let length = self.stream.read_i32().await.map_err(closed)?;
+        self.0.flush().await?;
+        let length = self.0.read_i32().await.map_err(closed)?;
+        if length.to_be_bytes().starts_with(&TLS_ALERT) {
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "the listener uses TLS: set security.protocol in --command-config",
+            ));
+        }
         let length = usize::try_from(length).ok().filter(|l| *l <= FRAME_BYTES_MAX);
         let mut body = BytesMut::zeroed(length.ok_or_else(|| io::Error::other("the response is not a Kafka frame"))?);
-        self.stream.read_exact(&mut body).await.map_err(closed)?;
-        let (header, response) = read_response::<R>(body.freeze(), version).map_err(io::Error::other)?;
-        if header.correlation_id != self.correlation_id {
-            return Err(io::Error::other("the response has the wrong correlation id"));
-        }
-        Ok(response)
+        self.0.read_exact(&mut body).await.map_err(closed)?;
+        Ok(body.freeze())
     }
 }
 

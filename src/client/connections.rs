@@ -3,7 +3,8 @@
 //! A request has a connection for itself, so that one that takes long holds up no other. To each broker there are at most
 //! [`ClientConfig::connections_max`]; whoever comes then waits for a place, within the time that its answer may take.
 
-use super::{ClientError, Connection, Stream};
+use super::{ClientError, ClientSecurity, Connection, Relay, Stream, relay};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_protocol::messages::{ApiKey, Request};
 use std::collections::BTreeMap;
@@ -35,6 +36,9 @@ pub struct ClientConfig {
 /// Connections to any number of brokers.
 pub struct Connections {
     config: ClientConfig,
+    security: ClientSecurity,
+    /// If set, it carries every request, and addresses only name the broker in errors.
+    relay: Option<Box<dyn Relay>>,
     places: Mutex<BTreeMap<String, Arc<Places>>>,
 }
 
@@ -47,7 +51,15 @@ struct Places {
 impl Connections {
     /// None yet.
     pub fn new(config: ClientConfig) -> Self {
-        Self { config, places: Mutex::default() }
+        Self::secured(config, ClientSecurity::default())
+    }
+
+    pub(crate) fn secured(config: ClientConfig, security: ClientSecurity) -> Self {
+        Self { config, security, relay: None, places: Mutex::default() }
+    }
+
+    pub(crate) fn relayed(config: ClientConfig, relay: Box<dyn Relay>) -> Self {
+        Self { relay: Some(relay), ..Self::new(config) }
     }
 
     /// Ask the broker at an address, in the highest version that both sides know, at most `version_max`.
@@ -57,12 +69,15 @@ impl Connections {
         request: &R,
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
-        let places = self.places(address);
         let mut asking = pin!(timeout(self.config.answer_max, async {
+            if let Some(relay) = &self.relay {
+                return relay::ask(&**relay, self.config.client_id, request, version_max).await;
+            }
+            let places = self.places(address);
             let _place = places.free.acquire().await.expect("it is never closed");
             let mut connection = match places.take() {
                 Some(kept) => kept,
-                None => Connection::connect(address, self.config.client_id).await?,
+                None => self.connect(address).await?,
             };
             let answer = connection.ask(request, version_max).await?;
             // One that failed is not kept.
@@ -85,23 +100,13 @@ impl Connections {
 
     /// Ask one broker after the other until one answers. What may have been changed already is not asked for again.
     pub async fn ask_one_of<R: Request>(&self, addresses: &[String], request: &R) -> Result<R::Response, ClientError> {
-        let mut failures = Vec::new();
-        for address in addresses {
-            let error = match self.ask(address, request, i16::MAX).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
-            let may_be_done = !error.is_unsent() && !changes_nothing(R::KEY);
-            failures.push(error);
-            if may_be_done {
-                break;
-            }
-        }
-        match failures.len() {
-            0 => Err(ClientError::Unreachable("no broker is known; the cluster may still be starting".to_owned())),
-            1 => Err(failures.remove(0)),
-            _ => Err(ClientError::All(failures)),
-        }
+        let brokers: Vec<_> = addresses.iter().map(|address| (self, address.as_str())).collect();
+        ask_in_turn(&brokers, request).await
+    }
+
+    /// Boxed, so that a TLS handshake does not enlarge the future of every request.
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Connection<Stream>, ClientError>> {
+        Box::pin(Connection::connect(address, self.config.client_id, &self.security))
     }
 
     fn places(&self, address: &str) -> Arc<Places> {
@@ -113,6 +118,32 @@ impl Connections {
         all.retain(|_, places| Arc::strong_count(places) > 1 || places.has_open());
         let places = Places { free: Semaphore::new(self.config.connections_max), idle: Mutex::default() };
         all.entry(address.to_owned()).or_insert(Arc::new(places)).clone()
+    }
+}
+
+/// [`Connections::ask_one_of`], with a pool for each address.
+pub(crate) async fn ask_in_turn<R: Request>(
+    brokers: &[(&Connections, &str)],
+    request: &R,
+) -> Result<R::Response, ClientError> {
+    let mut failures = Vec::new();
+    for (connections, address) in brokers {
+        let error = match connections.ask(address, request, i16::MAX).await {
+            Ok(response) => return Ok(response),
+            // A refused login or an exceeded quota.
+            Err(error @ ClientError::Refused { .. }) => return Err(error),
+            Err(error) => error,
+        };
+        let may_be_done = !error.is_unsent() && !changes_nothing(R::KEY);
+        failures.push(error);
+        if may_be_done {
+            break;
+        }
+    }
+    match failures.len() {
+        0 => Err(ClientError::Unreachable("no broker is known; the cluster may still be starting".to_owned())),
+        1 => Err(failures.remove(0)),
+        _ => Err(ClientError::All(failures)),
     }
 }
 

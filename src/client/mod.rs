@@ -7,18 +7,23 @@
 //! | part | job |
 //! |---|---|
 //! | `stream` | the stream type, and the one function that connects it |
+//! | `security`, `sasl`, `bearer` | TLS and SASL settings, authentication, OAuth tokens |
+//! | `relay` | requests that travel in envelopes instead of connections |
 //! | [`Connection`] | version negotiation and one request at a time, over any stream type |
 //! | [`Connections`] | a pool of connections by broker address |
 //! | [`Cluster`] | requests to a cluster that is known by its bootstrap addresses |
 //! | [`configs`], `groups`, `group_description`, `partition` | common requests and responses |
+//! | `acls`, `users`, `quotas` | the requests that manage security |
 //! | `share_groups` | the start offsets and the lag of a share group |
 //! | `isolation` | hides markers and aborted transactions |
 //! | `partitioner`, `assignor` | Kafka's mapping of keys to partitions and of partitions to members |
 //!
 //! The client never prints and never retries; the caller decides both.
 
+pub(crate) mod acls;
 #[cfg(feature = "rocksdb")]
 mod assignor;
+mod bearer;
 mod cluster;
 pub mod configs;
 mod connection;
@@ -31,19 +36,27 @@ mod isolation;
 pub(crate) mod mock;
 mod partition;
 mod partitioner;
+pub(crate) mod quotas;
+mod relay;
+pub(crate) mod sasl;
+mod security;
 pub(crate) mod share_groups;
 mod stream;
+pub(crate) mod users;
 
 #[cfg(feature = "rocksdb")]
 pub(crate) use assignor::Assignor;
 pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
+pub(crate) use connections::ask_in_turn;
 pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
 pub(crate) use isolation::{IsolationLevel, skip_invisible};
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, now_ms, unpack};
 pub(crate) use partition::{size_in_memory, unpack_fetched};
 pub use partitioner::partition_of_key;
+pub(crate) use relay::Relay;
+pub(crate) use security::ClientSecurity;
 pub(crate) use stream::Stream;
 
 /// `HOST:PORT`; an IPv6 address gets its brackets.

@@ -4,6 +4,8 @@
 //! buffer until they are flushed, and the socket is out of reach.
 
 use super::ClientError;
+use crate::security::tls::ClientTls;
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -23,8 +25,23 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Transport for T {}
 
 /// Connects to the broker at `HOST:PORT`.
-pub(super) async fn connect(address: &str) -> Result<Stream, ClientError> {
-    Ok(Box::new(socket(address).await?))
+pub(super) async fn connect(address: &str, tls: Option<&ClientTls>) -> Result<Stream, ClientError> {
+    let socket = socket(address).await?;
+    let Some(tls) = tls else { return Ok(Box::new(socket)) };
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let connected =
+        timeout(CONNECT_MAX, tls.connect(host, socket)).await.unwrap_or_else(|_| Err(io::Error::other(timed_out())));
+    Ok(Box::new(connected.map_err(|error| handshake_failed("TLS", address, &error))?))
+}
+
+/// A refused certificate is `InvalidData`, and a retry cannot help.
+pub(super) fn handshake_failed(protocol: &str, address: &str, error: &io::Error) -> ClientError {
+    let message = format!("the {protocol} handshake with {address} failed: {error}");
+    if error.kind() == io::ErrorKind::InvalidData {
+        ClientError::Unsayable(message)
+    } else {
+        ClientError::Unreachable(message)
+    }
 }
 
 /// Opens the TCP connection that lies under a stream.

@@ -1,0 +1,105 @@
+//! How a client secures its connections, from the properties of Kafka's Java client or librdkafka.
+//!
+//! Errors name a property and never quote its value.
+
+use super::ClientError;
+use super::bearer::TokenSource;
+use crate::config::Secret;
+use crate::security::sasl::client::ClientCredentials;
+use crate::security::sasl::{Mechanism, jaas};
+use crate::security::tls::ClientTls;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use std::sync::Arc;
+
+/// Looks up a property by name.
+pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The default is `security.protocol=PLAINTEXT`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClientSecurity {
+    pub tls: Option<ClientTls>,
+    pub login: Option<Arc<Login>>,
+}
+
+/// What a client authenticates with.
+#[derive(Debug)]
+pub(crate) enum Login {
+    Password { mechanism: Mechanism, user: String, password: Secret },
+    DelegationToken { mechanism: Mechanism, id: String, hmac: Secret },
+    Bearer(Box<TokenSource>),
+}
+
+impl ClientSecurity {
+    pub fn new(get: Lookup<'_>) -> Result<Self, String> {
+        let (has_tls, has_sasl) = match get("security.protocol").map(|name| name.to_ascii_uppercase()).as_deref() {
+            None | Some("PLAINTEXT") => (false, false),
+            Some("SSL") => (true, false),
+            Some("SASL_PLAINTEXT") => (false, true),
+            Some("SASL_SSL") => (true, true),
+            Some(_) => return Err("security.protocol: expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".to_owned()),
+        };
+        Ok(Self {
+            login: has_sasl.then(|| Login::new(get).map(Arc::new)).transpose()?,
+            tls: has_tls.then(|| ClientTls::new(get)).transpose()?,
+        })
+    }
+}
+
+impl Login {
+    fn new(get: Lookup<'_>) -> Result<Self, String> {
+        let mechanism = get("sasl.mechanism").or_else(|| get("sasl.mechanisms"));
+        let mechanism = mechanism.and_then(|name| Mechanism::from_name(&name.to_ascii_uppercase()));
+        let mechanism =
+            mechanism.ok_or("sasl.mechanism: expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")?;
+        let module = get("sasl.jaas.config").map(|text| jaas::parse(&text)).transpose();
+        let module = module.map_err(|why| format!("sasl.jaas.config: {why}"))?;
+        let option = |name: &str| Some(module.as_ref()?.options.get(name)?.as_str().to_owned());
+        if mechanism == Mechanism::OAuthBearer {
+            return Ok(Self::Bearer(Box::new(TokenSource::new(get, &option)?)));
+        }
+        let required = |name: &str| {
+            let value = option(name).or_else(|| get(&format!("sasl.{name}"))).filter(|value| !value.is_empty());
+            value.ok_or_else(|| format!("sasl.jaas.config: no {name} is given here or in sasl.{name}"))
+        };
+        let user = required("username")?;
+        let password = required("password")?.into();
+        if mechanism != Mechanism::Plain && option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        {
+            return Ok(Self::DelegationToken { mechanism, id: user, hmac: password });
+        }
+        Ok(Self::Password { mechanism, user, password })
+    }
+
+    /// The credentials for one SASL exchange. Blocks while it fetches a bearer token.
+    pub(super) fn credentials(&self) -> Result<ClientCredentials, ClientError> {
+        Ok(match self {
+            Self::Password { mechanism, user, password } => {
+                ClientCredentials::password(*mechanism, user, password.expose())
+            }
+            Self::DelegationToken { mechanism, id, hmac } => {
+                ClientCredentials::delegation_token(*mechanism, id, hmac.expose())
+            }
+            Self::Bearer(source) => ClientCredentials::bearer(source.token()?.expose()),
+        })
+    }
+
+    /// The value of an `Authorization` header. Blocks while it fetches a bearer token.
+    pub fn http_authorization(&self) -> Result<Secret, ClientError> {
+        match self {
+            Self::Password { user, .. } if user.contains(':') => Err(ClientError::Unsayable(
+                "HTTP Basic authentication cannot carry a user name with a colon".to_owned(),
+            )),
+            Self::Password { user, password, .. } => Ok(basic_authorization(user, password.expose())),
+            Self::DelegationToken { .. } => {
+                Err(ClientError::Unsayable("the HTTP API does not accept delegation tokens".to_owned()))
+            }
+            Self::Bearer(source) => Ok(format!("Bearer {}", source.token()?.expose()).into()),
+        }
+    }
+}
+
+/// RFC 7617.
+pub(super) fn basic_authorization(user: &str, password: &str) -> Secret {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))).into()
+}

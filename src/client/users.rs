@@ -1,0 +1,91 @@
+//! Manages users, which are names with SCRAM credentials (KIP-554). Passwords are hashed here, so
+//! no request holds one.
+//!
+//! Kafka allows one change per user in a request, so a change takes one request per mechanism. It
+//! can be repeated after a failure between the two.
+
+use super::{ClientError, check};
+use crate::config::Secret;
+use crate::security::sasl::scram::{ITERATIONS_MIN, random_salt, salted_password};
+use rookery_protocol::messages::alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion};
+use rookery_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+};
+use rookery_raft::controller::security_control::SCRAM_ITERATIONS;
+use rookery_raft::record::ScramMechanism;
+use std::collections::BTreeMap;
+
+const MECHANISMS: [(ScramMechanism, &str); 2] =
+    [(ScramMechanism::Sha256, "SCRAM-SHA-256"), (ScramMechanism::Sha512, "SCRAM-SHA-512")];
+const PASSWORD_BYTES_MAX: usize = 1024;
+
+/// A user's iteration counts, by mechanism name.
+pub type Credentials = BTreeMap<String, i32>;
+
+pub fn describe_all() -> DescribeUserScramCredentialsRequest {
+    DescribeUserScramCredentialsRequest { users: None }
+}
+
+/// By user name.
+pub fn described(response: DescribeUserScramCredentialsResponse) -> Result<BTreeMap<String, Credentials>, ClientError> {
+    check(response.error_code, response.error_message.as_ref())?;
+    let users = response.results.into_iter().map(|user| {
+        check(user.error_code, user.error_message.as_ref())?;
+        let credentials = MECHANISMS.iter().filter_map(|(mechanism, name)| {
+            let info = user.credential_infos.iter().find(|info| info.mechanism == *mechanism as i8)?;
+            Some(((*name).to_owned(), info.iterations))
+        });
+        Ok((user.user.to_string(), credentials.collect()))
+    });
+    users.collect()
+}
+
+/// Sets both mechanisms, so that no old password stays valid. Takes milliseconds of CPU.
+pub fn set_password(
+    user: &str,
+    password: &Secret,
+    iterations: Option<i32>,
+) -> Result<Vec<AlterUserScramCredentialsRequest>, ClientError> {
+    let invalid = |why: String| Err(ClientError::Unsayable(why));
+    let password = password.expose().as_bytes();
+    let iterations = iterations.unwrap_or(ITERATIONS_MIN);
+    if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(|c: char| c == ':' || c.is_control()) {
+        return invalid(
+            "a user name cannot be empty, `*` or `ANONYMOUS`, or contain a colon or a control character".to_owned(),
+        );
+    }
+    if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.iter().any(u8::is_ascii_control) {
+        return invalid(format!("password: expected 1 to {PASSWORD_BYTES_MAX} bytes without control characters"));
+    }
+    if !SCRAM_ITERATIONS.contains(&iterations) {
+        return invalid(format!(
+            "iterations must be from {ITERATIONS_MIN} to {}, not {iterations}",
+            SCRAM_ITERATIONS.end()
+        ));
+    }
+    let requests = MECHANISMS.map(|(mechanism, _)| {
+        let salt = random_salt();
+        let upsertion = ScramCredentialUpsertion {
+            name: user.into(),
+            mechanism: mechanism as i8,
+            iterations,
+            salted_password: salted_password(mechanism, password, &salt, iterations.unsigned_abs()).to_vec().into(),
+            salt: salt.into(),
+        };
+        AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions: vec![upsertion] }
+    });
+    Ok(requests.into())
+}
+
+pub fn delete(user: &str, credentials: &Credentials) -> Vec<AlterUserScramCredentialsRequest> {
+    let existing = MECHANISMS.into_iter().filter(|(_, name)| credentials.contains_key(*name));
+    let deletions =
+        existing.map(|(mechanism, _)| vec![ScramCredentialDeletion { name: user.into(), mechanism: mechanism as i8 }]);
+    deletions.map(|deletions| AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() }).collect()
+}
+
+pub fn altered(response: &AlterUserScramCredentialsResponse) -> Result<(), ClientError> {
+    let result = response.results.first().ok_or_else(|| ClientError::nothing_said_of("the user"))?;
+    check(result.error_code, result.error_message.as_ref())
+}
