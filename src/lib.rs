@@ -23,6 +23,7 @@
 //! | 3 | [`broker`] | registration, heartbeats, requests to the controller, failure reports |
 //! | 2 | [`replica`] | partitions: leaders, followers, the ISR, high watermarks, consumer reads |
 //! | 2 | `reassignment` | executes reassignment plans: throttle, start, rollback, cancel |
+//! | 2 | `envelope` | carries the HTTP API's Kafka requests to brokers, with their principal |
 //! | 2 | [`gossip`] | failure detection with SWIM |
 //! | 1 | [`storage`] | partition logs, stored in a journal with a RocksDB index |
 //! | 1 | [`peer`] | connections between nodes |
@@ -43,7 +44,7 @@
 //! | to | start at |
 //! |---|---|
 //! | authorize a Kafka request | `handlers/authorization/table.rs` |
-//! | authorize an HTTP request | `admin/caller.rs` |
+//! | authorize an HTTP request | `admin/access/table.rs` |
 //! | add a Kafka API | "Add an API" in [`handlers`]; `handlers/apis.rs` |
 //! | add a coordinator | "Add a coordinator" in [`coordinator`]; `server/broker_role.rs` |
 //! | bound a consumer's read | `upper_bound` in `replica/partition/consumer_read.rs` |
@@ -75,6 +76,7 @@ mod compatibility;
 pub mod config;
 pub mod coordinator;
 mod encoding;
+mod envelope;
 pub mod gossip;
 pub mod handlers;
 pub mod memory;

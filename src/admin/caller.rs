@@ -2,49 +2,59 @@
 //!
 //! Invariants:
 //!
-//! 1. [`identify`] makes the handle, once per request and before the body is read. It alone decides
-//!    the principal, so authentication belongs there.
+//! 1. [`access`](super::access) makes the handle, once per request and before the body is read.
 //! 2. The router's state holds only resource limits. A route reaches the metadata, the node and the
-//!    brokers through its `Caller`, so authorization belongs in the methods of that type.
-//! 3. Pooled connections and idempotent producers serve one principal for as long as they exist.
+//!    brokers through its `Caller`.
+//! 3. The metadata and the share router check no ACL. A route that uses them for a resource that is
+//!    not in its path calls [`Caller::authorize`] or [`Caller::may`].
+//! 4. An idempotent producer serves one principal for as long as it exists.
 
-use super::kafka::Kafka;
+use super::access::{Authenticator, Identity};
+use super::kafka::{Brokers, Kafka};
 use super::producers::{ProducerLease, Producers};
-use super::{NodeActions, NodeView, Problem};
+use super::{NodeActions, NodeServices, NodeView, Problem};
+use crate::balancer::Balancer;
+use crate::client::ClientError;
+use crate::envelope::{HTTP_LISTENER, Origin};
+use crate::peer::PeerPool;
 use crate::principal::Principal;
+use crate::quota::{Client, QuotaKind};
+use crate::security::Security;
+use crate::security::acl::{Access, Action, Authorizer};
+use crate::security::http::HttpAuthentication;
 use crate::share::rpc::ShareRouter;
 use crate::telemetry::{self, TelemetryError};
-use axum::extract::{FromRequestParts, Request, State};
+use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use parking_lot::Mutex;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::record::ResourceType;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The number of principals whose connections and producers are kept between requests.
-const PRINCIPALS_MAX: usize = 16;
-
-/// Middleware that attaches a [`Caller`] to the request. Every caller is anonymous.
-pub async fn identify(State(callers): State<Arc<Callers>>, mut request: Request) -> Request {
-    request.extensions_mut().insert(callers.caller(Principal::anonymous()));
-    request
-}
+/// The number of principals whose producers are kept between requests.
+const PRINCIPALS_MAX: usize = 64;
 
 /// The node and its cluster, as available to one HTTP request. Routes take it as an extractor.
 #[derive(Clone)]
 pub struct Caller {
-    view: Arc<dyn NodeView>,
-    actions: Arc<dyn NodeActions>,
-    share_router: Option<Arc<ShareRouter>>,
-    clients: Clients,
+    node: Arc<Callers>,
+    identity: Identity,
+    /// Such as `GET /metrics`.
+    route: Arc<str>,
+    /// `None` without an authorizer.
+    access: Option<Arc<Access>>,
+    kafka: Arc<Kafka>,
 }
 
 impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Problem;
 
-    /// Fails for a route that is mounted outside [`identify`]; it never falls back to anonymous.
+    /// Fails for a route that is mounted outside the middleware; it never falls back to anonymous.
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let missing = || Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the caller was not identified");
         parts.extensions.get().cloned().ok_or_else(missing)
@@ -54,33 +64,123 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 impl Caller {
     /// The metadata that this node has applied.
     pub fn image(&self) -> Arc<MetadataImage> {
-        self.view.image()
+        self.node.view.image()
     }
 
     /// The state of this node.
     pub fn view(&self) -> &dyn NodeView {
-        &*self.view
+        &*self.node.view
     }
 
     /// The operations that this node performs without a Kafka request.
     pub fn actions(&self) -> &dyn NodeActions {
-        &*self.actions
+        &*self.node.actions
     }
 
-    /// The Kafka client of the caller's principal.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    pub fn route(&self) -> &str {
+        &self.route
+    }
+
+    /// Checks an action that the caller has requested. A denial is logged and audited.
+    pub fn authorize(&self, action: Action<'_>) -> Result<(), Problem> {
+        if self.access.as_ref().is_none_or(|access| access.allows(&self.image().acls, action, &self.route)) {
+            return Ok(());
+        }
+        let Action { operation, resource_type, name } = action;
+        let (error, resource) = match resource_type {
+            ResourceType::Topic => (ErrorCode::TopicAuthorizationFailed, format!("topic `{name}`")),
+            ResourceType::Group => (ErrorCode::GroupAuthorizationFailed, format!("group `{name}`")),
+            ResourceType::TransactionalId => {
+                (ErrorCode::TransactionalIdAuthorizationFailed, format!("transactional id `{name}`"))
+            }
+            _ => (ErrorCode::ClusterAuthorizationFailed, "the cluster".to_owned()),
+        };
+        Err(refusal(error, &format!("{} lacks {operation:?} on {resource}", self.identity.principal)))
+    }
+
+    /// Whether a response may include something. Records nothing.
+    pub fn may(&self, action: Action<'_>) -> bool {
+        self.identity.is_admitted
+            && self.access.as_ref().is_none_or(|access| access.allows_silently(&self.image().acls, action))
+    }
+
+    /// Fails if the credential has expired or was revoked since the request began.
+    pub fn check_login(&self) -> Result<(), Problem> {
+        match self.authenticator().is_none_or(|authenticator| authenticator.is_current(&self.identity)) {
+            true => Ok(()),
+            false => Err(Problem::unauthenticated("the credentials have expired or changed")),
+        }
+    }
+
+    /// The same caller with a Kafka client that passes every ACL check. A node without an
+    /// authorizer has checked nothing, so there the brokers still decide.
+    pub fn acting_as_node(&self) -> Self {
+        if self.access.is_none() {
+            return self.clone();
+        }
+        let origin = Origin { principal: Principal::node(), address: self.identity.remote.address };
+        Self { kafka: Arc::new(Kafka::new(origin, self.node.brokers.clone())), ..self.clone() }
+    }
+
+    /// The Kafka client of this request.
     pub fn kafka(&self) -> &Arc<Kafka> {
-        &self.clients.kafka
-    }
-
-    /// Reaches the delivery state of share groups on the partition leaders.
-    pub fn share_router(&self) -> Result<&Arc<ShareRouter>, Problem> {
-        let missing = || Problem::new(StatusCode::NOT_IMPLEMENTED, "this HTTP API was started without share groups");
-        self.share_router.as_ref().ok_or_else(missing)
+        &self.kafka
     }
 
     /// Leases an idempotent producer of the caller's principal.
     pub fn producer(&self) -> ProducerLease {
-        self.clients.producers.lease()
+        self.node.producers_of(&self.identity.principal).lease(self.kafka.clone())
+    }
+
+    /// Counts records that no Fetch request has read against `consumer_byte_rate` on this node.
+    pub fn charge_consumed(&self, bytes: usize) {
+        let Some(services) = &self.node.services else { return };
+        let principal = &self.identity.principal;
+        let client = Client { user: principal.name(), client_id: super::kafka::CLIENT_ID };
+        let throttle = services.security.quotas.charge(QuotaKind::Fetch, client, bytes as f64);
+        services.envelopes.throttle(self.node.id, principal, throttle);
+    }
+
+    /// Waits or fails while this node throttles the caller.
+    pub async fn await_quota(&self) -> Result<(), Problem> {
+        Ok(self.services()?.envelopes.await_quota(self.node.id, &self.identity.principal).await?)
+    }
+
+    /// Reaches the delivery state of share groups on the partition leaders.
+    pub fn share_router(&self) -> Result<&Arc<ShareRouter>, Problem> {
+        Ok(&self.services()?.share_router)
+    }
+
+    pub fn balancer(&self) -> Result<&Balancer, Problem> {
+        Ok(&self.services()?.balancer)
+    }
+
+    pub fn peers(&self) -> Result<&PeerPool, Problem> {
+        Ok(&self.services()?.peers)
+    }
+
+    pub fn security(&self) -> Result<&Arc<Security>, Problem> {
+        Ok(&self.services()?.security)
+    }
+
+    pub fn authenticator(&self) -> Option<&Authenticator> {
+        self.node.authenticator()
+    }
+
+    /// Fails with SECURITY_DISABLED if there is none.
+    pub fn authorizer(&self) -> Result<&Arc<Authorizer>, Problem> {
+        self.node.authorizer().ok_or_else(|| {
+            refusal(ErrorCode::SecurityDisabled, "no authorizer is configured: set authorizer.class.name")
+        })
+    }
+
+    fn services(&self) -> Result<&NodeServices, Problem> {
+        let missing = || Problem::new(StatusCode::NOT_IMPLEMENTED, "this HTTP API was started outside a node");
+        self.node.services.as_ref().ok_or_else(missing)
     }
 
     /// The log filter of this process, if it has installed a logger.
@@ -94,48 +194,87 @@ impl Caller {
     }
 }
 
-/// What the requests of one principal share.
-#[derive(Clone)]
-struct Clients {
-    kafka: Arc<Kafka>,
-    producers: Arc<Producers>,
+fn refusal(error: ErrorCode, message: &str) -> Problem {
+    ClientError::Refused { code: error.code(), message: Some(message.into()) }.into()
 }
 
-/// The state of [`identify`], from which it makes each [`Caller`].
+/// What all requests share, and from which each gets its [`Caller`].
 pub struct Callers {
-    node: NodeId,
+    id: NodeId,
     view: Arc<dyn NodeView>,
     actions: Arc<dyn NodeActions>,
-    share_router: Option<Arc<ShareRouter>>,
-    /// Most recently used first. Evicted clients stay open until their last request ends.
-    recent: Mutex<VecDeque<Clients>>,
+    services: Option<NodeServices>,
+    authenticator: Option<Authenticator>,
+    brokers: Arc<Brokers>,
+    has_caught_up: AtomicBool,
+    /// Most recently used first.
+    producers: Mutex<VecDeque<(Principal, Arc<Producers>)>>,
 }
 
 impl Callers {
     pub fn new(
-        node: NodeId,
+        id: NodeId,
         view: Arc<dyn NodeView>,
         actions: Arc<dyn NodeActions>,
-        share_router: Option<Arc<ShareRouter>>,
+        services: Option<NodeServices>,
     ) -> Self {
-        Self { node, view, actions, share_router, recent: Mutex::default() }
+        Self {
+            authenticator: services.as_ref().and_then(|services| Authenticator::new(&services.security)),
+            brokers: Arc::new(Brokers::new(
+                id,
+                view.clone(),
+                services.as_ref().map(|services| services.envelopes.clone()),
+            )),
+            has_caught_up: AtomicBool::new(false),
+            producers: Mutex::default(),
+            id,
+            view,
+            actions,
+            services,
+        }
     }
 
-    fn caller(&self, principal: Principal) -> Caller {
-        let mut recent = self.recent.lock();
-        let position = recent.iter().position(|clients| *clients.kafka.principal() == principal);
-        let clients = position.and_then(|at| recent.remove(at)).unwrap_or_else(|| {
-            let kafka = Arc::new(Kafka::new(principal, self.node, self.view.clone()));
-            Clients { producers: Arc::new(Producers::new(kafka.clone())), kafka }
+    pub fn caller(self: &Arc<Self>, identity: Identity, route: &str) -> Caller {
+        let origin = Origin { principal: identity.principal.clone(), address: identity.remote.address };
+        let access = self.authorizer().map(|authorizer| {
+            Arc::new(Access::new(authorizer.clone(), origin.principal.clone(), origin.address, HTTP_LISTENER.into()))
         });
-        recent.push_front(clients.clone());
+        let kafka = Arc::new(Kafka::new(origin, self.brokers.clone()));
+        Caller { node: self.clone(), identity, route: route.into(), access, kafka }
+    }
+
+    pub fn security(&self) -> Option<&Security> {
+        Some(&self.services.as_ref()?.security)
+    }
+
+    pub fn authenticator(&self) -> Option<&Authenticator> {
+        self.authenticator.as_ref()
+    }
+
+    /// Whether the node enforces logins or ACLs with metadata from before its start.
+    pub fn may_have_outdated_access(&self) -> bool {
+        let Some(services) = self.services.as_ref().filter(|_| !self.has_caught_up.load(Ordering::Relaxed)) else {
+            return false;
+        };
+        let enforces = services.security.http.authentication == HttpAuthentication::Required
+            || self.authorizer().is_some_and(|authorizer| authorizer.is_enforcing());
+        let is_outdated =
+            enforces && !services.envelopes.is_local_broker_serving() && !self.view.not_ready().is_empty();
+        self.has_caught_up.fetch_or(!is_outdated, Ordering::Relaxed);
+        is_outdated
+    }
+
+    fn authorizer(&self) -> Option<&Arc<Authorizer>> {
+        self.security()?.authorizer.as_ref()
+    }
+
+    fn producers_of(&self, principal: &Principal) -> Arc<Producers> {
+        let mut recent = self.producers.lock();
+        let position = recent.iter().position(|(owner, _)| owner == principal);
+        let producers = position.and_then(|at| recent.remove(at)).map_or_else(Arc::default, |(_, producers)| producers);
+        recent.push_front((principal.clone(), producers.clone()));
         recent.truncate(PRINCIPALS_MAX);
-        Caller {
-            view: self.view.clone(),
-            actions: self.actions.clone(),
-            share_router: self.share_router.clone(),
-            clients,
-        }
+        producers
     }
 }
 
@@ -180,7 +319,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_and_producers_are_reused_only_by_their_principal() {
+    async fn producers_are_reused_only_by_their_principal() {
         let listener = TcpListener::bind("localhost:0").await.unwrap();
         let mut scenario = Scenario::with_brokers(1);
         scenario.kill(1);
@@ -193,19 +332,25 @@ mod tests {
         let topic = scenario.image.topics.by_name("t").unwrap();
         let produce_as = async |user: &str| {
             let record = NewRecord { timestamp: 0, key: None, value: None, headers: Vec::new() };
-            callers.caller(Principal::user(user)).producer().write(topic, &[(0, record)]).await.remove(0).unwrap();
+            callers
+                .caller(Identity::of_user(user), "")
+                .producer()
+                .write(topic, &[(0, record)])
+                .await
+                .remove(0)
+                .unwrap();
             std::mem::take(&mut *received.lock())
         };
         assert_eq!(produce_as("alice").await, [(0, InitProducerId), (0, Produce)]);
-        assert_eq!(produce_as("bob").await, [(1, InitProducerId), (1, Produce)]);
+        assert_eq!(produce_as("bob").await, [(0, InitProducerId), (0, Produce)]);
         assert_eq!(produce_as("alice").await, [(0, Produce)]);
-        assert_eq!(produce_as("bob").await, [(1, Produce)]);
+        assert_eq!(produce_as("bob").await, [(0, Produce)]);
     }
 
     #[test]
-    fn the_clients_of_the_least_recent_principal_are_dropped() {
+    fn the_producers_of_the_least_recent_principal_are_dropped() {
         let callers = callers(MetadataImage::empty());
-        let client_of = |user: usize| Arc::downgrade(callers.caller(Principal::user(&user.to_string())).kafka());
+        let client_of = |user: usize| Arc::downgrade(&callers.producers_of(&Principal::user(&user.to_string())));
         let clients: Vec<_> = (0..PRINCIPALS_MAX).map(client_of).collect();
         client_of(0);
         client_of(PRINCIPALS_MAX);
@@ -215,9 +360,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_identified_request_has_a_caller() {
-        let extract = async |request: Request| Caller::from_request_parts(&mut request.into_parts().0, &()).await;
-        assert_eq!(extract(Request::default()).await.err().unwrap().status, 500);
-        let identified = identify(State(callers(MetadataImage::empty())), Request::default()).await;
-        assert_eq!(*extract(identified).await.unwrap().kafka().principal(), Principal::anonymous());
+        let (mut head, ()) = axum::http::Request::new(()).into_parts();
+        assert_eq!(Caller::from_request_parts(&mut head, &()).await.err().unwrap().status, 500);
     }
 }

@@ -1,15 +1,31 @@
 //! Connections of the HTTP API, held to their [`Bounds`].
+//!
+//! A connection is a pending login during its TLS handshake and, if the node requires a login,
+//! until its first authenticated request. Pending logins get at most half of the connections, and
+//! a new one evicts an old one, so clients without credentials cannot lock out the others.
 
+use super::access::ClientConnection;
 use super::bounds::{Bounds, only_probes};
+use crate::envelope::HTTP_LISTENER;
+use crate::security::Security;
+use crate::security::audit::Actor;
+use crate::security::http::HttpAuthentication;
+use crate::security::pending::{LoginCut, PendingLogin, PendingLogins};
+use crate::security::tls::Accepted;
 use axum::Router;
 use axum::middleware::from_fn;
 use axum::serve::Listener;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -21,9 +37,16 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
 /// What a connection reads at once, and so the longest head of a request.
 const BUFFER_BYTES: usize = 32 << 10;
+const LOGIN_TIME: Duration = Duration::from_secs(10);
 
 /// Serve until told to stop; requests that are under way then get a moment.
-pub async fn serve(mut listener: TcpListener, app: Router, bounds: Bounds, stop: CancellationToken) {
+pub async fn serve(
+    mut listener: TcpListener,
+    app: Router,
+    bounds: Bounds,
+    security: Option<Arc<Security>>,
+    stop: CancellationToken,
+) {
     let places = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
     let probes = app.clone().layer(from_fn(only_probes));
     let mut http = http1::Builder::new();
@@ -31,7 +54,10 @@ pub async fn serve(mut listener: TcpListener, app: Router, bounds: Bounds, stop:
     let mut once = http.clone();
     once.header_read_timeout(PROBE_HEAD_TIME).keep_alive(false);
     let connections = GracefulShutdown::new();
-    while let Some((place, stream)) = stop.run_until_cancelled(accept(&places, &mut listener)).await {
+    let logins = PendingLogins::new(bounds.connections.div_ceil(2), LOGIN_TIME);
+    let has_logins =
+        security.as_deref().is_some_and(|security| security.tls.http().is_some() || requires_login(security));
+    while let Some((place, stream, address)) = stop.run_until_cancelled(accept(&places, &mut listener)).await {
         let is_crowded = places.available_permits() < bounds.connections_for_probes;
         let (http, app) = if is_crowded { (&once, &probes) } else { (&http, &app) };
         // An answer that nobody reads is the kernel's to give up: only it knows what has been taken.
@@ -40,26 +66,94 @@ pub async fn serve(mut listener: TcpListener, app: Router, bounds: Bounds, stop:
             tracing::debug!(%error, "cannot set the TCP timeout of a new HTTP connection; closing it");
             continue;
         }
-        let served = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app.clone()));
-        let served = connections.watch(served);
+        let server =
+            Server { http: http.clone(), app: app.clone(), watcher: connections.watcher(), security: security.clone() };
+        let pending = has_logins.then(|| logins.admit(address));
         let open = Open::begin(place);
         tokio::spawn(async move {
             let _open = open;
-            if let Err(error) = served.await {
-                tracing::debug!(%error, "HTTP connection closed with an error");
+            let client = ClientConnection::plaintext(address);
+            let admitted = client.admitted.clone();
+            tokio::select! {
+                () = server.run(stream, client) => {}
+                Some(reason) = login_cut(pending, admitted) => tracing::debug!(%address, %reason, "HTTP connection closed"),
             }
         });
+        // Lets an evicted connection release its place.
+        tokio::task::yield_now().await;
     }
     drop(listener);
     // Whoever has not finished by then is left behind.
     let _ = timeout(DRAIN_MAX, connections.shutdown()).await;
 }
 
-async fn accept(places: &Arc<Semaphore>, listener: &mut TcpListener) -> (OwnedSemaphorePermit, TcpStream) {
+fn requires_login(security: &Security) -> bool {
+    security.http.authentication == HttpAuthentication::Required
+}
+
+/// `None` once the connection is admitted.
+async fn login_cut(pending: Option<PendingLogin>, admitted: CancellationToken) -> Option<LoginCut> {
+    admitted.run_until_cancelled(pending?.cut()).await
+}
+
+/// Serves one connection.
+struct Server {
+    http: http1::Builder,
+    app: Router,
+    watcher: Watcher,
+    security: Option<Arc<Security>>,
+}
+
+impl Server {
+    async fn run(self, tcp: TcpStream, mut client: ClientConnection) {
+        let Some(security) = self.security.clone() else { return self.serve_requests(tcp, client).await };
+        let address = client.address;
+        if !security.quotas.admit_connection(address).await {
+            return;
+        }
+        let Some(acceptor) = security.tls.http() else { return self.serve_requests(tcp, client).await };
+        // Otherwise the last record of a response can wait for a delayed acknowledgement.
+        let _ = tcp.set_nodelay(true);
+        match acceptor.accept(tcp).await {
+            Ok(Accepted { stream, principal }) => {
+                client.is_tls = true;
+                client.certificate = principal;
+                self.serve_requests(stream, client).await;
+            }
+            Err(error) if error.is_refusal() => {
+                let reason = error.to_string();
+                tracing::warn!(peer = %address, listener = HTTP_LISTENER, reason, "authentication failed");
+                security.audit.login(Actor { principal: "", address, listener: HTTP_LISTENER }, "SSL", Some(&reason));
+            }
+            Err(error) => tracing::debug!(%error, "HTTP connection closed during the TLS handshake"),
+        }
+    }
+
+    async fn serve_requests(
+        self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        client: ClientConnection,
+    ) {
+        if !self.security.as_deref().is_some_and(requires_login) {
+            client.admitted.cancel();
+        }
+        let client = Arc::new(client);
+        let app = TowerToHyperService::new(self.app);
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(client.clone());
+            app.call(request)
+        });
+        if let Err(error) = self.watcher.watch(self.http.serve_connection(TokioIo::new(stream), service)).await {
+            tracing::debug!(%error, "HTTP connection closed with an error");
+        }
+    }
+}
+
+async fn accept(places: &Arc<Semaphore>, listener: &mut TcpListener) -> (OwnedSemaphorePermit, TcpStream, IpAddr) {
     // Before accept: while there is no place, clients wait in the backlog and nothing is spent on them.
     let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
-    let (stream, _) = Listener::accept(listener).await;
-    (place, stream)
+    let (stream, peer) = Listener::accept(listener).await;
+    (place, stream, peer.ip().to_canonical())
 }
 
 /// A connection that counts, until its task ends in whatever way.
@@ -105,7 +199,7 @@ mod tests {
         let topic = format!("/v3/clusters/{}/topics/orders", scenario.image.cluster.cluster_id().unwrap());
         let fake = Arc::new(Fake { image: scenario.image, ..Fake::default() });
         let (app, stop) = (router(config(1), bounds, fake.clone(), fake, None), CancellationToken::new());
-        tokio::spawn(serve(TcpListener::from_std(listener).unwrap(), app, bounds, stop.clone()));
+        tokio::spawn(serve(TcpListener::from_std(listener).unwrap(), app, bounds, None, stop.clone()));
         (address, topic, stop.drop_guard())
     }
 
@@ -127,7 +221,7 @@ mod tests {
         let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let echo = Router::new().route("/", post(|body: String| async move { body }));
         let stop = CancellationToken::new();
-        let mut serving = Box::pin(serve(listener, echo, Bounds::default(), stop.clone()));
+        let mut serving = Box::pin(serve(listener, echo, Bounds::default(), None, stop.clone()));
         let request = post_of("/", "expect: 100-continue\r\n", "late").replace("close", "keep-alive");
         stream.write_all(request.strip_suffix("late").unwrap().as_bytes()).await.unwrap();
         // It is under way once its body is asked for.

@@ -1,16 +1,17 @@
-//! The Kafka client of one principal. Routes get it from their [`Caller`](super::Caller).
+//! The Kafka client of one request. Routes get it from their [`Caller`](super::Caller).
 //!
 //! Routes send ordinary Kafka requests, so each check and each error exists once, in the handlers.
 //! They name a broker, a partition or a group; addresses and connections stay in this file. Leaders
-//! and coordinators come from this node's metadata. The client has no credentials: it connects to a
-//! broker's first advertised PLAINTEXT listener, where it is anonymous.
+//! and coordinators come from this node's metadata. Requests travel in envelopes, with the caller's
+//! principal. Until `metadata.version` 5 is finalized, other brokers may not know envelopes, so the
+//! client connects to their first PLAINTEXT listener, where it is anonymous.
 
 use super::NodeView;
 use crate::client::group_description::{GroupDescription, GroupType};
 use crate::client::share_groups::{self, ShareOffsets};
-use crate::client::{ClientConfig, ClientError, Connections, address, check};
+use crate::client::{ClientConfig, ClientError, Connections, address, ask_in_turn, check};
 use crate::coordinator::group::partition_of;
-use crate::principal::Principal;
+use crate::envelope::{EnvelopeSender, Origin};
 use bytes::Bytes;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -21,7 +22,7 @@ use rookery_protocol::messages::{DescribeLogDirsRequest, DescribeQuorumRequest, 
 use rookery_protocol::topics::{CLUSTER_METADATA_TOPIC, GROUP_METADATA_TOPIC};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{BrokerRegistration, MetadataImage};
-use rookery_raft::record::{Listener, SecurityProtocol};
+use rookery_raft::record::{FeatureLevel, Listener, SecurityProtocol};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -36,44 +37,55 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
 const DISKS_MAX: Duration = Duration::from_secs(5);
 
-/// A client of the cluster that a node belongs to.
-pub struct Kafka {
-    principal: Principal,
+/// The client id for quotas.
+pub const CLIENT_ID: &str = "rookery-http";
+const CONFIG: ClientConfig =
+    ClientConfig { client_id: CLIENT_ID, answer_max: ANSWER_MAX, connections_max: CONNECTIONS_MAX, silence: None };
+
+/// The transports from a node to the brokers of its cluster.
+pub struct Brokers {
     node: NodeId,
     view: Arc<dyn NodeView>,
-    connections: Connections,
+    envelopes: Option<Arc<EnvelopeSender>>,
+    anonymous: Arc<Connections>,
+}
+
+impl Brokers {
+    pub fn new(node: NodeId, view: Arc<dyn NodeView>, envelopes: Option<Arc<EnvelopeSender>>) -> Self {
+        Self { node, view, envelopes, anonymous: Arc::new(Connections::new(CONFIG)) }
+    }
+}
+
+/// How to reach one broker.
+struct Route {
+    connections: Arc<Connections>,
+    address: String,
+}
+
+/// A client of the cluster that a node belongs to.
+pub struct Kafka {
+    origin: Origin,
+    brokers: Arc<Brokers>,
 }
 
 impl Kafka {
-    /// A client with its own connection pool, for the requests of `principal` on `node`.
-    pub fn new(principal: Principal, node: NodeId, view: Arc<dyn NodeView>) -> Self {
-        let config = ClientConfig {
-            client_id: "rookery-http",
-            answer_max: ANSWER_MAX,
-            connections_max: CONNECTIONS_MAX,
-            silence: None,
-        };
-        Self { principal, node, view, connections: Connections::new(config) }
-    }
-
-    /// The only principal that uses this client.
-    pub fn principal(&self) -> &Principal {
-        &self.principal
+    pub fn new(origin: Origin, brokers: Arc<Brokers>) -> Self {
+        Self { origin, brokers }
     }
 
     /// The metadata that this node has applied.
     pub fn image(&self) -> Arc<MetadataImage> {
-        self.view.image()
+        self.brokers.view.image()
     }
 
     /// Ask any broker, first of all that of this node: what it has done is in this node's metadata then.
     pub async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
-        let image = self.view.image();
+        let image = self.image();
         let mut brokers: Vec<_> = image.cluster.brokers().filter(|b| !b.fenced).collect();
-        brokers.sort_by_key(|broker| broker.id() != self.node);
-        let addresses: Vec<String> =
-            brokers.into_iter().take(BROKERS_TRIED_MAX).filter_map(|b| reached_at(b)).collect();
-        self.connections.ask_one_of(&addresses, request).await
+        brokers.sort_by_key(|broker| broker.id() != self.brokers.node);
+        let routes: Vec<_> = brokers.iter().take(BROKERS_TRIED_MAX).filter_map(|b| self.route(b.id()).ok()).collect();
+        let targets: Vec<_> = routes.iter().map(|route| (&*route.connections, route.address.as_str())).collect();
+        ask_in_turn(&targets, request).await
     }
 
     /// Ask one broker, at most in that version.
@@ -83,15 +95,30 @@ impl Kafka {
         request: &R,
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
-        self.connections.ask(&self.address_of(broker)?, request, version_max).await
+        let Route { connections, address } = self.route(broker)?;
+        connections.ask(&address, request, version_max).await
     }
 
-    fn address_of(&self, broker: NodeId) -> Result<String, ClientError> {
-        let found = self.view.image().cluster.broker(broker).and_then(|b| reached_at(b));
-        let unknown = || {
-            ClientError::Unreachable(format!("broker {broker} is not registered or advertises no PLAINTEXT listener"))
-        };
-        found.ok_or_else(unknown)
+    fn route(&self, id: NodeId) -> Result<Route, ClientError> {
+        let image = self.image();
+        let broker = image
+            .cluster
+            .broker(id)
+            .ok_or_else(|| ClientError::Unreachable(format!("broker {id} is not registered")))?;
+        let knows_envelopes = id == self.brokers.node || image.features.is_finalized(FeatureLevel::METADATA_5);
+        if let Some(envelopes) = self.brokers.envelopes.as_ref().filter(|_| knows_envelopes) {
+            let relay = envelopes.relay(self.origin.clone(), id, broker.epoch());
+            return Ok(Route {
+                connections: Arc::new(Connections::relayed(CONFIG, relay)),
+                address: format!("broker {id}"),
+            });
+        }
+        let listener = plaintext_listener(broker).ok_or_else(|| {
+            ClientError::Unreachable(format!(
+                "broker {id} has no PLAINTEXT listener: run `rookery cluster finalize-upgrade`"
+            ))
+        })?;
+        Ok(Route { connections: self.brokers.anonymous.clone(), address: address(&listener.host, listener.port) })
     }
 
     /// Ask the broker that alone can answer, or any if there is none such.
@@ -135,7 +162,7 @@ impl Kafka {
 
     /// The coordinator and the description of a group.
     pub async fn describe_group(&self, id: &str) -> Result<(NodeId, GroupDescription), ClientError> {
-        let coordinator = coordinator(&self.view.image(), id)?.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?;
+        let coordinator = coordinator(&self.image(), id)?.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?;
         let group = self.describe_groups(coordinator, vec![id.into()]).await?.pop();
         Ok((coordinator, group.ok_or_else(|| refused(ErrorCode::GroupIdNotFound))?))
     }
@@ -146,7 +173,8 @@ impl Kafka {
         coordinator: NodeId,
         ids: Vec<SmolStr>,
     ) -> Result<Vec<GroupDescription>, ClientError> {
-        let mut groups = self.connections.describe_groups(&self.address_of(coordinator)?, ids).await?;
+        let Route { connections, address } = self.route(coordinator)?;
+        let mut groups = connections.describe_groups(&address, ids).await?;
         let image = self.image();
         let streams = groups.iter_mut().filter(|group| group.group_type == GroupType::Streams);
         for assigned in streams.flat_map(|group| group.assignments.values_mut()) {
@@ -190,9 +218,9 @@ impl Kafka {
     ) -> Result<T, ClientError> {
         let began = Instant::now();
         loop {
-            let error = match leader(&self.view.image(), topic, partition) {
-                Ok(address) => {
-                    match attempt(Leader { connections: &self.connections, address, topic, partition }).await {
+            let error = match leader(&self.image(), topic, partition).and_then(|id| self.route(id)) {
+                Ok(Route { connections, address }) => {
+                    match attempt(Leader { connections, address, topic, partition }).await {
                         Ok(answer) => return Ok(answer),
                         Err(error) => error,
                     }
@@ -210,7 +238,7 @@ impl Kafka {
 
 /// The leader of a partition, during one attempt of [`Kafka::ask_leader`].
 pub struct Leader<'a> {
-    connections: &'a Connections,
+    connections: Arc<Connections>,
     address: String,
     topic: &'a str,
     partition: i32,
@@ -233,13 +261,13 @@ impl Leader<'_> {
     }
 }
 
-/// By which listener this API reaches a broker.
+/// The listener that `/v3` shows for a broker.
 pub fn listener(broker: &BrokerRegistration) -> Option<&Listener> {
-    broker.record.listeners.iter().find(|l| l.security_protocol == SecurityProtocol::Plaintext)
+    plaintext_listener(broker).or(broker.record.listeners.first())
 }
 
-fn reached_at(broker: &BrokerRegistration) -> Option<String> {
-    listener(broker).map(|l| address(&l.host, l.port))
+fn plaintext_listener(broker: &BrokerRegistration) -> Option<&Listener> {
+    broker.record.listeners.iter().find(|l| l.security_protocol == SecurityProtocol::Plaintext)
 }
 
 /// Who coordinates a group. `None`: there has not been any group yet.
@@ -255,10 +283,10 @@ pub fn coordinator_in(image: &MetadataImage, topic: &str, key: &str) -> Result<O
     partition.map(|p| Some(p.leader)).ok_or_else(|| refused(ErrorCode::CoordinatorNotAvailable))
 }
 
-fn leader(image: &MetadataImage, topic: &str, partition: i32) -> Result<String, ClientError> {
+fn leader(image: &MetadataImage, topic: &str, partition: i32) -> Result<NodeId, ClientError> {
     let found = image.topics.by_name(topic).and_then(|topic| topic.partition(partition));
     let found = found.ok_or_else(|| refused(ErrorCode::UnknownTopicOrPartition))?;
-    let leader = image.cluster.broker(found.leader).and_then(|broker| reached_at(broker));
+    let leader = image.cluster.broker(found.leader).map(|broker| broker.id());
     leader.ok_or_else(|| refused(ErrorCode::LeaderNotAvailable))
 }
 

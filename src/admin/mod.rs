@@ -17,19 +17,21 @@
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
 //! | `/admin/v1/{,blocking-}transactions` | `transactions` | open and hanging transactions |
 //! | `/admin/v1/upgrade` | `upgrade` | the state of an upgrade, and its finalization |
+//! | `/admin/v1/{login,logout,whoami}` | `access` | sessions |
+//! | `/admin/v1/{users,quotas,acls,security}` | `security` | users, quotas and access checks |
 //! | `/openapi.json` | `openapi` | the description of every route |
 //!
 //! # The path of a request
 //!
 //! 1. `guard` refuses requests from foreign web pages.
-//! 2. `caller` decides the principal and attaches a `Caller`. There is neither authentication nor
-//!    encryption, so every principal is `User:ANONYMOUS`.
+//! 2. `access` authenticates the request, checks the ACLs for its route and attaches a `Caller`.
 //! 3. `bounds` and `memory` limit what one client can take from the others.
 //! 4. The route acts through its `Caller`. It reads what it can from the node's metadata, and sends
 //!    Kafka requests for the rest (`kafka`, `producers`). So any node serves any request, and
 //!    validation exists once, in the Kafka handlers. Only the delivery state of share groups, for
 //!    which Kafka has no sessionless API, is reached by peer requests.
 
+mod access;
 mod backlog;
 mod balancer;
 mod bounds;
@@ -52,6 +54,7 @@ mod producers;
 mod queues;
 mod quorum;
 mod record_reader;
+pub(crate) mod security;
 mod segment;
 mod storage;
 mod time;
@@ -80,13 +83,16 @@ pub use time::parse_rfc3339;
 #[cfg(feature = "rocksdb")]
 pub(crate) use upgrade::{UpgradeState, UpgradeStatus};
 
+use crate::balancer::Balancer;
 use crate::broker::VoterChange;
+use crate::envelope::EnvelopeSender;
+use crate::peer::PeerPool;
 use crate::replica::Unpackers;
 #[cfg(test)]
 use crate::scenario;
+use crate::security::Security;
 use crate::share::rpc::ShareRouter;
 use crate::storage::open_files::ListenerShares;
-use axum::http::StatusCode;
 use axum::{Router, middleware};
 use bounds::Bounds;
 use caller::{Caller, Callers};
@@ -161,6 +167,15 @@ pub struct AdminConfig {
     pub unpackers: Unpackers,
 }
 
+/// The parts of a running node that routes use.
+pub(crate) struct NodeServices {
+    pub security: Arc<Security>,
+    pub envelopes: Arc<EnvelopeSender>,
+    pub peers: PeerPool,
+    pub share_router: Arc<ShareRouter>,
+    pub balancer: Balancer,
+}
+
 /// The router's state: the resource limits that all callers share.
 #[derive(Clone)]
 struct Api {
@@ -186,21 +201,22 @@ pub async fn serve(
     actions: Arc<dyn NodeActions>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    serve_with_share_groups(listener, config, view, actions, None, stop).await
+    serve_in_node(listener, config, view, actions, None, stop).await
 }
 
-/// [`serve`], with the router that the share group routes need.
-pub(crate) async fn serve_with_share_groups(
+/// [`serve`], with the node's security and the services that some routes need.
+pub(crate) async fn serve_in_node(
     listener: TcpListener,
     config: AdminConfig,
     view: Arc<dyn NodeView>,
     actions: Arc<dyn NodeActions>,
-    share_router: Option<Arc<ShareRouter>>,
+    services: Option<NodeServices>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
     let shares = ListenerShares::current();
     let bounds = Bounds::default().within(shares);
-    connections::serve(listener, router(config, bounds, view, actions, share_router), bounds, stop).await;
+    let security = services.as_ref().map(|services| services.security.clone());
+    connections::serve(listener, router(config, bounds, view, actions, services), bounds, security, stop).await;
     Ok(())
 }
 
@@ -210,10 +226,10 @@ fn router(
     bounds: Bounds,
     view: Arc<dyn NodeView>,
     actions: Arc<dyn NodeActions>,
-    share_router: Option<Arc<ShareRouter>>,
+    services: Option<NodeServices>,
 ) -> Router {
     let memory = Memory::new(config.memory_bytes);
-    let callers = Arc::new(Callers::new(config.node_id, view, actions, share_router));
+    let callers = Arc::new(Callers::new(config.node_id, view, actions, services));
     let api = Api {
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         long_polls: Arc::new(Semaphore::new(bounds.long_polls())),
@@ -223,13 +239,9 @@ fn router(
         bounds,
     };
     Router::from(openapi::routes())
-        .fallback(|| async { Problem::not_found("no such resource: see /openapi.json") })
-        .method_not_allowed_fallback(|| async {
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "this resource does not support the method: see /openapi.json")
-        })
         .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))
-        .layer(middleware::map_request_with_state(callers, caller::identify))
+        .layer(middleware::from_fn_with_state(callers, access::control))
         .layer(middleware::from_fn_with_state(config.names, guard::check))
         .layer(middleware::from_fn(problem::as_accepted))
         .with_state(api)

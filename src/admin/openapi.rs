@@ -2,13 +2,14 @@
 //!
 //! What is the same for all operations is put in here, so that none repeats it: parameters in paths, errors, tags.
 
-use super::{Api, Problem, moves, v1, v3};
+use super::{Api, Problem, access, moves, security, v1, v3};
 use axum::http::header;
 use axum::response::IntoResponse;
 use std::sync::LazyLock;
 use utoipa::ToSchema;
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn, PathItem};
 use utoipa::openapi::schema::{ObjectBuilder, Type};
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{
     ContentBuilder, InfoBuilder, LicenseBuilder, OpenApi, OpenApiBuilder, Ref, RefOr, Required, ResponseBuilder,
 };
@@ -30,6 +31,8 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(v1::routes())
         .merge(super::balancer::routes())
         .merge(moves::routes())
+        .merge(access::session::routes())
+        .merge(security::routes())
         .merge(v3::routes())
         .routes(routes!(openapi_json))
 }
@@ -39,10 +42,19 @@ pub fn document() -> OpenApi {
     let mut document = routes().into_openapi();
     let mut schemas = vec![(Problem::name().into_owned(), <Problem as utoipa::PartialSchema>::schema())];
     Problem::schemas(&mut schemas);
-    document.components.get_or_insert_default().schemas.extend(schemas);
+    let components = document.components.get_or_insert_default();
+    components.schemas.extend(schemas);
+    components.add_security_scheme("basic", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)));
+    components.add_security_scheme("bearer", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
+    // The empty requirement stands for a certificate, a cookie, or a node that needs no login.
+    let scheme = |name| SecurityRequirement::new(name, Vec::<String>::new());
+    document.security = Some(vec![scheme("basic"), scheme("bearer"), SecurityRequirement::default()]);
     for (path, item) in &mut document.paths.paths {
         item.parameters = Some(parameters(path).map(RefOr::T).collect::<Vec<_>>()).filter(|list| !list.is_empty());
-        for operation in operations(item) {
+        for (method, operation) in operations(item) {
+            let description: Vec<_> =
+                operation.description.take().into_iter().chain(access::describe(method, path)).collect();
+            operation.description = (!description.is_empty()).then(|| description.join("\n\n"));
             operation.tags = Some(vec![tag(path).to_owned()]);
             operation.responses.responses.insert("default".to_owned(), RefOr::T(problem()));
             for response in operation.responses.responses.values_mut() {
@@ -80,9 +92,11 @@ fn parameters(path: &str) -> impl Iterator<Item = Parameter> {
     })
 }
 
-/// Those that this API uses.
-pub fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
-    [&mut item.get, &mut item.put, &mut item.post, &mut item.patch, &mut item.delete].into_iter().flatten()
+/// The operations of a path, with their methods.
+pub fn operations(item: &mut PathItem) -> impl Iterator<Item = (&'static str, &mut Operation)> {
+    let PathItem { get, put, post, patch, delete, .. } = item;
+    let all = [("GET", get), ("PUT", put), ("POST", post), ("PATCH", patch), ("DELETE", delete)];
+    all.into_iter().filter_map(|(method, operation)| Some((method, operation.as_mut()?)))
 }
 
 /// `topics` for all that is below topics, and so on.

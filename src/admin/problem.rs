@@ -74,6 +74,11 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, detail)
     }
 
+    /// 401: the request has no valid credentials.
+    pub(super) fn unauthenticated(detail: &str) -> Self {
+        Self { error_code: KAFKA_AUTHENTICATION, ..Self::new(StatusCode::UNAUTHORIZED, detail) }
+    }
+
     /// 404: what was named does not exist.
     pub fn not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, detail)
@@ -105,9 +110,11 @@ fn meaning(error: ErrorCode) -> (StatusCode, u32) {
         E::InvalidRecordState | E::NonEmptyGroup => (StatusCode::CONFLICT, 409),
         E::MessageTooLarge | E::RecordListTooLarge => (StatusCode::PAYLOAD_TOO_LARGE, 413),
         E::SaslAuthenticationFailed => (StatusCode::UNAUTHORIZED, KAFKA_AUTHENTICATION),
-        E::TopicAuthorizationFailed | E::GroupAuthorizationFailed | E::ClusterAuthorizationFailed => {
-            (StatusCode::FORBIDDEN, KAFKA_AUTHORIZATION)
-        }
+        E::TopicAuthorizationFailed
+        | E::GroupAuthorizationFailed
+        | E::ClusterAuthorizationFailed
+        | E::TransactionalIdAuthorizationFailed => (StatusCode::FORBIDDEN, KAFKA_AUTHORIZATION),
+        E::ThrottlingQuotaExceeded => (StatusCode::TOO_MANY_REQUESTS, 429),
         E::UnknownServerError => (StatusCode::INTERNAL_SERVER_ERROR, KAFKA_ERROR),
         _ if error.is_retriable() => (StatusCode::SERVICE_UNAVAILABLE, KAFKA_RETRIABLE),
         _ => (StatusCode::BAD_REQUEST, KAFKA_BAD_REQUEST),

@@ -39,15 +39,16 @@ pub struct Written {
     pub timestamp: i64,
 }
 
-/// A pool of producers, all of which write through one principal's client.
+/// The idle producers of one principal.
+#[derive(Default)]
 pub struct Producers {
-    kafka: Arc<Kafka>,
     idle: Mutex<Vec<Producer>>,
 }
 
 /// Exclusive use of a producer, from the first write until the lease is dropped.
 pub struct ProducerLease {
     pool: Arc<Producers>,
+    kafka: Arc<Kafka>,
     producer: Option<Producer>,
 }
 
@@ -61,23 +62,19 @@ struct Producer {
 }
 
 impl Producers {
-    pub fn new(kafka: Arc<Kafka>) -> Self {
-        Self { kafka, idle: Mutex::default() }
-    }
-
-    pub fn lease(self: &Arc<Self>) -> ProducerLease {
-        ProducerLease { pool: self.clone(), producer: None }
+    pub fn lease(self: &Arc<Self>, kafka: Arc<Kafka>) -> ProducerLease {
+        ProducerLease { pool: self.clone(), kafka, producer: None }
     }
 
     /// Takes an idle producer, or requests a new producer id.
-    async fn take(&self) -> Result<Producer, ClientError> {
+    async fn take(&self, kafka: &Kafka) -> Result<Producer, ClientError> {
         let kept = self.idle.lock().pop().filter(|producer| producer.used.elapsed() < IDLE_MAX);
         if let Some(kept) = kept {
             return Ok(kept);
         }
         let request =
             InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: 60_000, ..Default::default() };
-        let answer = self.kafka.ask_any(&request).await?;
+        let answer = kafka.ask_any(&request).await?;
         check(answer.error_code, None)?;
         Ok(Producer { id: answer.producer_id, next: BTreeMap::new(), is_sound: true, used: Instant::now() })
     }
@@ -103,12 +100,12 @@ impl ProducerLease {
         // The future owns the producer, so a write that is cancelled discards it.
         let mut producer = match self.producer.take().filter(|producer| producer.is_sound) {
             Some(producer) => producer,
-            None => match self.pool.take().await {
+            None => match self.pool.take(&self.kafka).await {
                 Ok(producer) => producer,
                 Err(error) => return vec![Err(error); records.len()],
             },
         };
-        let results = producer.write(&self.pool.kafka, topic, records).await;
+        let results = producer.write(&self.kafka, topic, records).await;
         self.producer = Some(producer);
         results
     }

@@ -2,6 +2,7 @@ use super::scenario::Scenario;
 use super::*;
 use crate::broker::VoterState;
 use crate::gossip::Liveness;
+use axum::http::StatusCode;
 use rookery_raft::ids::{DirectoryId, QuorumNodeId};
 use std::collections::BTreeSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -178,7 +179,8 @@ fn every_route_is_documented_and_every_documented_path_is_routed() {
     let documented: BTreeSet<&str> = document.paths.paths.keys().map(String::as_str).collect();
     assert_eq!(routed, documented);
     assert!(documented.len() > 40 && documented.contains("/health/live"), "{documented:?}");
-    let operations: Vec<_> = document.paths.paths.values_mut().flat_map(openapi::operations).collect();
+    let operations: Vec<_> =
+        document.paths.paths.values_mut().flat_map(openapi::operations).map(|(_, operation)| operation).collect();
     let ids: BTreeSet<_> = operations.iter().filter_map(|operation| operation.operation_id.clone()).collect();
     assert_eq!(ids.len(), operations.len(), "generated clients name their functions after them: {ids:?}");
     assert!(operations.iter().all(|operation| operation.summary.is_some()));

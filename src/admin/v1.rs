@@ -14,6 +14,7 @@ use super::{
 use crate::broker::VoterChange;
 use crate::client::ClientError;
 use crate::client::group_description::{GroupDescription, GroupType};
+use crate::security::acl::Action;
 use crate::telemetry::TelemetryError;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
@@ -22,6 +23,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId, TopicPartition};
+use rookery_raft::record::AclOperation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -89,7 +91,7 @@ async fn live() -> Json<Health> {
     responses((status = 200, body = Health), (status = 503, body = Health, description = "Not ready"))
 )]
 async fn ready(caller: Caller) -> Response {
-    readiness(caller.view().not_ready(), caller.view().warnings())
+    readiness(&caller, caller.view().not_ready())
 }
 
 /// Check that the node is ready and that its replicas have rejoined their ISRs since it started
@@ -99,15 +101,18 @@ async fn ready(caller: Caller) -> Response {
     responses((status = 200, body = Health), (status = 503, body = Health, description = "Not ready, or catching up"))
 )]
 async fn in_sync(caller: Caller) -> Response {
-    readiness(caller.view().not_in_sync(), caller.view().warnings())
+    readiness(&caller, caller.view().not_in_sync())
 }
 
-fn readiness(reasons: Vec<String>, warnings: Vec<String>) -> Response {
-    if reasons.is_empty() {
-        Json(Health { status: "ready", reasons, warnings }).into_response()
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, Json(Health { status: "not ready", reasons, warnings })).into_response()
-    }
+/// The status is public. Reasons and warnings name topics and files, so they are not.
+fn readiness(caller: &Caller, reasons: Vec<String>) -> Response {
+    let (code, status) =
+        if reasons.is_empty() { (StatusCode::OK, "ready") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready") };
+    let health = match caller.may(Action::cluster(AclOperation::Describe)) {
+        true => Health { status, reasons, warnings: caller.view().warnings() },
+        false => Health::of(status),
+    };
+    (code, Json(health)).into_response()
 }
 
 /// Get metrics in the Prometheus text format

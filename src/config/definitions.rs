@@ -46,6 +46,25 @@ pub const OWN: &[ConfigDef] = &[
         "false",
         "serves the HTTP API over TLS with the `ssl.*` settings, which `http.ssl.*` overrides",
     ),
+    ConfigDef::setting(
+        "http.authentication",
+        Text,
+        "",
+        "whether the HTTP API needs a login: `required`, `optional` or `none`; by default `required` if every \
+         listener needs one, otherwise `optional` with TLS, SASL or an authorizer",
+    ),
+    ConfigDef::setting(
+        "http.session.timeout.ms",
+        Int(1000, 2_000_000_000),
+        "28800000",
+        "lifetime of a session cookie of the HTTP API",
+    ),
+    ConfigDef::setting(
+        "http.trusted.proxies",
+        Text,
+        "",
+        "IP addresses or CIDR ranges whose X-Forwarded-For and X-Forwarded-Proto headers count, comma-separated",
+    ),
     ConfigDef::setting("http.listener", Text, "127.0.0.1:8090", "HOST:PORT of the HTTP admin API; empty disables it"),
     ConfigDef::setting(
         "http.allowed.hosts",

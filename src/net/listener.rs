@@ -203,7 +203,9 @@ async fn accept_all(
             }
             let handler = handler.as_ref();
             let (input, output) = stream.split();
+            let count_anonymous = || Some(security.as_ref()?.anonymous.enter(info.listener.clone(), peer.ip()));
             let Some(mut login) = login else {
+                let _anonymous = count_anonymous();
                 return connection::run(input, output, &info, handler, &budget, &limits, stop).await;
             };
             let Some(acceptor) = security.as_ref().and_then(|security| security.tls.listener(&info.listener)) else {
@@ -211,6 +213,7 @@ async fn accept_all(
             };
             let handshake = Box::pin(secured::handshake(acceptor, stream, &info, &mut login));
             let Some(stream) = stop.run_until_cancelled(handshake).await.flatten() else { return };
+            let _anonymous = (login.sasl.is_none() && login.certificate.is_none()).then(count_anonymous);
             let (input, output) = tokio::io::split(stream);
             connection::run_secured(input, output, &info, handler, &budget, &limits, stop, login).await;
         });

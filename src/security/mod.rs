@@ -11,6 +11,7 @@
 //! | [`audit`] | records logins, denials and administrative changes |
 //! | [`secret`] | the cluster secret and the keys derived from it |
 //! | [`pending`] | bounds the connections that have not authenticated |
+//! | [`http`], [`anonymous`] | the login settings of the HTTP API; clients that do not log in |
 //! | `reload` | reads changed certificates and secrets |
 //!
 //! # Invariants
@@ -20,7 +21,9 @@
 //! 3. No password or key appears in a log, an error or a metric.
 
 pub(crate) mod acl;
+pub(crate) mod anonymous;
 pub(crate) mod audit;
+pub(crate) mod http;
 pub(crate) mod oauth;
 pub(crate) mod pending;
 mod reload;
@@ -51,6 +54,8 @@ pub(crate) struct Security {
     pub authorizer: Option<Arc<acl::Authorizer>>,
     pub quotas: Arc<Quotas>,
     pub audit: audit::Audit,
+    pub http: http::HttpSettings,
+    pub anonymous: anonymous::AnonymousClients,
     secures_clients: bool,
 }
 
@@ -69,6 +74,8 @@ impl Security {
             sasl: sasl::Sasl::new(config, secret.clone())?,
             authorizer: acl::Authorizer::new(settings, audit.clone())?,
             quotas: Quotas::new(config)?,
+            http: http::HttpSettings::new(config)?,
+            anonymous: anonymous::AnonymousClients::default(),
             secures_clients: settings.secures_clients(),
             secret,
             audit,

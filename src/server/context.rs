@@ -6,6 +6,7 @@ use crate::balancer::Balancer;
 use crate::broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
 use crate::config::ServerConfig;
 use crate::coordinator::transaction::TransactionService;
+use crate::envelope::EnvelopeService;
 use crate::peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool};
 use crate::replica::{ReplicaLane, Unpackers};
 use crate::security::Security;
@@ -33,6 +34,7 @@ pub struct NodeContext {
     pub transaction_service: Arc<TransactionService>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
+    pub envelopes: Arc<EnvelopeService>,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
     pub unpackers: Unpackers,
@@ -76,6 +78,7 @@ impl NodeContext {
             security,
             clock,
             publishers: Arc::default(),
+            envelopes: Arc::default(),
             replica_lane: ReplicaLane::default(),
             tasks,
             identity,

@@ -2,13 +2,15 @@
 
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
+use super::envelopes::EnvelopeDispatcher;
 use super::error::StartError;
 use super::metadata_role::MetadataRole;
 use super::peer_services::peer_services;
 use super::sockets::GossipSocket;
 use super::view::View;
-use crate::admin::{AdminConfig, HostNames};
+use crate::admin::{AdminConfig, HostNames, NodeServices};
 use crate::config::ServerConfig;
+use crate::envelope::EnvelopeSender;
 use crate::gossip::{Gossip, GossipConfig, GossipIdentity, GossipProfile, Signatures};
 use crate::net::{Backlog, BoundListener, ListenerError, NetConfig, RequestBudget};
 use crate::peer::{PeerConfig, PeerSecurity, PeerServer, Runtimes};
@@ -84,15 +86,15 @@ impl HttpApi {
             unpackers: node.unpackers.clone(),
         };
         let stop = CancellationToken::new();
-        let share_router = Some(node.share_router.clone());
-        let serving = crate::admin::serve_with_share_groups(
-            listener,
-            admin,
-            view.clone(),
-            view.clone(),
-            share_router,
-            stop.clone(),
-        );
+        let services = NodeServices {
+            security: node.security.clone(),
+            envelopes: EnvelopeSender::new(config.node_id, node.envelopes.clone(), &node.pool),
+            peers: node.pool.dedicated("http"),
+            share_router: node.share_router.clone(),
+            balancer: node.balancer.clone(),
+        };
+        let serving =
+            crate::admin::serve_in_node(listener, admin, view.clone(), view.clone(), Some(services), stop.clone());
         let task = tokio::spawn(node.tasks.vital.task("the HTTP admin API", async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the HTTP admin API failed");
@@ -124,6 +126,13 @@ pub fn serve_kafka(node: &NodeContext, listeners: Vec<BoundListener>, broker: &B
         frame_bytes_max: limits.request_bytes,
         idle_max: limits.connection_idle,
     };
+    node.envelopes.open(EnvelopeDispatcher {
+        handlers: Arc::downgrade(&broker.handlers),
+        budget: net.budget.clone(),
+        frame_bytes_max: net.frame_bytes_max,
+        tracker: tasks.group.tracker.clone(),
+        stop: tasks.stop_token(),
+    });
     for listener in listeners {
         tracing::info!(address = %listener.address(), "Kafka listener");
         let listener = listener.secured(node.security.clone());

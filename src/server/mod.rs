@@ -83,6 +83,8 @@ mod disk;
 #[cfg(feature = "rocksdb")]
 mod endpoints;
 #[cfg(feature = "rocksdb")]
+mod envelopes;
+#[cfg(feature = "rocksdb")]
 mod identity_check;
 #[cfg(feature = "rocksdb")]
 mod isr_rejoin;

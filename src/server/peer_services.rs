@@ -1,6 +1,7 @@
 //! What other nodes ask of this one: who answers which kind of request, on which lane.
 
 use super::context::NodeContext;
+use crate::admin::security::status::{KIND_SECURITY_STATUS, SecurityStatusService};
 use crate::balancer;
 use crate::broker::links::probe::{FencingStatusService, KIND_FENCING_STATUS};
 use crate::broker::{
@@ -8,6 +9,7 @@ use crate::broker::{
     QuorumService,
 };
 use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
+use crate::envelope::KIND_ENVELOPE;
 use crate::peer::{Lane, PeerServices};
 use crate::replica::{KIND_BATCH, KIND_FETCH};
 use crate::share;
@@ -25,6 +27,12 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
         .with(Lane::Heartbeat, KIND_CONTROLLER..=KIND_CONTROLLER, controller)
         .with(Lane::Probe, KIND_FENCING_STATUS..=KIND_FENCING_STATUS, Arc::new(FencingStatusService(metadata.clone())))
         .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))
+        .with(Lane::Replication, KIND_ENVELOPE..=KIND_ENVELOPE, node.envelopes.clone())
+        .with(
+            Lane::Replication,
+            KIND_SECURITY_STATUS..=KIND_SECURITY_STATUS,
+            Arc::new(SecurityStatusService(node.security.clone())),
+        )
         .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())
         .with(Lane::Replication, balancer::KINDS, Arc::new(node.balancer.clone()))
         .with(Lane::Replication, share::rpc::KINDS, node.share_router.clone())

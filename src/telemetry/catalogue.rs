@@ -48,6 +48,7 @@ const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'st
 pub const METRICS: &[Metric] = &[
     metric("rookery_acl_denials_total", Counter, "mode", "operations that the ACLs denied (`enforce`) or would have denied (`log`)"),
     metric("rookery_admin_connections", Gauge, "", "open connections to the HTTP API"),
+    metric("rookery_admin_logins_failed_total", Counter, "", "HTTP requests with an invalid password, bearer token or session cookie"),
     metric("rookery_admin_requests_refused_total", Counter, "", "HTTP requests rejected because of too many connections, or too little memory for a large request"),
     metric("rookery_balancer_backoffs_total", Counter, "", "times that the balancer slowed a broker's copies to protect producers"),
     metric("rookery_balancer_cancelled_moves_total", Counter, "", "moves that the balancer cancelled because they were stuck or no longer needed"),

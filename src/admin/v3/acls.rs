@@ -1,10 +1,17 @@
-//! ACLs: there are none, and every request for them is refused with SECURITY_DISABLED, as by a Kafka without an authorizer. An empty list would say
-//! that ACLs are in force and allow nobody anything.
+//! ACLs. Without an authorizer every request gets SECURITY_DISABLED, as from Kafka.
 
-use super::super::{Api, Problem};
+use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
-use crate::client::ClientError;
-use rookery_protocol::error::ErrorCode;
+use crate::admin::{Api, Problem, segment};
+use crate::client::acls::{self, Acl, Filter};
+use axum::Json;
+use axum::extract::Query;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -12,47 +19,203 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_acls, create_acl, delete_acls)).routes(routes!(create_acls))
 }
 
-fn disabled() -> Problem {
-    let why = "no authorizer is configured: Rookery does not store or enforce ACLs";
-    ClientError::Refused { code: ErrorCode::SecurityDisabled.code(), message: Some(why.into()) }.into()
+/// An ACL.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct AclBinding {
+    /// `TOPIC`, `GROUP`, `CLUSTER`, `TRANSACTIONAL_ID`, `DELEGATION_TOKEN` or `USER`.
+    resource_type: String,
+    /// A name, a prefix, or `*`. The cluster's name is `kafka-cluster`.
+    resource_name: String,
+    /// `LITERAL` or `PREFIXED`.
+    pattern_type: String,
+    /// Such as `User:alice`, or `User:*`.
+    principal: String,
+    /// `*`, an IP address or a CIDR range.
+    host: String,
+    /// Such as `READ`, `DESCRIBE_CONFIGS` or `ALL`.
+    operation: String,
+    /// `ALLOW` or `DENY`.
+    permission: String,
 }
 
-/// List ACLs (not supported)
+impl From<Acl> for AclBinding {
+    fn from(acl: Acl) -> Self {
+        let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
+        Self { resource_type, resource_name, pattern_type, principal, host, operation, permission }
+    }
+}
+
+impl From<AclBinding> for Acl {
+    fn from(acl: AclBinding) -> Self {
+        let AclBinding { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
+        Self { resource_type, resource_name, pattern_type, principal, host, operation, permission }
+    }
+}
+
+/// An ACL as a resource.
+#[derive(Serialize, ToSchema)]
+struct AclData {
+    kind: &'static str,
+    metadata: Metadata,
+    cluster_id: String,
+    #[serde(flatten)]
+    binding: AclBinding,
+}
+
+/// The ACLs to create.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CreateAclRequestDataList {
+    data: Vec<AclBinding>,
+}
+
+/// The ACLs that were deleted.
+#[derive(Serialize, ToSchema)]
+struct DeletedAcls {
+    data: Vec<AclData>,
+}
+
+/// Selects ACLs. An omitted or empty parameter matches every value.
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct AclQuery {
+    /// A resource type, or `ANY`.
+    resource_type: String,
+    resource_name: String,
+    /// `LITERAL`, `PREFIXED`, `ANY`, or `MATCH` for every pattern that covers `resource_name`.
+    pattern_type: String,
+    principal: String,
+    host: String,
+    /// An operation, or `ANY`.
+    operation: String,
+    /// `ALLOW`, `DENY` or `ANY`.
+    permission: String,
+}
+
+impl AclQuery {
+    fn filter(&self) -> Filter<'_> {
+        fn given(value: &str) -> Option<&str> {
+            (!value.is_empty()).then_some(value)
+        }
+        Filter {
+            resource_type: given(&self.resource_type),
+            resource_name: given(&self.resource_name),
+            pattern_type: given(&self.pattern_type),
+            principal: given(&self.principal),
+            host: given(&self.host),
+            operation: given(&self.operation),
+            permission: given(&self.permission),
+        }
+    }
+}
+
+fn parameters(filter: Filter<'_>) -> [(&'static str, Option<&str>); 7] {
+    [
+        ("resource_type", filter.resource_type),
+        ("resource_name", filter.resource_name),
+        ("pattern_type", filter.pattern_type),
+        ("principal", filter.principal),
+        ("host", filter.host),
+        ("operation", filter.operation),
+        ("permission", filter.permission),
+    ]
+}
+
+fn query_string(filter: Filter<'_>) -> String {
+    parameters(filter).map(|(name, value)| format!("{name}={}", segment(value.unwrap_or_default()))).join("&")
+}
+
+fn shown(scope: &Scope, acl: Acl) -> AclData {
+    let metadata = scope.metadata(format_args!("acls?{}", query_string(acl.filter())), "acl");
+    AclData { kind: "KafkaAcl", metadata, cluster_id: scope.cluster.clone(), binding: acl.into() }
+}
+
+/// List ACLs
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster_id}/acls",
-    responses((status = 400, description = "SECURITY_DISABLED"))
+    params(AclQuery, Page),
+    responses((status = 200, body = List<AclData>))
 )]
-async fn list_acls(_scope: Scope) -> Problem {
-    disabled()
+async fn list_acls(
+    scope: Scope,
+    page: Page,
+    query: Result<Query<AclQuery>, QueryRejection>,
+) -> Result<Json<List<AclData>>, Problem> {
+    scope.caller.authorizer()?;
+    let Query(query) = query?;
+    let mut found = acls::described(&scope.caller.kafka().ask_any(&acls::describe(query.filter())?).await?)?;
+    let key = |acl: &Acl| serde_json::json!(parameters(acl.filter()).map(|(_, value)| value)).to_string();
+    found.sort_by_cached_key(key);
+    let mut list = page.list(&scope, ("KafkaAcl", "acls"), found, key, |acl| shown(&scope, acl))?;
+    list.metadata.next = list.metadata.next.map(|next| format!("{next}&{}", query_string(query.filter())));
+    Ok(Json(list))
 }
 
-/// Create an ACL (not supported)
+/// Create an ACL
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/acls",
-    responses((status = 400, description = "SECURITY_DISABLED"))
+    request_body = AclBinding,
+    responses((status = 201, description = "The ACL exists"))
 )]
-async fn create_acl(_scope: Scope) -> Problem {
-    disabled()
+async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>) -> Result<Response, Problem> {
+    scope.caller.authorizer()?;
+    let acl = Acl::from(body?.0);
+    create(&scope, std::slice::from_ref(&acl)).await?;
+    Ok((StatusCode::CREATED, [(header::LOCATION, shown(&scope, acl).metadata.this)]).into_response())
 }
 
-/// Delete ACLs (not supported)
-#[utoipa::path(
-    delete,
-    path = "/v3/clusters/{cluster_id}/acls",
-    responses((status = 400, description = "SECURITY_DISABLED"))
-)]
-async fn delete_acls(_scope: Scope) -> Problem {
-    disabled()
-}
-
-/// Create several ACLs (not supported)
+/// Create several ACLs
+///
+/// If a broker refuses one, the others may still be created. Repeating a creation changes nothing.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/acls:batch",
-    responses((status = 400, description = "SECURITY_DISABLED"))
+    request_body = CreateAclRequestDataList,
+    responses((status = 204, description = "The ACLs exist"))
 )]
-async fn create_acls(_scope: Scope) -> Problem {
-    disabled()
+async fn create_acls(
+    scope: Scope,
+    body: Result<Json<CreateAclRequestDataList>, JsonRejection>,
+) -> Result<StatusCode, Problem> {
+    scope.caller.authorizer()?;
+    let new: Vec<Acl> = body?.0.data.into_iter().map(Acl::from).collect();
+    create(&scope, &new).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+async fn create(scope: &Scope, new: &[Acl]) -> Result<(), Problem> {
+    Ok(acls::created(&scope.caller.kafka().ask_any(&acls::create(new)?).await?)?)
+}
+
+/// Delete the ACLs that match a filter
+///
+/// `resource_type`, `pattern_type`, `operation` and `permission` are required, and may be `ANY`.
+#[utoipa::path(
+    delete,
+    path = "/v3/clusters/{cluster_id}/acls",
+    params(AclQuery),
+    responses((status = 200, body = DeletedAcls))
+)]
+async fn delete_acls(
+    scope: Scope,
+    query: Result<Query<AclQuery>, QueryRejection>,
+    given: Result<Query<BTreeMap<String, String>>, QueryRejection>,
+) -> Result<Json<DeletedAcls>, Problem> {
+    scope.caller.authorizer()?;
+    let Query(query) = query?;
+    let filter = query.filter();
+    // A misspelled parameter would widen the filter.
+    if let Some(unknown) = given?.0.into_keys().find(|name| parameters(filter).iter().all(|(known, _)| known != name)) {
+        return Err(Problem::bad_request(format!("unknown parameter `{unknown}`")));
+    }
+    if [filter.resource_type, filter.pattern_type, filter.operation, filter.permission].contains(&None) {
+        return Err(Problem::bad_request(
+            "resource_type, pattern_type, operation and permission are required; each may be ANY",
+        ));
+    }
+    let request = acls::delete([filter])?;
+    let deleted = acls::deleted(scope.caller.kafka().ask_any(&request).await?)?;
+    Ok(Json(DeletedAcls { data: deleted.into_iter().map(|acl| shown(&scope, acl)).collect() }))
 }

@@ -8,6 +8,7 @@ use super::resource::{Link, List, ListMetadata, Metadata, Page};
 use super::scope::Scope;
 use axum::Json;
 use rookery_raft::image::BrokerRegistration;
+use rookery_raft::record::AclOperation;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -134,7 +135,7 @@ async fn get_broker(scope: Scope) -> Result<Json<BrokerData>, Problem> {
 async fn list_replicas_of_broker(scope: Scope, page: Page) -> Result<Json<List<ReplicaData>>, Problem> {
     let id = scope.broker()?.id();
     let from = page.after::<PartitionKey>()?.map(|key| key.topic).unwrap_or_default();
-    let partitions = scope.image.topics.iter_by_name_from(&from).flat_map(|topic| {
+    let partitions = scope.topics_from(&from, AclOperation::Describe).flat_map(|topic| {
         let held = topic.iter().filter(|(_, partition)| partition.replicas.contains(&id));
         held.map(|(number, partition)| (PartitionKey::new(&topic.name, number), &**partition))
     });

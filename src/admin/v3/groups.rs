@@ -9,6 +9,7 @@ use crate::client::group_description::{
     CONSUMER_PROTOCOL, GroupDescription, GroupType, SHARE_PROTOCOL, STREAMS_PROTOCOL,
 };
 use crate::client::{ClientError, check};
+use crate::security::acl::Action;
 use axum::Json;
 use futures_util::future::try_join_all;
 use rookery_protocol::codec::SmolStr;
@@ -16,6 +17,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListGroupsRequest;
 use rookery_protocol::messages::describe_groups::DescribedGroupMember as Member;
 use rookery_raft::ids::NodeId;
+use rookery_raft::record::AclOperation;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -181,7 +183,7 @@ impl Group {
     }
 }
 
-/// The ids of all groups that have one of these protocol types.
+/// The ids of the groups that the caller may describe and that have one of these protocol types.
 pub async fn group_ids(scope: &Scope, protocol_types: &[&str]) -> Result<BTreeSet<String>, ClientError> {
     let request = ListGroupsRequest::default();
     let asked = scope.brokers().map(|broker| scope.caller.kafka().ask(broker.id(), &request, i16::MAX));
@@ -191,7 +193,16 @@ pub async fn group_ids(scope: &Scope, protocol_types: &[&str]) -> Result<BTreeSe
         let groups = response.groups.into_iter().filter(|g| protocol_types.contains(&g.protocol_type.as_str()));
         ids.extend(groups.map(|group| group.group_id.to_string()));
     }
+    ids.retain(|id| scope.caller.may(Action::group(AclOperation::Describe, id)));
     Ok(ids)
+}
+
+/// Describes groups from [`group_ids`] for a list that shows none of their assignments. A broker
+/// would refuse the caller any group that has a topic that the caller may not describe.
+pub async fn describe_listed(scope: &Scope, ids: Vec<String>) -> Result<Vec<Group>, ClientError> {
+    let mut scope = scope.clone();
+    scope.caller = scope.caller.acting_as_node();
+    describe(&scope, ids).await
 }
 
 /// Those of these groups that exist, in this order.
@@ -234,7 +245,7 @@ async fn list_groups(scope: Scope, page: Page) -> Result<Json<List<ConsumerGroup
     let ids = group_ids(&scope, &CONSUMING).await?;
     let List { kind, metadata, data } =
         page.list(&scope, ("KafkaConsumerGroup", "consumer-groups"), ids, String::clone, |id| id)?;
-    let data = describe(&scope, data).await?.iter().map(|group| group.shown(&scope)).collect();
+    let data = describe_listed(&scope, data).await?.iter().map(|group| group.shown(&scope)).collect();
     Ok(Json(List { kind, metadata, data }))
 }
 

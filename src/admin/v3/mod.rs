@@ -7,7 +7,7 @@
 //! | `consumer-groups`, `consumers`, `assignments`, `lags`, `lag-summary` ([`groups`], [`lags`]) | the coordinator, leaders |
 //! | `share-groups` ([`share_groups`]), and the `configs` of `groups` | the coordinator, leaders |
 //! | `records`: written ([`produce`], [`produce_batch`]) and, unlike in Confluent's API, read ([`records`]) | leaders |
-//! | `acls` ([`acls`]) | nobody: there are none, and it is said why |
+//! | `acls` ([`acls`]) | brokers |
 //!
 //! Changes are asked of brokers as well, which pass them on to the controller. Other than in Confluent's API, lists have pages
 //! ([`resource::Page`]). Not there: schemas.
@@ -31,6 +31,8 @@ mod share_groups;
 mod tests;
 mod topics;
 mod writer;
+
+pub(super) use acls::AclBinding;
 
 use super::{Api, Problem};
 use axum::extract::Request;

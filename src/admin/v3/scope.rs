@@ -3,11 +3,13 @@
 use super::super::kafka::listener;
 use super::super::{Api, Caller, Problem, named};
 use super::resource::{Link, Metadata};
+use crate::security::acl::Action;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header;
 use axum::http::request::Parts;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
+use rookery_raft::record::AclOperation;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -41,7 +43,8 @@ impl FromRequestParts<Api> for Scope {
             return Err(Problem::not_found(format!("cluster_id: this is cluster {cluster}, not `{asked}`")));
         }
         let host = parts.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
-        let base = format!("http://{host}/v3/clusters/{cluster}");
+        let scheme = if caller.identity().remote.is_https { "https" } else { "http" };
+        let base = format!("{scheme}://{host}/v3/clusters/{cluster}");
         Ok(Self { controller: caller.view().controller(), caller, image, cluster, base, parameters })
     }
 }
@@ -71,6 +74,18 @@ impl Scope {
     /// The topic that the path names.
     pub fn topic(&self) -> Result<&Arc<TopicImage>, Problem> {
         named::topic(&self.image, self.text("topic_name"))
+    }
+
+    /// The topics on which the caller has `operation`, sorted by name and starting at `from`.
+    pub fn topics_from<'a>(
+        &'a self,
+        from: &'a str,
+        operation: AclOperation,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.image
+            .topics
+            .iter_by_name_from(from)
+            .filter(move |topic| self.caller.may(Action::topic(operation, &topic.name)))
     }
 
     /// The partition that the path names.

@@ -19,6 +19,7 @@ use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::image::config_def::DURABILITY;
+use rookery_raft::record::AclOperation;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -168,7 +169,7 @@ fn known(scope: &Scope, found: &rookery_raft::image::TopicImage) -> TopicData {
 )]
 async fn list_topics(scope: Scope, page: Page) -> Result<Json<List<TopicData>>, Problem> {
     let from = page.after::<String>()?.unwrap_or_default();
-    let topics = scope.image.topics.iter_by_name_from(&from);
+    let topics = scope.topics_from(&from, AclOperation::Describe);
     page.list(&scope, ("KafkaTopic", "topics"), topics, |t| t.name.to_string(), |t| known(&scope, t)).map(Json)
 }
 

@@ -92,9 +92,9 @@ impl Writer {
         &mut self,
         records: Vec<Result<ProduceRequest, Problem>>,
     ) -> Vec<Result<WrittenRecord, Problem>> {
-        // A stream may outlive what the topic was when it began.
+        // A stream may outlive its credentials, and the topic as it was.
         self.scope.refresh();
-        let topic = match self.scope.topic() {
+        let topic = match self.scope.caller.check_login().and_then(|()| self.scope.topic()) {
             Ok(topic) => topic.clone(),
             Err(gone) => return records.iter().map(|_| Err(gone.clone())).collect(),
         };

@@ -12,10 +12,12 @@ use crate::admin::{Api, Caller, Problem};
 use crate::client::group_description::GroupDescription;
 use crate::client::now_ms;
 use crate::client::share_groups::WITHOUT_LAG;
+use crate::security::acl::Action;
 use crate::share::manager::PartitionReport;
 use crate::share::partition::{Counts, Holder, RecordState, RecordSummary, Stall};
 use crate::text::escape;
 use rookery_raft::ids::TopicPartition;
+use rookery_raft::record::AclOperation;
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -63,6 +65,12 @@ pub(in crate::admin) async fn share_group(
         }
     })
     .await;
+    for partition in
+        partitions.iter_mut().filter(|partition| !caller.may(Action::topic(AclOperation::Read, &partition.id.topic)))
+    {
+        partition.oldest_key = None;
+        partition.hot_key = None;
+    }
     Ok(explain(scene, group, &partitions))
 }
 

@@ -9,6 +9,7 @@ use crate::admin::{Api, Problem};
 use axum::Json;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
+use rookery_raft::record::AclOperation;
 use std::fmt;
 use std::str::FromStr;
 use utoipa_axum::router::OpenApiRouter;
@@ -82,7 +83,7 @@ async fn list<O: Clone + Ord + fmt::Display + FromStr>(
 async fn list_configs_of_all_topics(scope: Scope, page: Page) -> Result<Json<List<ConfigData>>, Problem> {
     let from = page.after::<ConfigKey<String>>()?.map(|key| key.owner).unwrap_or_default();
     // Every topic has configs, and only those of the first may have been on the page before: no page reaches further.
-    let topics = scope.image.topics.iter_by_name_from(&from).take(page.size() + 1);
+    let topics = scope.topics_from(&from, AclOperation::DescribeConfigs).take(page.size() + 1);
     let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
     list(&scope, &page, ("KafkaTopicConfig", "topics/-/configs"), names, |name| Owner::topic(name)).await
 }

@@ -1,7 +1,7 @@
 //! `POST …/acknowledge`. A malformed request changes nothing. Otherwise each receipt succeeds or
 //! fails by itself, and the status is 200 only if all succeed.
 
-use super::{LOCK_MS, RECORDS_MAX, Scope, duration, group_id, in_range};
+use super::{LOCK_MS, RECORDS_MAX, Scope, authorize_topic_id, duration, group_id, in_range};
 use crate::admin::Problem;
 use crate::share::partition::REASON_BYTES_MAX;
 use crate::share::rpc::{Disposition, Receipt};
@@ -103,6 +103,8 @@ pub async fn acknowledge(
     let Json(AcknowledgeRequest { acknowledgements }) = body?;
     let group = group_id(&scope)?;
     let parsed = parse_all(&acknowledgements)?;
+    // Receipts are not signed, so a caller can name any topic.
+    parsed.iter().try_for_each(|(receipt, _)| authorize_topic_id(&scope, receipt.partition.topic_id))?;
     let outcomes = scope.caller.share_router()?.acknowledge(group, parsed).await;
     if let Some(Err(first)) = outcomes.first()
         && outcomes.iter().all(|outcome| outcome.as_ref().is_err_and(|error| error.code == first.code))

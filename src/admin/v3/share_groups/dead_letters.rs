@@ -2,16 +2,16 @@
 //!
 //! Each group has its own cursor in each partition of its dead-letter topic, and ignores the dead
 //! letters of other groups. The cursors are the start offsets of the share group `__redrive.GROUP`,
-//! which nothing consumes. Unlike committed offsets, those do not expire.
+//! which nothing consumes. Unlike committed offsets, those do not expire. The node reads and writes
+//! them, so callers need no ACL for that group.
 
-use super::{List, Page, RECORDS_MAX, Scope, existing_group, group_path};
-use crate::admin::kafka::Kafka;
+use super::{List, Page, RECORDS_MAX, Scope, authorize_read, existing_group, group_path};
 use crate::admin::positions::list_offsets;
 use crate::admin::queues::dead_letter_topic;
 use crate::admin::record_reader::RecordReader;
 use crate::admin::time::rfc3339;
 use crate::admin::v3::records::{Data, RecordHeaderData};
-use crate::admin::{Api, Problem};
+use crate::admin::{Api, Caller, Problem};
 use crate::client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
 use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use crate::share::dead_letter::Origin;
@@ -54,7 +54,9 @@ impl Letter {
 }
 
 /// One entry for each partition of `topic`, in order.
-pub async fn pending(kafka: &Kafka, group: &str, topic: &TopicImage) -> Result<Vec<Pending>, ClientError> {
+pub async fn pending(caller: &Caller, group: &str, topic: &TopicImage) -> Result<Vec<Pending>, ClientError> {
+    let node = caller.acting_as_node();
+    let kafka = node.kafka();
     let ids: Vec<_> =
         topic.iter().map(|(partition, _)| TopicPartition { topic: topic.name.clone(), partition }).collect();
     let cursors =
@@ -69,7 +71,9 @@ pub async fn pending(kafka: &Kafka, group: &str, topic: &TopicImage) -> Result<V
 }
 
 /// Stores the start of `pending` as the group's cursor, unless a redrive on another node is ahead.
-pub async fn store_cursor(kafka: &Kafka, group: &str, pending: &Pending) -> Result<(), ClientError> {
+pub async fn store_cursor(caller: &Caller, group: &str, pending: &Pending) -> Result<(), ClientError> {
+    let node = caller.acting_as_node();
+    let kafka = node.kafka();
     let owner = format!("{CURSOR_PREFIX}{group}");
     let stored = share_groups::start_offsets(kafka.share_offsets(&owner, WITHOUT_LAG).await?)?;
     if stored.get(&pending.id) >= Some(&pending.offsets.start) {
@@ -146,11 +150,12 @@ pub async fn list_dead_letters(
     let from: PageStart = page.after()?.unwrap_or_default();
     let group = existing_group(&scope).await?;
     let kafka = scope.caller.kafka();
-    let mut partitions =
-        match dead_letter_topic(&scope.image, group.id()).and_then(|name| scope.image.topics.by_name(name)) {
-            Some(topic) => pending(kafka, group.id(), topic).await?,
-            None => Vec::new(),
-        };
+    let topic = dead_letter_topic(&scope.image, group.id());
+    topic.map(|name| authorize_read(&scope.caller, name)).transpose()?;
+    let mut partitions = match topic.and_then(|name| scope.image.topics.by_name(name)) {
+        Some(topic) => pending(&scope.caller, group.id(), topic).await?,
+        None => Vec::new(),
+    };
     partitions.retain(|pending| pending.id.partition >= from.partition);
     if let Some(first) = partitions.first_mut() {
         first.offsets.start = first.offsets.start.max(from.offset);

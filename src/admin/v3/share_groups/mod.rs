@@ -15,19 +15,23 @@ mod inspect;
 mod receive;
 mod redrive;
 
-use super::groups::{Group, describe, group_ids, screaming};
+use super::groups::{Group, describe, describe_listed, group_ids, screaming};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
+use crate::admin::kafka::refused;
 use crate::admin::queues::{CONCURRENCY, dead_letter_topic};
-use crate::admin::{Api, Problem, named, segment};
+use crate::admin::{Api, Caller, Problem, named, segment};
 use crate::client::group_description::{GroupType, SHARE_PROTOCOL};
 use crate::client::share_groups::{CURSOR_PREFIX, WITH_LAG, topics};
 use crate::client::{ClientError, check};
+use crate::security::acl::Action;
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DeleteGroupsRequest;
+use rookery_raft::ids::TopicId;
+use rookery_raft::record::AclOperation;
 use rookery_raft::record::FeatureLevel;
 use serde::Serialize;
 use std::fmt::Display;
@@ -96,6 +100,22 @@ async fn existing_group(scope: &Scope) -> Result<Group, Problem> {
     Err(Problem::not_found(detail).kafka(ErrorCode::GroupIdNotFound))
 }
 
+/// Checks Read on a topic without revealing the name behind its id.
+fn authorize_topic_id(scope: &Scope, id: TopicId) -> Result<(), Problem> {
+    match scope.caller.image().topics.by_id(id) {
+        Some(topic) => {
+            authorize_read(&scope.caller, &topic.name).map_err(|_| refused(ErrorCode::TopicAuthorizationFailed).into())
+        }
+        // The leader may know a topic that this node does not know yet.
+        None if scope.caller.authorizer().is_ok() => Err(refused(ErrorCode::UnknownTopicId).into()),
+        None => Ok(()),
+    }
+}
+
+fn authorize_read(caller: &Caller, topic: &str) -> Result<(), Problem> {
+    caller.authorize(Action::topic(AclOperation::Read, topic))
+}
+
 fn group_path(id: &str) -> String {
     format!("share-groups/{}", segment(id))
 }
@@ -145,7 +165,7 @@ async fn list_share_groups(scope: Scope, page: Page) -> Result<Json<List<ShareGr
     ids.retain(|id| !id.starts_with(CURSOR_PREFIX));
     let List { kind, metadata, data } =
         page.list(&scope, ("RookeryShareGroup", "share-groups"), ids, String::clone, |id| id)?;
-    let groups = stream::iter(describe(&scope, data).await?).map(|group| shown(&scope, group));
+    let groups = stream::iter(describe_listed(&scope, data).await?).map(|group| shown(&scope, group));
     let data = groups.buffered(CONCURRENCY).try_collect().await?;
     Ok(Json(List { kind, metadata, data }))
 }

@@ -3,12 +3,15 @@
 //! Waiting receives hold at most half of the node's HTTP connections, and no memory for records.
 //! Beyond that limit a receive still returns available records, so idle queues starve no other.
 
-use super::{LOCK_MS, RECORDS_MAX, Scope, duration, existing_group, group_id, in_range};
+use super::{
+    LOCK_MS, RECORDS_MAX, Scope, authorize_read, authorize_topic_id, duration, existing_group, group_id, in_range,
+};
 use crate::admin::record_reader::SHOWN_COST;
 use crate::admin::time::rfc3339;
 use crate::admin::v3::records::{Data, RecordHeaderData};
 use crate::admin::{Api, Problem, named, queues};
 use crate::client::share_groups::{self, CURSOR_PREFIX, WITHOUT_LAG};
+use crate::security::acl::Action;
 use crate::share::rpc::{OwnedRecord, Receive, Received};
 use axum::Json;
 use axum::extract::State;
@@ -17,6 +20,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicId;
+use rookery_raft::record::AclOperation;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -89,6 +93,7 @@ pub async fn receive(
     body: Result<Json<ReceiveRequest>, JsonRejection>,
 ) -> Result<Response, Problem> {
     let mut request = validate(&scope, body?.0).await?;
+    scope.caller.await_quota().await?;
     // Refuse while nothing is locked, if slow clients hold the memory for responses.
     api.memory.take(BYTES_MAX / SHOWN_COST)?;
     let permit = (!request.wait.is_zero()).then(|| api.long_polls.try_acquire());
@@ -102,6 +107,7 @@ pub async fn receive(
         }
         received => received?,
     };
+    authorize_delivery(&scope, &received)?;
     if is_crowded && received.is_empty() {
         metrics::counter!("rookery_admin_requests_refused_total").increment(1);
         let detail = format!(
@@ -114,6 +120,13 @@ pub async fn receive(
     }
     let close = is_crowded.then_some([(header::CONNECTION, "close")]);
     Ok((close, respond(&api, &scope, received).await?).into_response())
+}
+
+/// Access may have been revoked during the wait. The records then return when their locks expire.
+fn authorize_delivery(scope: &Scope, received: &[Received]) -> Result<(), Problem> {
+    scope.caller.check_login()?;
+    scope.caller.authorize(Action::group(AclOperation::Read, group_id(scope)?))?;
+    received.iter().try_for_each(|received| authorize_topic_id(scope, received.receipt.partition.topic_id))
 }
 
 async fn validate(scope: &Scope, request: ReceiveRequest) -> Result<Receive, Problem> {
@@ -142,6 +155,7 @@ async fn topic_ids(scope: &Scope, group: &str, names: Option<Vec<String>>) -> Re
         None => default_topics(scope, group).await?,
     };
     in_range("the number of topics", names.len(), 1..=TOPICS_MAX)?;
+    names.iter().try_for_each(|name| authorize_read(&scope.caller, name))?;
     if let Some(own) = queues::dead_letter_topic(&scope.image, group).filter(|own| names.iter().any(|name| name == own))
     {
         return Err(Problem::bad_request(format!(
@@ -156,6 +170,7 @@ async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Probl
     if !topics.is_empty() {
         return Ok(topics);
     }
+    authorize_read(&scope.caller, group)?;
     if scope.image.topics.by_name(group).is_none() {
         existing_group(scope).await?;
         return Err(Problem::bad_request(format!("topics: required, because group `{group}` has none yet")));
@@ -166,6 +181,7 @@ async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Probl
 /// Waits for memory, because a refusal would cost each record a delivery.
 async fn respond(api: &Api, scope: &Scope, received: Vec<Received>) -> Result<Response, Problem> {
     let bytes: usize = received.iter().map(|received| size(&received.record)).sum();
+    scope.caller.charge_consumed(bytes - RECORD_OVERHEAD * received.len());
     let memory = timeout(MEMORY_TIMEOUT, api.memory.wait_for(bytes * SHOWN_COST)).await.map_err(|_| {
         Problem::unavailable(
             "this node's HTTP memory is used up (memory.budget); the records return when their locks expire",

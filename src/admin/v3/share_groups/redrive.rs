@@ -13,13 +13,14 @@
 //! 4. The dead-letter topic is only read.
 
 use super::dead_letters::{Letter, Pending, pending, store_cursor};
-use super::{RECORDS_MAX, Scope, existing_group, in_range};
+use super::{RECORDS_MAX, Scope, authorize_read, existing_group, in_range};
 use crate::admin::producers::NewRecord;
 use crate::admin::queues::dead_letter_topic;
 use crate::admin::record_reader::RecordReader;
 use crate::admin::{Api, Caller, Problem, named};
 use crate::client::share_groups::{self, DEAD_LETTER_TOPIC, WITHOUT_LAG};
 use crate::client::{now_ms, partition_of_key};
+use crate::security::acl;
 use crate::share::dead_letter::Origin;
 use crate::share::manager::Revival;
 use axum::Json;
@@ -28,6 +29,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::TopicImage;
+use rookery_raft::record::AclOperation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -91,13 +93,20 @@ pub async fn redrive(
     let until = until.map_err(|_| Problem::bad_request("until: expected the `until` of the previous response"))?;
     let group = existing_group(&scope).await?.id().to_string();
     let unset = || Problem::conflict(format!("group `{group}` has no dead-letter topic ({DEAD_LETTER_TOPIC})"));
-    let topic = named::topic(&scope.image, dead_letter_topic(&scope.image, &group).ok_or_else(unset)?)?.clone();
+    let topic = dead_letter_topic(&scope.image, &group).ok_or_else(unset)?;
+    authorize_read(&scope.caller, topic)?;
+    if let Some(target) = &republish_to {
+        scope.caller.authorize(acl::Action::topic(AclOperation::Write, target))?;
+    }
+    let topic = named::topic(&scope.image, topic)?.clone();
     let republish_to = republish_to.map(|name| named::topic(&scope.image, &name).cloned()).transpose()?;
     let skip = skip.unwrap_or(false);
     if republish_to.as_ref().is_some_and(|target| skip || target.id == topic.id) {
         return Err(Problem::bad_request("republish_to: cannot be the dead-letter topic, or be used with skip"));
     }
-    let consumed = share_groups::start_offsets(scope.caller.kafka().share_offsets(&group, WITHOUT_LAG).await?)?;
+    // Unfiltered, so that a topic that the caller cannot describe does not look deleted.
+    let node = scope.caller.acting_as_node();
+    let consumed = share_groups::start_offsets(node.kafka().share_offsets(&group, WITHOUT_LAG).await?)?;
     let turn = api.redrive.clone().lock_owned().await;
     let step = Step {
         api,
@@ -148,7 +157,7 @@ type Outcomes = Vec<Result<(), Problem>>;
 
 impl Step {
     async fn run(mut self, topic: &TopicImage, until: Option<Vec<i64>>) -> Result<RedriveResponse, Problem> {
-        let mut partitions = pending(self.caller.kafka(), &self.group, topic).await?;
+        let mut partitions = pending(&self.caller, &self.group, topic).await?;
         for (index, pending) in partitions.iter_mut().enumerate() {
             if let Some(ends) = &until {
                 pending.offsets.end = pending.offsets.end.min(ends.get(index).copied().unwrap_or(0));
@@ -157,7 +166,7 @@ impl Step {
                 let cursor = pending.offsets.start;
                 self.response.blocked = self.advance(pending).await.err();
                 if pending.offsets.start > cursor {
-                    store_cursor(self.caller.kafka(), &self.group, pending).await?;
+                    store_cursor(&self.caller, &self.group, pending).await?;
                 }
             }
         }
@@ -215,6 +224,8 @@ impl Step {
         if self.skip {
             return Ok(Action::Skip);
         }
+        // Any producer of the dead-letter topic can write an origin.
+        authorize_read(&self.caller, &origin.topic)?;
         let id = TopicPartition { topic: origin.topic.as_str().into(), partition: origin.partition };
         let topic_id = self.caller.image().topics.id_of(&origin.topic);
         if let Some(topic_id) = topic_id.filter(|current| origin.topic_id == Some(*current))

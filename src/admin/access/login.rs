@@ -1,0 +1,234 @@
+//! Authenticates one request. The first credential that it has counts: the `Authorization` header,
+//! the session cookie, or the client certificate.
+
+use super::client::{ClientConnection, Remote};
+use super::cookie::{self, Cookies, Fingerprint};
+use crate::admin::Problem;
+use crate::admin::caller::Callers;
+use crate::client::now_ms;
+use crate::config::Secret;
+use crate::envelope::HTTP_LISTENER;
+use crate::principal::Principal;
+use crate::security::Security;
+use crate::security::audit::Actor;
+use crate::security::http::HttpAuthentication;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::Serialize;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+/// Logs show this much of a user name that failed to log in.
+const NAME_CHARS_MAX: usize = 128;
+
+/// How a request was authenticated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LoginMethod {
+    Anonymous,
+    Basic,
+    Bearer,
+    Certificate,
+    Cookie,
+}
+
+impl LoginMethod {
+    /// Its name in the audit log.
+    fn mechanism(self) -> String {
+        format!("{self:?}").to_ascii_uppercase()
+    }
+}
+
+/// The sender of one request.
+#[derive(Clone)]
+pub struct Identity {
+    pub principal: Principal,
+    pub remote: Remote,
+    /// False if the request passed only because its route is public.
+    pub is_admitted: bool,
+    pub(super) method: LoginMethod,
+    pub(super) expires_ms: Option<i64>,
+    pub(super) password: Option<Fingerprint>,
+    pub(super) cookie_issued_ms: Option<i64>,
+}
+
+impl Identity {
+    fn new(principal: Principal, method: LoginMethod, remote: Remote) -> Self {
+        Self { principal, remote, is_admitted: true, method, expires_ms: None, password: None, cookie_issued_ms: None }
+    }
+
+    #[cfg(test)]
+    pub fn of_user(name: &str) -> Self {
+        let remote = Remote { address: [127, 0, 0, 1].into(), is_https: false, is_proxied: false };
+        Self::new(Principal::user(name), LoginMethod::Basic, remote)
+    }
+
+    pub fn actor(&self) -> Actor<'_> {
+        Actor { principal: self.principal.as_str(), address: self.remote.address, listener: HTTP_LISTENER }
+    }
+}
+
+/// Wrong credentials. The client learns neither field.
+struct Failure {
+    method: LoginMethod,
+    user: Option<String>,
+    reason: String,
+}
+
+impl Failure {
+    fn new(method: LoginMethod, reason: &str) -> Self {
+        Self { method, user: None, reason: reason.to_owned() }
+    }
+}
+
+pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -> Result<Identity, Problem> {
+    let connection = head.extensions.get::<Arc<ClientConnection>>();
+    let connection =
+        connection.ok_or_else(|| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the request has no connection"))?;
+    let is_trusted = |address| callers.security().is_some_and(|security| security.http.is_trusted_proxy(address));
+    let remote = Remote::of(connection, &head.headers, is_trusted)
+        .ok_or_else(|| Problem::bad_request("X-Forwarded-For: expected IP addresses"))?;
+    let anonymous = Identity::new(Principal::anonymous(), LoginMethod::Anonymous, remote);
+    let authenticated = match callers.authenticator() {
+        Some(authenticator) => authenticator.authenticate(connection, remote, &head.headers).await,
+        None => Ok(None),
+    };
+    match authenticated {
+        Ok(Some(identity)) => Ok(identity),
+        Ok(None) => {
+            if let Some(security) = callers.security().filter(|_| !is_public) {
+                security.anonymous.enter(HTTP_LISTENER.into(), remote.address);
+            }
+            Ok(anonymous)
+        }
+        Err(_) if is_public => Ok(Identity { is_admitted: false, ..anonymous }),
+        Err(problem) => Err(problem),
+    }
+}
+
+pub struct Authenticator {
+    security: Arc<Security>,
+    pub(super) cookies: Cookies,
+}
+
+impl Authenticator {
+    /// `None` with `http.authentication=none`.
+    pub fn new(security: &Arc<Security>) -> Option<Self> {
+        (security.http.authentication != HttpAuthentication::None).then(|| Self {
+            cookies: Cookies::new(security.secret.clone(), security.http.session_timeout_ms),
+            security: security.clone(),
+        })
+    }
+
+    /// Whether the credential is still valid, for a request that runs long.
+    pub fn is_current(&self, identity: &Identity) -> bool {
+        let user = identity.principal.name();
+        identity.expires_ms.is_none_or(|expires_ms| now_ms() < expires_ms)
+            && identity.password.is_none_or(|password| self.fingerprint_of(user) == Some(password))
+            && identity.cookie_issued_ms.is_none_or(|issued_ms| issued_ms >= self.cookies.valid_from_ms(user))
+    }
+
+    /// `None` for a caller that may stay anonymous.
+    async fn authenticate(
+        &self,
+        connection: &ClientConnection,
+        remote: Remote,
+        headers: &HeaderMap,
+    ) -> Result<Option<Identity>, Problem> {
+        // A proxy's certificate says nothing about its clients.
+        let certificate = connection.certificate.as_ref().filter(|_| !remote.is_proxied);
+        let verified = match (headers.get(header::AUTHORIZATION), cookie::find(headers), certificate) {
+            (None, None, None) if self.security.http.authentication == HttpAuthentication::Optional => return Ok(None),
+            _ if !remote.is_confidential() => {
+                let detail = "logging in needs HTTPS: set http.ssl.enable, or list a TLS proxy in http.trusted.proxies";
+                return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+            }
+            (Some(value), _, _) => self.verify_header(value.to_str().unwrap_or_default(), remote).await,
+            (None, Some(cookie), _) => self.verify_cookie(cookie, remote),
+            (None, None, Some(principal)) => Ok(Identity::new(principal.clone(), LoginMethod::Certificate, remote)),
+            (None, None, None) => return Err(Problem::unauthenticated("authentication is required")),
+        };
+        let identity = match verified {
+            Ok(identity) => identity,
+            Err(failure) => return Err(self.reject(failure, remote).await),
+        };
+        connection.admitted.cancel();
+        if connection.audited.lock().replace(identity.principal.clone()).as_ref() != Some(&identity.principal) {
+            self.security.audit.login(identity.actor(), &identity.method.mechanism(), None);
+        }
+        Ok(Some(identity))
+    }
+
+    async fn verify_header(&self, value: &str, remote: Remote) -> Result<Identity, Failure> {
+        let server = self.security.sasl.http();
+        let (method, password, verified) = match parse_authorization(value) {
+            Some(Authorization::Basic { user, password }) => {
+                // Read first, so that an old password cannot yield a session under the new one.
+                let fingerprint = self.fingerprint_of(&user).unwrap_or_default();
+                (
+                    LoginMethod::Basic,
+                    Some(fingerprint),
+                    server.verify_password(&user, password.expose(), remote.address).await,
+                )
+            }
+            Some(Authorization::Bearer(token)) => {
+                (LoginMethod::Bearer, None, server.verify_bearer(token, remote.address).await)
+            }
+            None => return Err(Failure::new(LoginMethod::Basic, "malformed Authorization header")),
+        };
+        let verified = verified.map_err(|error| Failure { method, reason: error.to_string(), user: error.user })?;
+        Ok(Identity {
+            expires_ms: verified.expires_at_ms,
+            password,
+            ..Identity::new(verified.principal, method, remote)
+        })
+    }
+
+    fn verify_cookie(&self, cookie: &str, remote: Remote) -> Result<Identity, Failure> {
+        let verified = self.cookies.verify(cookie, |user| self.fingerprint_of(user), now_ms());
+        let (claims, password) = verified
+            .ok_or_else(|| Failure::new(LoginMethod::Cookie, "the session cookie is invalid or has expired"))?;
+        Ok(Identity {
+            expires_ms: Some(claims.expires_ms),
+            password,
+            cookie_issued_ms: Some(claims.issued_ms),
+            ..Identity::new(Principal::user(&claims.user), LoginMethod::Cookie, remote)
+        })
+    }
+
+    fn fingerprint_of(&self, user: &str) -> Option<Fingerprint> {
+        self.security.sasl.http().password_fingerprint(user)
+    }
+
+    async fn reject(&self, Failure { method, user, reason }: Failure, remote: Remote) -> Problem {
+        let principal = user.map(|user| format!("User:{user:.NAME_CHARS_MAX$}")).unwrap_or_default();
+        let mechanism = method.mechanism();
+        metrics::counter!("rookery_admin_logins_failed_total").increment(1);
+        tracing::warn!(peer = %remote.address, listener = HTTP_LISTENER, mechanism, principal, reason, "authentication failed");
+        let actor = Actor { principal: &principal, address: remote.address, listener: HTTP_LISTENER };
+        self.security.audit.login(actor, &mechanism, Some(&reason));
+        tokio::time::sleep(self.security.sasl.http().failure_delay()).await;
+        Problem::unauthenticated("authentication failed: the credentials are invalid or have expired")
+    }
+}
+
+pub(super) enum Authorization<'a> {
+    Basic { user: String, password: Secret },
+    Bearer(&'a str),
+}
+
+/// RFC 7617 and RFC 6750.
+pub(super) fn parse_authorization(value: &str) -> Option<Authorization<'_>> {
+    let (scheme, credentials) = value.split_once(' ')?;
+    match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => Some(Authorization::Bearer(credentials.trim())),
+        "basic" => {
+            let pair = Secret::from(String::from_utf8(BASE64_STANDARD.decode(credentials.trim()).ok()?).ok()?);
+            let (user, password) = pair.expose().split_once(':')?;
+            Some(Authorization::Basic { user: user.to_owned(), password: password.into() })
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,156 @@
+//! Decides who sends an HTTP request and whether it may run, before its body is read.
+//!
+//! | file | job |
+//! |---|---|
+//! | this one | the middleware: authenticate, authorize, audit |
+//! | `table` | the operation of each route |
+//! | `client` | the client's connection and address, also behind a proxy |
+//! | `login` | checks passwords, bearer tokens, certificates and cookies |
+//! | `cookie` | signs and revokes session cookies |
+//! | `session` | the routes `login`, `logout` and `whoami` |
+//!
+//! # Invariants
+//!
+//! 1. No route runs without a rule in `table`, even on a cluster without security.
+//! 2. Authorization precedes validation and existence checks, so a denial reveals nothing.
+//! 3. Wrong credentials never fall back to another identity.
+//! 4. Until a node has caught up with the metadata, its ACLs and users may be outdated. It then
+//!    serves only diagnostics, which an operator needs when there is no quorum.
+//! 5. A change that runs as the node is recorded in the audit log under its caller, or refused.
+
+mod client;
+mod cookie;
+mod login;
+pub mod session;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use client::ClientConnection;
+pub use login::{Authenticator, Identity};
+
+use super::Problem;
+use super::caller::{Caller, Callers};
+use crate::security::acl::Action;
+use axum::RequestPartsExt;
+use axum::body::{Body, to_bytes};
+use axum::extract::{MatchedPath, RawPathParams, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use std::sync::Arc;
+use std::time::Duration;
+use table::{Need, Rule};
+use tokio::time::timeout;
+
+/// Closing a connection with an unread body resets it, and the client may miss the refusal.
+const DISCARDED_BYTES_MAX: usize = 32 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The middleware. It attaches a [`Caller`] to each request that it passes on.
+pub async fn control(State(callers): State<Arc<Callers>>, request: Request, next: Next) -> Response {
+    let (mut head, body) = request.into_parts();
+    let connection = head.extensions.get::<Arc<ClientConnection>>().cloned();
+    let mut response = match admit(&callers, &mut head).await {
+        Ok(caller) => run(caller, Request::from_parts(head, body), next).await.into_response(),
+        Err(problem) => refuse(problem, &head, body).await,
+    };
+    if callers.authenticator().is_some() {
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    // Its login deadline would otherwise end it in the middle of a later request.
+    if connection.is_some_and(|connection| !connection.admitted.is_cancelled()) {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Problem> {
+    let method = if head.method == Method::HEAD { Method::GET } else { head.method.clone() };
+    let route = head.extensions.get::<MatchedPath>().cloned();
+    let route = route.ok_or_else(|| Problem::not_found("no such resource: see /openapi.json"))?;
+    let rule = table::rule(method.as_str(), route.as_str()).ok_or_else(|| undeclared(route.as_str()))?;
+    let identity = login::identify(callers, head, rule == Rule::Public).await?;
+    let caller = callers.caller(identity, &format!("{method} {}", route.as_str()));
+    let (Rule::AsCaller(needs) | Rule::AsNode(needs)) = rule else { return Ok(caller) };
+    let is_as_node = matches!(rule, Rule::AsNode(_));
+    let is_diagnostic = rule == table::DIAGNOSTIC;
+    if !is_diagnostic && callers.may_have_outdated_access() {
+        return Err(Problem::unavailable(
+            "this node has not caught up with the cluster's users and ACLs: see /health/ready",
+        ));
+    }
+    let parameters = head.extract::<RawPathParams>().await.map_err(|error| Problem::bad_request(error.to_string()))?;
+    for need in needs {
+        caller.authorize(action(*need, &parameters).ok_or_else(no_rule)?)?;
+    }
+    if is_as_node && method != Method::GET {
+        head.extensions.insert(AuditedChange);
+    }
+    Ok(if is_as_node { caller.acting_as_node() } else { caller })
+}
+
+/// Marks a request that the Kafka handlers would not record under its caller.
+#[derive(Clone)]
+struct AuditedChange;
+
+async fn run(caller: Caller, mut request: Request, next: Next) -> Result<Response, Problem> {
+    let security = caller.security().ok().filter(|_| request.extensions().get::<AuditedChange>().is_some());
+    let change = security
+        .map(|security| security.audit.begin_change(caller.identity().actor(), caller.route(), request.uri().path()));
+    let change = change.transpose().map_err(|error| Problem::unavailable(error.to_string()))?;
+    request.extensions_mut().insert(caller);
+    let response = next.run(request).await;
+    if let Some(change) = change {
+        change.finish((!response.status().is_success()).then(|| response.status().to_string()).as_deref());
+    }
+    Ok(response)
+}
+
+fn action(need: Need, parameters: &RawPathParams) -> Option<Action<'_>> {
+    let named = |names: &[&str]| parameters.iter().find(|(name, _)| names.contains(name)).map(|(_, value)| value);
+    Some(match need {
+        Need::Cluster(operation) => Action::cluster(operation),
+        Need::Topic(operation) => Action::topic(operation, named(&["topic_name"])?),
+        Need::Group(operation) => {
+            Action::group(operation, named(&["group", "group_id", "consumer_group_id", "share_group_id"])?)
+        }
+        Need::Transaction(operation) => Action::transactional_id(operation, named(&["transactional_id"])?),
+    })
+}
+
+fn undeclared(route: &str) -> Problem {
+    if ["GET", "POST", "PUT", "PATCH", "DELETE"].iter().all(|method| table::rule(method, route).is_none()) {
+        return no_rule();
+    }
+    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "this resource does not support the method: see /openapi.json")
+}
+
+fn no_rule() -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "this route has no access rule")
+}
+
+async fn refuse(problem: Problem, head: &Parts, body: Body) -> Response {
+    if !head.headers.contains_key(header::EXPECT) {
+        let _ = timeout(DISCARD_TIMEOUT, to_bytes(body, DISCARDED_BYTES_MAX)).await;
+    }
+    // For a Basic challenge, a browser would open its own login dialog over the calling page.
+    let is_from_script = head.headers.get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
+    let challenge =
+        if is_from_script { "Bearer realm=\"rookery\"" } else { "Basic realm=\"rookery\", charset=\"UTF-8\"" };
+    let challenge = (problem.status == StatusCode::UNAUTHORIZED).then_some([(header::WWW_AUTHENTICATE, challenge)]);
+    (challenge, problem).into_response()
+}
+
+/// The ACLs that a route's rule names, as a sentence for `/openapi.json`.
+pub fn describe(method: &str, route: &str) -> Option<String> {
+    let (Rule::AsCaller(needs @ [_, ..]) | Rule::AsNode(needs)) = table::rule(method, route)? else { return None };
+    let needs = needs.iter().map(|need| match need {
+        Need::Cluster(operation) => format!("{operation:?} on the cluster"),
+        Need::Topic(operation) => format!("{operation:?} on the topic"),
+        Need::Group(operation) => format!("{operation:?} on the group"),
+        Need::Transaction(operation) => format!("{operation:?} on the transactional id"),
+    });
+    Some(format!("Needs {}.", needs.collect::<Vec<_>>().join(" and ")))
+}

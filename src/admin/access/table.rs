@@ -1,0 +1,155 @@
+//! What each route needs. A route that is not listed here is denied to everyone.
+
+use Need::{Cluster, Group, Topic, Transaction};
+use Rule::{AsCaller, AsNode, Public, Session};
+use rookery_raft::record::AclOperation::{self, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    /// Needs no login.
+    Public,
+    /// Needs a login and no ACL, and reveals nothing about the cluster.
+    Session,
+    /// The route's Kafka requests carry the caller's principal, so the brokers check them again.
+    AsCaller(&'static [Need]),
+    /// The route's Kafka requests pass every check. For operations that need a complete view of
+    /// the cluster, or that change throttles on any topic.
+    AsNode(&'static [Need]),
+}
+
+/// An operation on the cluster, or on the resource that the path names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    Cluster(AclOperation),
+    Topic(AclOperation),
+    Group(AclOperation),
+    Transaction(AclOperation),
+}
+
+/// As in Kafka, Describe on the cluster reveals the names of all topics and groups.
+pub const DIAGNOSTIC: Rule = AsNode(&[Cluster(Describe)]);
+/// The route shows what Kafka shows to every client, or only what the caller may describe.
+const FILTERED: Rule = AsCaller(&[]);
+/// Either of two ACLs allows it, which the Kafka handler checks before anything else.
+const BROKER_DECIDES: Rule = AsCaller(&[]);
+
+/// `route` is the path with its placeholders.
+pub fn rule(method: &str, route: &str) -> Option<Rule> {
+    if let Some(route) = route.strip_prefix("/admin/v1/") {
+        return admin(method, route);
+    }
+    if let Some(route) = route.strip_prefix("/v3/clusters/{cluster_id}/") {
+        return resources(method, route);
+    }
+    Some(match (method, route) {
+        ("GET", "/health/live" | "/health/ready" | "/health/in-sync") => Public,
+        ("GET", "/openapi.json") => Session,
+        ("GET", "/metrics") => DIAGNOSTIC,
+        ("GET", "/v3/clusters" | "/v3/clusters/{cluster_id}") => FILTERED,
+        _ => return None,
+    })
+}
+
+fn admin(method: &str, route: &str) -> Option<Rule> {
+    Some(match (method, route) {
+        ("GET", "whoami") | ("POST", "login" | "logout") => Session,
+        ("GET", "cluster" | "brokers" | "events" | "health" | "quorum" | "storage" | "scrub" | "log/level")
+        | ("GET", "reassignments" | "upgrade" | "blocking-transactions" | "security")
+        | ("GET", "balancer" | "balancer/plan" | "brokers/{broker}/can-stop")
+        | ("GET", "why/partitions/{topic}/{partition}" | "why/brokers/{broker}" | "why/balancer") => DIAGNOSTIC,
+        ("GET", "why/groups/{group}") => AsNode(&[Cluster(Describe), Group(Describe)]),
+        ("POST", "quorum/add" | "quorum/remove" | "quorum/transfer" | "scrub" | "leaders/elect")
+        | ("POST", "upgrade/finalize" | "blocking-transactions/abort" | "reassignments/replication-factor")
+        | ("POST", "brokers/{broker}/drain" | "brokers/{broker}/restore" | "balancer/mode" | "balancer/apply")
+        | ("POST" | "DELETE", "reassignments" | "reassignments/throttle" | "brokers/{broker}/maintenance")
+        | ("DELETE", "brokers/{broker}")
+        | ("PUT", "log/level") => AsNode(&[Cluster(Alter)]),
+        ("GET", "audit" | "audit/verify") => AsNode(&[Cluster(Alter)]),
+        ("GET", "transactions") => FILTERED,
+        ("GET", "transactions/{transactional_id}") => AsCaller(&[Transaction(Describe)]),
+        ("POST", "transactions/{transactional_id}/abort") => AsCaller(&[Transaction(Write)]),
+        ("GET", "users" | "acls/check") => AsCaller(&[Cluster(Describe)]),
+        ("PUT" | "DELETE", "users/{user}") => AsCaller(&[Cluster(Alter)]),
+        ("GET", "quotas") => AsCaller(&[Cluster(DescribeConfigs)]),
+        ("POST", "quotas") => AsCaller(&[Cluster(AlterConfigs)]),
+        _ => return None,
+    })
+}
+
+fn resources(method: &str, route: &str) -> Option<Rule> {
+    let below = |prefix| route.strip_prefix(prefix);
+    if let Some(route) = below("topics/{topic_name}/configs") {
+        return configs(method, route, &[Topic(DescribeConfigs)], &[Topic(AlterConfigs)]);
+    }
+    if let Some(route) = below("groups/{group_id}/configs") {
+        return configs(method, route, &[Group(DescribeConfigs)], &[Group(AlterConfigs)]);
+    }
+    if let Some(route) = below("brokers/{broker_id}/configs").or_else(|| below("broker-configs")) {
+        return configs(method, route, &[Cluster(DescribeConfigs)], &[Cluster(AlterConfigs)]);
+    }
+    if let Some(route) = below("topics/{topic_name}") {
+        return topic(method, route);
+    }
+    if let Some(route) = below("consumer-groups/{consumer_group_id}") {
+        return consumer_group(method, route);
+    }
+    if let Some(route) = below("share-groups/{share_group_id}") {
+        return share_group(method, route);
+    }
+    Some(match (method, route) {
+        ("GET", "brokers" | "brokers/{broker_id}" | "brokers/{broker_id}/partition-replicas")
+        | ("GET", "topics" | "topics/-/configs" | "consumer-groups" | "share-groups") => FILTERED,
+        ("POST", "topics") => BROKER_DECIDES,
+        ("GET", "brokers/-/configs") => AsCaller(&[Cluster(DescribeConfigs)]),
+        ("GET", "acls" | "topics/-/partitions/-/reassignment") => AsCaller(&[Cluster(Describe)]),
+        ("POST" | "DELETE", "acls") | ("POST", "acls:batch") => AsCaller(&[Cluster(Alter)]),
+        _ => return None,
+    })
+}
+
+fn configs(method: &str, route: &str, to_read: &'static [Need], to_change: &'static [Need]) -> Option<Rule> {
+    Some(match (method, route) {
+        ("GET", "" | "/{name}") => AsCaller(to_read),
+        ("PUT" | "DELETE", "/{name}") | ("POST", ":alter") => AsCaller(to_change),
+        _ => return None,
+    })
+}
+
+fn topic(method: &str, route: &str) -> Option<Rule> {
+    Some(match (method, route) {
+        ("GET", "" | "/partitions" | "/partitions/{partition_id}" | "/partitions/{partition_id}/offset")
+        | ("GET", "/partitions/{partition_id}/replicas" | "/partitions/{partition_id}/replicas/{broker_id}") => {
+            AsCaller(&[Topic(Describe)])
+        }
+        ("GET", "/partitions/-/reassignment" | "/partitions/{partition_id}/reassignment") => {
+            AsCaller(&[Cluster(Describe)])
+        }
+        ("GET", "/partitions/{partition_id}/records") => AsCaller(&[Topic(Read)]),
+        ("POST", "/records" | "/records:batch") => AsCaller(&[Topic(Write)]),
+        ("PATCH", "") => AsCaller(&[Topic(Alter)]),
+        ("DELETE", "") => BROKER_DECIDES,
+        _ => return None,
+    })
+}
+
+fn consumer_group(method: &str, route: &str) -> Option<Rule> {
+    Some(match (method, route) {
+        ("GET", "" | "/consumers" | "/consumers/{consumer_id}" | "/consumers/{consumer_id}/assignments")
+        | ("GET", "/consumers/{consumer_id}/assignments/{topic_name}/partitions/{partition_id}")
+        | ("GET", "/lags" | "/lag-summary") => AsCaller(&[Group(Describe)]),
+        ("GET", "/lags/{topic_name}/partitions/{partition_id}") => AsCaller(&[Group(Describe), Topic(Describe)]),
+        _ => return None,
+    })
+}
+
+/// These routes bypass the Kafka handlers. They check Read on every topic that the body, a receipt,
+/// a dead letter or the group's config names.
+fn share_group(method: &str, route: &str) -> Option<Rule> {
+    Some(match (method, route) {
+        ("GET", "" | "/partitions" | "/dead-letters") => AsCaller(&[Group(Describe)]),
+        ("GET", "/topics/{topic_name}/partitions/{partition_id}/records") => AsCaller(&[Group(Describe), Topic(Read)]),
+        ("POST", "/receive" | "/acknowledge" | "/redrive") => AsCaller(&[Group(Read)]),
+        ("DELETE", "") => AsCaller(&[Group(Delete)]),
+        _ => return None,
+    })
+}

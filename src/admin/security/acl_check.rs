@@ -1,0 +1,81 @@
+//! Explains the authorizer's decision for any principal.
+
+use crate::admin::v3::AclBinding;
+use crate::admin::{Caller, Problem};
+use crate::client::acls::{Acl, OPERATIONS, RESOURCE_TYPES};
+use crate::principal::Principal;
+use crate::security::acl::Action;
+use axum::Json;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use rookery_raft::record::{AclOperation, ResourceType};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::time::timeout;
+use utoipa::{IntoParams, ToSchema};
+
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An operation that a client might attempt.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct AccessQuery {
+    /// Such as `User:alice`.
+    principal: String,
+    /// Such as `READ`.
+    operation: String,
+    /// Such as `TOPIC`.
+    resource_type: String,
+    /// Not needed for `CLUSTER`.
+    resource_name: Option<String>,
+    /// The client's IP address (default: the caller's).
+    #[param(value_type = Option<String>)]
+    host: Option<IpAddr>,
+}
+
+/// The authorizer's decision.
+#[derive(Serialize, ToSchema)]
+pub struct AccessDecision {
+    allowed: bool,
+    reason: String,
+    /// The ACL that decides, if one does.
+    acl: Option<AclBinding>,
+    /// The address that was checked.
+    host: String,
+    /// False if this node only logs denials.
+    enforced: bool,
+}
+
+/// Check whether a principal may perform an operation, and which ACL decides
+#[utoipa::path(get, path = "/admin/v1/acls/check", params(AccessQuery), responses((status = 200, body = AccessDecision)))]
+pub async fn check_access(
+    caller: Caller,
+    query: Result<Query<AccessQuery>, QueryRejection>,
+) -> Result<Json<AccessDecision>, Problem> {
+    let Query(query) = query?;
+    let principal =
+        Principal::parse(&query.principal).ok_or_else(|| Problem::bad_request("principal: expected User:NAME"))?;
+    let operation = AclOperation::from_id(OPERATIONS.id(&query.operation)?.cast_unsigned())
+        .filter(|operation| *operation != AclOperation::All);
+    let operation = operation.ok_or_else(|| Problem::bad_request("operation: expected a single operation"))?;
+    let resource_type = ResourceType::from_id(RESOURCE_TYPES.id(&query.resource_type)?.cast_unsigned());
+    let action = match (resource_type, &query.resource_name) {
+        (Some(ResourceType::Cluster), _) => Action::cluster(operation),
+        (Some(resource_type), Some(name)) => Action { operation, resource_type, name },
+        _ => return Err(Problem::bad_request("resource_type and resource_name must name one resource")),
+    };
+    let host = query.host.unwrap_or(caller.identity().remote.address).to_canonical();
+    let authorizer = caller.authorizer()?;
+    // Includes an ACL that another node has just created. Without a quorum, the local ACLs decide.
+    let _ = timeout(CATCH_UP_TIMEOUT, caller.kafka().catch_up()).await;
+    let decision = authorizer.decide(&caller.image().acls, &principal, host, action);
+    Ok(Json(AccessDecision {
+        allowed: decision.is_allowed(),
+        reason: decision.to_string(),
+        acl: decision.acl().map(|entry| Acl::from(entry).into()),
+        host: host.to_string(),
+        enforced: authorizer.is_enforcing(),
+    }))
+}

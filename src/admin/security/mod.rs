@@ -1,0 +1,26 @@
+//! The routes that manage security and have no place in Confluent's API. ACLs are in `v3/acls.rs`.
+//!
+//! | below `/admin/v1` | file |
+//! |---|---|
+//! | `users` | `users` |
+//! | `quotas` | `quotas` |
+//! | `acls/check` | `acl_check` |
+//! | `security` | `status` |
+
+mod acl_check;
+mod quotas;
+pub(crate) mod status;
+mod users;
+
+use super::Api;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(users::list_users))
+        .routes(routes!(users::set_user, users::delete_user))
+        .routes(routes!(quotas::list_quotas, quotas::alter_quotas))
+        .routes(routes!(acl_check::check_access))
+        .routes(routes!(status::security_status))
+}

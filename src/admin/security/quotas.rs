@@ -1,0 +1,75 @@
+//! Client quotas.
+
+use crate::admin::pages::PageQuery;
+use crate::admin::{Caller, Problem};
+use crate::client::quotas;
+use axum::Json;
+use axum::extract::Query;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// A page of the entities that have quotas.
+#[derive(Serialize, ToSchema)]
+pub struct QuotaPage {
+    quotas: Vec<EntityQuotas>,
+    /// The `after` value for the next page; null on the last page.
+    next: Option<String>,
+}
+
+/// The quotas of one entity.
+#[derive(Serialize, ToSchema)]
+struct EntityQuotas {
+    /// Names by entity type: `user`, `client-id` or `ip`. Null is the default of that type.
+    entity: BTreeMap<String, Option<String>>,
+    /// Limits per broker, by quota name.
+    limits: BTreeMap<String, f64>,
+}
+
+/// Changes to the quotas of one entity.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaChanges {
+    /// Names by entity type: `user`, `client-id`, both, or `ip`. Null is the default of that type.
+    entity: BTreeMap<String, Option<String>>,
+    /// New limits by quota name, such as `producer_byte_rate`. Null removes a quota.
+    limits: BTreeMap<String, Option<f64>>,
+    /// Validate the changes without applying them.
+    validate_only: Option<bool>,
+}
+
+/// List the client quotas
+#[utoipa::path(get, path = "/admin/v1/quotas", params(PageQuery), responses((status = 200, body = QuotaPage)))]
+pub async fn list_quotas(
+    caller: Caller,
+    query: Result<Query<PageQuery>, QueryRejection>,
+) -> Result<Json<QuotaPage>, Problem> {
+    let Query(query) = query?;
+    let all = quotas::described(caller.kafka().ask_any(&quotas::describe_all()).await?)?.into_iter();
+    let all: BTreeMap<_, _> =
+        all.map(|(entity, limits)| (serde_json::json!(entity).to_string(), EntityQuotas { entity, limits })).collect();
+    let (page, next) = query.cut(all, |(key, _)| key.clone())?;
+    Ok(Json(QuotaPage { quotas: page.into_iter().map(|(_, quotas)| quotas).collect(), next }))
+}
+
+/// Set or remove quotas of one entity
+#[utoipa::path(
+    post,
+    path = "/admin/v1/quotas",
+    request_body = QuotaChanges,
+    responses((status = 204, description = "The changes are applied or, with `validate_only`, valid"))
+)]
+pub async fn alter_quotas(
+    caller: Caller,
+    body: Result<Json<QuotaChanges>, JsonRejection>,
+) -> Result<StatusCode, Problem> {
+    let Json(QuotaChanges { entity, limits, validate_only }) = body?;
+    if limits.is_empty() {
+        return Err(Problem::bad_request("limits: expected at least one quota"));
+    }
+    let request = quotas::alter(&entity, &limits, validate_only.unwrap_or_default());
+    quotas::altered(&caller.kafka().ask_any(&request).await?)?;
+    Ok(StatusCode::NO_CONTENT)
+}

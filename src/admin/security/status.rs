@@ -1,0 +1,92 @@
+//! How far each node is secured, and which clients would fail if it enforced logins and ACLs.
+
+use crate::admin::{Caller, Problem};
+use crate::peer::{Lane, PeerIdentity, PeerService, ServiceFuture, message};
+use crate::security::Security;
+use crate::security::anonymous::RECENT;
+use axum::Json;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rookery_raft::ids::NodeId;
+use rookery_raft::record::FeatureLevel;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::ToSchema;
+
+/// On [`Lane::Replication`].
+pub(crate) const KIND_SECURITY_STATUS: u16 = 0x401;
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The security state of the cluster.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct SecurityStatus {
+    /// By node id.
+    pub nodes: BTreeMap<i32, NodeSecurity>,
+    /// The nodes that did not respond, or all others until the upgrade is finalized.
+    pub unchecked_nodes: Vec<i32>,
+}
+
+/// The security state of one node.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct NodeSecurity {
+    /// `off`, `accept`, `send` or `require`.
+    pub peer_security: String,
+    /// `none`, `optional` or `required`.
+    pub http_authentication: String,
+    /// `off`, `log` or `enforce`.
+    pub authorizer: String,
+    /// The anonymous clients of the last ten minutes, as `ADDRESS on LISTENER`.
+    pub anonymous_clients: Vec<String>,
+    /// The latest distinct denials, enforced or not; empty after ten minutes without one.
+    pub denials: Vec<String>,
+}
+
+impl NodeSecurity {
+    fn of(security: &Security) -> Self {
+        let authorizer = security.authorizer.as_ref();
+        let denying = authorizer.filter(|authorizer| authorizer.since_last_denial().is_some_and(|age| age < RECENT));
+        Self {
+            peer_security: format!("{:?}", security.peer_mode).to_lowercase(),
+            http_authentication: format!("{:?}", security.http.authentication).to_lowercase(),
+            authorizer: authorizer
+                .map_or("off", |authorizer| if authorizer.is_enforcing() { "enforce" } else { "log" })
+                .to_owned(),
+            anonymous_clients: security.anonymous.recent(),
+            denials: denying.map(|authorizer| authorizer.recent_denials()).unwrap_or_default(),
+        }
+    }
+}
+
+/// Reports this node's state to the others.
+pub(crate) struct SecurityStatusService(pub Arc<Security>);
+
+impl PeerService for SecurityStatusService {
+    fn call(&self, _: PeerIdentity, _: u16, _: Bytes) -> ServiceFuture<'_> {
+        Box::pin(async { Ok(message::encode(&NodeSecurity::of(&self.0))) })
+    }
+}
+
+/// Get each node's security modes, anonymous clients and recent denials
+#[utoipa::path(get, path = "/admin/v1/security", responses((status = 200, body = SecurityStatus)))]
+pub(super) async fn security_status(caller: Caller) -> Result<Json<SecurityStatus>, Problem> {
+    let scene = caller.view().scene().await;
+    let mut nodes = BTreeMap::from([(scene.node.0, NodeSecurity::of(caller.security()?))]);
+    let mut others: BTreeSet<NodeId> = scene.image.cluster.brokers().map(|broker| broker.id()).collect();
+    others.extend(scene.voters.keys());
+    others.remove(&scene.node);
+    if scene.image.features.is_finalized(FeatureLevel::METADATA_5) {
+        let peers = caller.peers()?;
+        let calls: Vec<_> = others
+            .iter()
+            .map(|id| peers.call(*id, Lane::Replication, KIND_SECURITY_STATUS, Vec::new(), TIMEOUT))
+            .collect();
+        let responses = join_all(calls).await.into_iter().zip(&others);
+        nodes.extend(
+            responses.filter_map(|(response, id)| Some((id.0, message::decode::<NodeSecurity>(&response.ok()?).ok()?))),
+        );
+    }
+    let unchecked_nodes = others.iter().map(|id| id.0).filter(|id| !nodes.contains_key(id)).collect();
+    Ok(Json(SecurityStatus { nodes, unchecked_nodes }))
+}

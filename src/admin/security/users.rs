@@ -1,0 +1,104 @@
+//! Users with SCRAM credentials.
+
+use crate::admin::pages::PageQuery;
+use crate::admin::{Caller, Problem};
+use crate::client::users;
+use crate::config::Secret;
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::AlterUserScramCredentialsRequest;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// A page of users.
+#[derive(Serialize, ToSchema)]
+pub struct UserPage {
+    /// Sorted by name.
+    users: Vec<User>,
+    /// The `after` value for the next page; null on the last page.
+    next: Option<String>,
+}
+
+/// A user that can log in with a password.
+#[derive(Serialize, ToSchema)]
+struct User {
+    name: String,
+    /// The iteration count for each of the user's SCRAM mechanisms.
+    mechanisms: BTreeMap<String, i32>,
+}
+
+/// A user's password.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewPassword {
+    #[schema(value_type = String, format = Password)]
+    password: Secret,
+    /// From 4096 (the default) to 16384.
+    iterations: Option<i32>,
+}
+
+/// List the users
+#[utoipa::path(get, path = "/admin/v1/users", params(PageQuery), responses((status = 200, body = UserPage)))]
+pub async fn list_users(
+    caller: Caller,
+    query: Result<Query<PageQuery>, QueryRejection>,
+) -> Result<Json<UserPage>, Problem> {
+    let Query(query) = query?;
+    let (page, next) = query.cut(all(&caller).await?, |(name, _)| name.clone())?;
+    Ok(Json(UserPage { users: page.into_iter().map(|(name, mechanisms)| User { name, mechanisms }).collect(), next }))
+}
+
+/// Create a user, or change its password
+#[utoipa::path(
+    put,
+    path = "/admin/v1/users/{user}",
+    request_body = NewPassword,
+    responses((status = 204, description = "The password is set for both SCRAM mechanisms"))
+)]
+pub async fn set_user(
+    caller: Caller,
+    name: Result<Path<String>, PathRejection>,
+    body: Result<Json<NewPassword>, JsonRejection>,
+) -> Result<StatusCode, Problem> {
+    let Path(name) = name?;
+    if !caller.identity().remote.is_confidential() {
+        return Err(Problem::new(StatusCode::FORBIDDEN, "setting a password needs HTTPS: set http.ssl.enable"));
+    }
+    // The parser's message could quote the password.
+    let expected = "expected a JSON object with the string `password` and, optionally, the number `iterations`";
+    let Json(NewPassword { password, iterations }) = body.map_err(|error| Problem::new(error.status(), expected))?;
+    let requests = tokio::task::spawn_blocking(move || users::set_password(&name, &password, iterations)).await;
+    alter(caller, requests.map_err(|_| interrupted())??).await
+}
+
+/// Delete a user, which ends its sessions and keeps its ACLs
+#[utoipa::path(delete, path = "/admin/v1/users/{user}", responses((status = 204, description = "The user is deleted")))]
+pub async fn delete_user(caller: Caller, name: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+    let Path(name) = name?;
+    let missing = || Problem::not_found(format!("there is no user `{name}`")).kafka(ErrorCode::ResourceNotFound);
+    let credentials = all(&caller).await?.remove(&name).ok_or_else(missing)?;
+    alter(caller, users::delete(&name, &credentials)).await
+}
+
+async fn all(caller: &Caller) -> Result<BTreeMap<String, users::Credentials>, Problem> {
+    Ok(users::described(caller.kafka().ask_any(&users::describe_all()).await?)?)
+}
+
+/// Runs in a task, so that a client that disconnects does not leave one mechanism unchanged.
+async fn alter(caller: Caller, requests: Vec<AlterUserScramCredentialsRequest>) -> Result<StatusCode, Problem> {
+    let task = tokio::spawn(async move {
+        for request in requests {
+            users::altered(&caller.kafka().ask_any(&request).await?)?;
+        }
+        Ok(StatusCode::NO_CONTENT)
+    });
+    task.await.map_err(|_| interrupted())?
+}
+
+fn interrupted() -> Problem {
+    Problem::unavailable("the change was interrupted: retry")
+}

@@ -1,0 +1,78 @@
+//! Passes the requests of [`crate::envelope`] to the Kafka handlers, each in a session of its own.
+
+use crate::envelope::{Dispatched, Dispatcher, HTTP_LISTENER, Origin};
+use crate::handlers::Handlers;
+use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, RequestBudget, RequestHandler, Session};
+use crate::peer::{PeerError, message};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// A frame is not counted while it waits for the budget.
+const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
+/// The sender has timed out by then.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a waiting request may still take once the node stops.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// Listeners count their connections from zero.
+const CONNECTION_ID: u64 = u64::MAX;
+
+#[derive(Clone)]
+pub struct EnvelopeDispatcher {
+    /// The peer listener outlives the broker role.
+    pub handlers: Weak<Handlers>,
+    pub budget: RequestBudget,
+    pub frame_bytes_max: usize,
+    pub tracker: TaskTracker,
+    pub stop: CancellationToken,
+}
+
+impl Dispatcher for EnvelopeDispatcher {
+    fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<Dispatched, PeerError>> {
+        let task = self.tracker.spawn(self.clone().run(origin, frame));
+        Box::pin(async { task.await.map_err(|_| message::invalid("the request handler failed"))? })
+    }
+}
+
+impl EnvelopeDispatcher {
+    async fn run(self, origin: Origin, frame: Bytes) -> Result<Dispatched, PeerError> {
+        if frame.len() > self.frame_bytes_max {
+            return Err(message::invalid("the request is larger than socket.request.max.bytes"));
+        }
+        let held = timeout(BUDGET_TIMEOUT, self.budget.take(frame.len())).await.map_err(|_| PeerError::Overloaded)?;
+        let handlers = self.handlers.upgrade().filter(|_| !self.stop.is_cancelled()).ok_or(PeerError::ShuttingDown)?;
+        let connection = Arc::new(ConnectionInfo {
+            id: CONNECTION_ID,
+            peer: (origin.address, 0).into(),
+            listener: HTTP_LISTENER.into(),
+        });
+        // The login kind matters only for delegation tokens, which envelopes cannot obtain.
+        let mut session = Arc::new(Session::new(origin.principal, LoginKind::Anonymous));
+        let handled = handlers.handle_in_session(&connection, &mut session, frame, held).await;
+        let Reply { frame, held } = tokio::select! {
+            reply = reply_of(handled) => reply?,
+            () = self.abandoned() => return Err(message::invalid("the request did not complete in time")),
+        };
+        Ok(Dispatched { response: frame, held, throttle: session.read_pause.remaining() })
+    }
+
+    async fn abandoned(&self) {
+        let _ = timeout(RESPONSE_TIMEOUT, self.stop.cancelled()).await;
+        tokio::time::sleep(STOP_GRACE).await;
+    }
+}
+
+async fn reply_of(mut handled: Handled) -> Result<Reply, PeerError> {
+    loop {
+        match handled {
+            Handled::Later(later) => handled = later.await,
+            Handled::Reply(reply) => return Ok(reply),
+            Handled::NoReply => return Err(message::invalid("the request has no response")),
+            Handled::Close(reason) => return Err(message::invalid(&reason)),
+        }
+    }
+}
