@@ -1,9 +1,11 @@
 //! The flags that select a cluster: `--bootstrap` and `--command-config`.
 //!
-//! A flag takes precedence over the file, and the file over the environment.
+//! A flag takes precedence over the file, and the file over the environment. A file that only the
+//! environment names yields to the other variables.
 
 use super::client::KafkaClient;
 use super::client_properties::ClientProperties;
+use super::http::HttpAddress;
 use crate::client::Bootstrap;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
@@ -43,7 +45,8 @@ pub fn is_flag(matches: &ArgMatches, id: &str) -> bool {
 
 #[derive(Args, Clone)]
 struct ConfigFlag {
-    /// Kafka client properties file; flags take precedence over it
+    /// Kafka client properties file, with the TLS and SASL settings; flags take precedence over it
+    #[arg(env = super::CONFIG_VARIABLE)]
     #[arg(long, global = true, value_name = "FILE", value_parser = |path: &str| ClientProperties::read(path).map(Arc::new))]
     command_config: Option<Arc<ClientProperties>>,
 }
@@ -70,7 +73,12 @@ args_from_flags!(ClusterAddress, ClusterFlags);
 impl ClusterAddress {
     fn resolve(flags: ClusterFlags, matches: &ArgMatches) -> Self {
         let properties = flags.config.command_config.unwrap_or_default();
-        let from_file = properties.bootstrap.clone().filter(|_| !is_flag(matches, "bootstrap"));
+        let is_overridden = match matches.value_source("bootstrap") {
+            Some(ValueSource::CommandLine) => true,
+            Some(ValueSource::EnvVariable) => !is_flag(matches, "command_config"),
+            _ => false,
+        };
+        let from_file = properties.bootstrap.clone().filter(|_| !is_overridden);
         Self { bootstrap: from_file.unwrap_or(flags.bootstrap), properties }
     }
 
@@ -92,10 +100,17 @@ pub struct DiscoveryFlags {
 }
 
 impl DiscoveryFlags {
-    /// The cluster, if the flags or the file name one.
-    pub fn cluster(&self) -> Option<ClusterAddress> {
-        let properties = self.config.command_config.clone().unwrap_or_default();
+    pub fn properties(&self) -> Arc<ClientProperties> {
+        self.config.command_config.clone().unwrap_or_default()
+    }
+
+    /// The admin API that `--bootstrap` or the file names.
+    pub fn admin_api(&self) -> Option<HttpAddress> {
+        let properties = self.properties();
+        if let (None, Some(url)) = (&self.bootstrap, &properties.http_url) {
+            return Some(HttpAddress::new(url, &properties.security));
+        }
         let bootstrap = self.bootstrap.clone().or_else(|| properties.bootstrap.clone())?;
-        Some(ClusterAddress { bootstrap, properties })
+        Some(HttpAddress::through(ClusterAddress { bootstrap, properties }))
     }
 }

@@ -4,7 +4,7 @@
 use super::client_properties::ClientProperties;
 use super::output::{counted, say};
 use super::tries::{NotThere, Tries};
-use crate::client::{ClientConfig, ClientError, Cluster, Silence, configs};
+use crate::client::{ClientConfig, ClientError, Cluster, Connections, Silence, configs};
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 use rookery_protocol::codec::SmolStr;
@@ -36,8 +36,8 @@ impl KafkaClient {
     }
 
     /// One of many: it does not say for whom it waits.
-    pub fn quiet(bootstrap: Bootstrap) -> KafkaClient {
-        Self::with(bootstrap, &ClientProperties::default(), None)
+    pub fn quiet(bootstrap: Bootstrap, properties: &ClientProperties) -> KafkaClient {
+        Self::with(bootstrap, properties, None)
     }
 
     fn with(bootstrap: Bootstrap, properties: &ClientProperties, silence: Option<Silence>) -> KafkaClient {
@@ -48,7 +48,7 @@ impl KafkaClient {
             silence,
         };
         KafkaClient {
-            cluster: Cluster::new(bootstrap, config),
+            cluster: Cluster::over(bootstrap, Connections::secured(config, properties.security.clone())),
             retry_timeout: properties.api_timeout.unwrap_or(PATIENCE),
         }
     }

@@ -4,9 +4,11 @@
 //! and quote a name only if it has the form of a Kafka setting.
 
 use super::output::say;
-use crate::client::{Assignor, Bootstrap, IsolationLevel};
+use crate::client::{Assignor, Bootstrap, ClientSecurity, IsolationLevel};
 use crate::config::{properties, read_text};
 use rookery_protocol::compression::Compression;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,6 +16,9 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub struct ClientProperties {
     pub bootstrap: Option<Bootstrap>,
+    /// `rookery.http.url`.
+    pub http_url: Option<String>,
+    pub security: ClientSecurity,
     pub client_id: Option<&'static str>,
     pub request_timeout: Option<Duration>,
     pub api_timeout: Option<Duration>,
@@ -39,11 +44,16 @@ pub enum OffsetReset {
     Fail,
 }
 
-const PLAINTEXT_ONLY: &str = "this version supports neither TLS nor SASL";
-
 impl ClientProperties {
+    pub fn names_cluster(&self) -> bool {
+        self.bootstrap.is_some() || self.http_url.is_some()
+    }
+
     /// Reads the file and warns about the settings that have no effect.
     pub fn read(path: &str) -> Result<Self, String> {
+        if path.is_empty() {
+            return Ok(Self::default());
+        }
         let (properties, ignored) = Self::parse(&read_text(Path::new(path))?)?;
         if !ignored.is_empty() {
             say(format_args!("warning: {path}: ignoring unsupported settings: {}", ignored.join(", ")));
@@ -54,23 +64,32 @@ impl ClientProperties {
     /// Returns the settings and a description of each ignored line.
     fn parse(text: &str) -> Result<(Self, Vec<String>), String> {
         let entries = properties::parse_numbered(text);
-        // `set` accepts no protocol other than PLAINTEXT.
         let has_protocol = entries.iter().any(|(_, name, _)| name == "security.protocol");
-        let mut properties = Self::default();
+        let last = |name: &str| entries.iter().rfind(|(_, known, _)| known == name);
+        let used = RefCell::new(BTreeSet::new());
+        let security = ClientSecurity::new(&|name| {
+            used.borrow_mut().insert(name.to_owned());
+            last(name).map(|(_, _, value)| value.trim().to_owned())
+        });
+        let security = security.map_err(|error| {
+            match error.split_once(": ").and_then(|(name, why)| Some((last(name)?, why))) {
+                Some(((line, name, _), why)) => format!("line {line} ({name}): {why}"),
+                None => error.clone(),
+            }
+        })?;
+        let mut properties = Self { security, ..Self::default() };
         let mut ignored = Vec::new();
         for (index, (line, name, value)) in entries.iter().enumerate() {
             let value = value.trim();
             // As in Java, the last line with a name wins.
-            if entries[index + 1..].iter().any(|(_, later, _)| later == name) {
+            if used.borrow().contains(name) || entries[index + 1..].iter().any(|(_, later, _)| later == name) {
                 continue;
             }
             let is_setting = name.contains('.') && name.bytes().all(|b| b.is_ascii_lowercase() || b == b'.');
             let place =
                 if is_setting && !value.is_empty() { format!("line {line} ({name})") } else { format!("line {line}") };
             if !has_protocol && !value.is_empty() && (name.starts_with("ssl.") || name.starts_with("sasl.")) {
-                return Err(format!(
-                    "{place}: {PLAINTEXT_ONLY}; set security.protocol=PLAINTEXT to connect without them"
-                ));
+                return Err(format!("{place}: set security.protocol to SSL, SASL_SSL, SASL_PLAINTEXT or PLAINTEXT"));
             }
             let hint = if value.starts_with(['"', '\'']) { "; remove the quotes" } else { "" };
             if !properties.set(name, value).map_err(|why| format!("line {line} ({name}): {why}{hint}"))? {
@@ -95,9 +114,13 @@ impl ClientProperties {
             _ => Ok(Some(value.to_owned())),
         };
         match name {
-            "security.protocol" if lower == "plaintext" => {}
-            "security.protocol" => return Err(format!("expected PLAINTEXT: {PLAINTEXT_ONLY}")),
-            "bootstrap.servers" | "metadata.broker.list" => self.bootstrap = Some(bootstrap(&lower)?),
+            // A store's format is detected from its content.
+            "ssl.keystore.type" | "ssl.truststore.type" => return Ok(self.security.tls.is_some()),
+            "sasl.oauthbearer.method" => return Ok(lower == "oidc"),
+            "sasl.login.callback.handler.class" => return Ok(value.ends_with(".OAuthBearerLoginCallbackHandler")),
+            "rookery.http.url" if value.contains('@') => return Err("expected a URL without credentials".to_owned()),
+            "rookery.http.url" => self.http_url = Some(super::http::checked_url(value)?),
+            "bootstrap.servers" | "metadata.broker.list" => self.bootstrap = Some(bootstrap(&lower, &self.security)?),
             // Connections borrow the id for as long as the process runs.
             "client.id" => self.client_id = id()?.map(|id| &*id.leak()),
             "request.timeout.ms" => self.request_timeout = Some(millis(1)?),
@@ -135,12 +158,15 @@ impl ClientProperties {
     }
 }
 
-fn bootstrap(list: &str) -> Result<Bootstrap, String> {
-    if list.contains("ssl://") || list.contains("sasl_plaintext://") {
-        return Err(PLAINTEXT_ONLY.to_owned());
+fn bootstrap(list: &str, security: &ClientSecurity) -> Result<Bootstrap, String> {
+    let sasl = if security.login.is_some() { "sasl_" } else { "" };
+    let scheme = format!("{sasl}{}://", if security.tls.is_some() { "ssl" } else { "plaintext" });
+    let list = list.split(',').map(|address| address.trim().trim_start_matches(&scheme)).collect::<Vec<_>>().join(",");
+    if list.contains("://") {
+        return Err("a protocol before an address must match security.protocol".to_owned());
     }
     // `user:password@host` would appear in connection errors.
-    let parsed = list.replace("plaintext://", "").parse().ok().filter(|_| !list.contains('@'));
+    let parsed = list.parse().ok().filter(|_| !list.contains('@'));
     parsed.ok_or_else(|| "expected HOST:PORT, comma-separated".to_owned())
 }
 
@@ -184,6 +210,9 @@ mod tests {
             "bootstrap.servers=user:secret@host:1",
             "acks=1\\\npassword=secret",
             "linger.ms=secret",
+            "sasl.mechanism=secret\nsecurity.protocol=SASL_SSL",
+            "sasl.jaas.config=M password=secret\nsecurity.protocol=SASL_SSL\nsasl.mechanism=PLAIN",
+            "rookery.http.url=https://user:secret@host",
         ] {
             let error = ClientProperties::parse(&format!("# comment\n{line}")).unwrap_err();
             assert!(error.starts_with("line 2 (") && !error.contains("secret"), "{error}");

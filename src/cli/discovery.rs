@@ -4,14 +4,15 @@
 //! node, above all if it is a loopback address, so the cluster id and node id there must match.
 
 use super::ClusterAddress;
-use super::http::HttpAddress;
-use crate::client::{ClientError, address, configs};
+use super::http::{HttpAddress, is_loopback};
+use crate::client::{ClientError, check, configs};
 use crate::config::listeners::HostPort;
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail, ensure};
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{DescribeConfigsRequest, MetadataRequest};
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::ConfigResource;
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 
 /// The admin API of the first bootstrap broker that has a reachable one.
 pub fn admin_api(cluster: &ClusterAddress) -> Result<HttpAddress> {
@@ -20,6 +21,7 @@ pub fn admin_api(cluster: &ClusterAddress) -> Result<HttpAddress> {
         for broker in cluster.bootstrap.addresses() {
             match of_broker(cluster, broker).await {
                 Ok(http) => return Ok(http),
+                Err(error) if matches!(error.downcast_ref(), Some(ClientError::Refused { .. })) => return Err(error),
                 Err(error) => failures.push(ClientError::Unreachable(format!("{error:#}"))),
             }
         }
@@ -40,6 +42,13 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     let resources = metadata.brokers.iter().flat_map(|broker| describe(broker.node_id)).collect();
     let request = DescribeConfigsRequest { resources, ..Default::default() };
     let results = connections.ask(kafka_address, &request, i16::MAX).await?.results;
+    if let Some(denied) =
+        results.iter().find(|result| result.error_code == ErrorCode::ClusterAuthorizationFailed.code())
+    {
+        check(denied.error_code, None).context(
+            "finding the admin API needs DescribeConfigs on the cluster: pass --http, or set rookery.http.url",
+        )?;
+    }
     let own =
         metadata.brokers.iter().zip(&results).find_map(|(broker, result)| Some((broker, result.configs.first()?)));
     let (broker, config) = own.with_context(|| format!("{kafka_address} is fenced or is not a Rookery broker"))?;
@@ -50,17 +59,25 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     let ip = listener.host.parse::<IpAddr>().ok();
     let is_wildcard = listener.host.is_empty() || ip.is_some_and(|ip| ip.is_unspecified());
     let host = if is_wildcard { broker.host.as_str() } else { &listener.host };
-    let http: HttpAddress = address(host, listener.port).parse().map_err(|why: String| anyhow!(why))?;
+    let request = configs::describe(&ConfigResource::broker(NodeId(id)), Some("http.ssl.enable"));
+    let ssl = configs::described(connections.ask(kafka_address, &request, i16::MAX).await?)?.pop();
+    let is_https = ssl.and_then(|config| config.value).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let security = &cluster.properties.security;
+    let hint = match is_loopback(&listener.host) {
+        true => "; run the command on the broker's host, or set its http.listener to an external address",
+        false => "",
+    };
+    // On another machine, the password would go to an unrelated process.
+    if security.login.is_some() && !is_https && is_loopback(host) {
+        ensure!(UdpSocket::bind((broker.host.as_str(), 0)).is_ok(), "broker {id} serves HTTP only at {listener}{hint}");
+    }
+    let http = HttpAddress::of(&HostPort { host: host.to_owned(), port: listener.port }, is_https, security);
     let problem = match http.get("/admin/v1/cluster") {
         Ok(view) if view["node_id"] == id && view["cluster_id"].as_str() == metadata.cluster_id.as_deref() => {
             return Ok(http);
         }
         Ok(_) => "a different node responds there".to_owned(),
         Err(error) => error.root_cause().to_string(),
-    };
-    let hint = match listener.host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
-        true => "; run the command on the broker's host, or set its http.listener to an external address",
-        false => "",
     };
     bail!("cannot reach broker {id} at {http}: {problem}{hint}")
 }

@@ -2,9 +2,11 @@
 //!
 //! It looks, and changes nothing but one small file in the data directory, which it deletes again.
 
+mod security;
+
 use super::exit::{Failure, WrongUsage};
 use super::health::cluster_health;
-use super::http::{HttpAddress, rows, text};
+use super::http::{HttpAddress, Refusal, checked_url, rows, text};
 use super::output::{OutputArgument, table};
 use super::server::ServerArguments;
 use super::upgrade;
@@ -89,14 +91,16 @@ impl From<HealthCheck> for Finding {
 pub fn run(arguments: &DoctorArguments) -> Result<()> {
     let config = arguments.server.config()?;
     let named = std::env::var(super::HTTP_VARIABLE).ok().filter(|_| !arguments.server.names_http());
-    let named = named.map(|url| url.parse::<HttpAddress>());
+    let client = &arguments.discovery.properties().security;
+    let named = named.map(|url| checked_url(&url).map(|url| HttpAddress::new(&url, client)));
     let named = named.transpose().map_err(|why| WrongUsage(format!("{}: {why}", super::HTTP_VARIABLE)))?;
-    let bootstrap = arguments.discovery.cluster().filter(|_| !arguments.server.names_http());
-    let named = bootstrap.as_ref().map(super::discovery::admin_api).transpose()?.or(named);
+    let named = arguments.discovery.admin_api().filter(|_| !arguments.server.names_http()).or(named);
+    named.iter().try_for_each(HttpAddress::discover)?;
     let expects_node = named.is_some();
-    let http = named.or_else(|| config.http.as_ref().map(HttpAddress::of));
+    let is_https = config.settings.node().boolean("http.ssl.enable")?;
+    let http = named.or_else(|| config.http.as_ref().map(|listener| HttpAddress::of(listener, is_https, client)));
     let cluster = http.as_ref().map(|http| http.get("/admin/v1/cluster"));
-    let is_running = matches!(cluster, Some(Ok(_)));
+    let is_running = cluster.as_ref().is_some_and(|result| result.as_ref().err().is_none_or(is_access_problem));
     let mut findings = vec![open_files(storage::open_files::most()), free_space(&config), syncs(&config.data_dir)];
     let warning = |found| Finding { what: "settings".to_owned(), verdict: Verdict::Warning, found };
     findings.extend(config.settings.warnings().into_iter().map(warning));
@@ -111,6 +115,14 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
             findings.push(clocks(&ask_clocks(http, view)));
             findings.extend(health(http, view));
             findings.extend(pending_upgrade(http));
+            findings.extend(security::check(http));
+        }
+        (_, Some(Err(error))) if is_running => {
+            findings.push(Finding {
+                what: "cluster".to_owned(),
+                verdict: Verdict::Warning,
+                found: format!("not checked: {error:#}"),
+            });
         }
         _ => {
             let place = http.map_or_else(|| "this machine".to_owned(), |http| http.to_string());
@@ -144,6 +156,12 @@ pub fn run(arguments: &DoctorArguments) -> Result<()> {
         0 => shown,
         failed => bail!("{failed} of {} checks failed", findings.len()),
     }
+}
+
+/// Whether a node has responded, but the login or the TLS handshake has failed.
+fn is_access_problem(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::InvalidData)
+        || error.downcast_ref::<Refusal>().is_some_and(|refusal| matches!(refusal.status.as_u16(), 401 | 403))
 }
 
 fn open_files(most: Option<u64>) -> Finding {
@@ -352,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_wrong_is_told_with_its_node() {
-        let clock = |node: &str, ahead_ms: i64| (node.parse::<HttpAddress>().unwrap(), ahead_ms);
+        let clock = |node: &str, ahead_ms: i64| (HttpAddress::new(node, &Default::default()), ahead_ms);
         let asked = [clock("n1:8090", -1_000), clock("n2:8090", 0), clock("n3:8090", -90_500)];
         let finding = clocks(&asked);
         assert!(finding.verdict == Verdict::Warning, "{finding:?}");

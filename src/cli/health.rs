@@ -51,7 +51,7 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
         return show_cluster(arguments);
     }
     // Falling back to the next address would report another node as ready while this one is down.
-    if matches!(&arguments.address, HttpAddress::Bootstrap(cluster, _) if cluster.bootstrap.addresses().len() > 1) {
+    if arguments.address.is_ambiguous() {
         bail!(WrongUsage("health checks one node: pass one --bootstrap address, --http or --cluster".to_owned()));
     }
     let path = if arguments.in_sync { "/health/in-sync" } else { "/health/ready" };
@@ -59,7 +59,8 @@ pub fn show(arguments: &HealthArguments) -> Result<()> {
     arguments.output.show(&health, || text(&health["status"]))?;
     rows(&health["warnings"]).for_each(|warning| say(format_args!("{}", text(warning))));
     if !is_ready {
-        bail!("{}", rows(&health["reasons"]).map(text).collect::<Vec<_>>().join("; "));
+        let reasons = rows(&health["reasons"]).map(text).collect::<Vec<_>>().join("; ");
+        bail!("{}", if reasons.is_empty() { "the reasons need Describe on the cluster" } else { &reasons });
     }
     Ok(())
 }

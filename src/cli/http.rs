@@ -1,25 +1,28 @@
 //! The admin API of a node, asked by a command.
 
+mod agent;
+
 use super::address::{ClusterAddress, DiscoveryFlags, args_from_flags, is_flag};
 use super::discovery;
 use crate::admin::parse_rfc3339;
-use crate::client::now_ms;
+use crate::client::{ClientSecurity, now_ms};
 use crate::config::listeners::HostPort;
 use crate::text::escape;
+use agent::agent;
 use anyhow::{Context, Result};
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use serde_json::Value;
 use std::fmt;
-use std::str::FromStr;
 use std::sync::OnceLock;
 use std::time::Duration;
 use ureq::http::{StatusCode, Uri};
 
 pub use crate::admin::segment;
+pub use agent::is_loopback;
 
 /// A node that hangs still accepts connections.
 pub const ANSWER_MAX: Duration = Duration::from_secs(10);
-const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// A response may hold a record of 100 MiB as JSON.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
@@ -38,16 +41,22 @@ pub struct Refusal {
 
 #[derive(Args)]
 struct HttpFlags {
-    /// HTTP admin API of any node: HOST:PORT, or http://HOST:PORT
-    #[arg(long, global = true, env = super::HTTP_VARIABLE, default_value = "http://127.0.0.1:8090", value_name = "URL", value_parser = base_url)]
+    /// HTTP admin API of any node: HOST:PORT, or an http or https URL
+    #[arg(long, global = true, env = super::HTTP_VARIABLE, default_value = "http://127.0.0.1:8090", value_name = "URL", value_parser = checked_url)]
     http: String,
     #[command(flatten)]
     discovery: DiscoveryFlags,
 }
 
-/// The admin API of a node.
+/// The admin API of a node, and how to log in to it.
 #[derive(Clone)]
-pub enum HttpAddress {
+pub struct HttpAddress {
+    target: Target,
+    security: ClientSecurity,
+}
+
+#[derive(Clone)]
+enum Target {
     /// A base URL.
     Url(String),
     /// A cluster, and the URL that the first request discovers through its Kafka port.
@@ -56,34 +65,55 @@ pub enum HttpAddress {
 
 args_from_flags!(HttpAddress, HttpFlags);
 
-impl FromStr for HttpAddress {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        base_url(text).map(Self::Url)
-    }
-}
-
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Url(url) => url,
-            Self::Bootstrap(_, url) => url.get().map_or("the admin API", String::as_str),
+        f.write_str(match &self.target {
+            Target::Url(url) => url,
+            Target::Bootstrap(_, url) => url.get().map_or("the admin API", String::as_str),
         })
     }
 }
 
 impl HttpAddress {
     fn resolve(flags: HttpFlags, matches: &ArgMatches) -> Self {
-        match flags.discovery.cluster().filter(|_| !is_flag(matches, "http")) {
-            Some(cluster) => Self::Bootstrap(cluster, OnceLock::new()),
-            None => Self::Url(flags.http),
-        }
+        let source = matches.value_source("http");
+        let is_chosen = match source {
+            Some(ValueSource::CommandLine) => true,
+            Some(ValueSource::EnvVariable) => !is_flag(matches, "bootstrap") && !is_flag(matches, "command_config"),
+            _ => false,
+        };
+        let url = if source == Some(ValueSource::DefaultValue) {
+            flags.http.trim_start_matches("http://")
+        } else {
+            &flags.http
+        };
+        flags
+            .discovery
+            .admin_api()
+            .filter(|_| !is_chosen)
+            .unwrap_or_else(|| Self::new(url, &flags.discovery.properties().security))
+    }
+
+    /// `url` has passed [`checked_url`]. Without a scheme, it is HTTPS if the client uses TLS.
+    pub fn new(url: &str, security: &ClientSecurity) -> Self {
+        let url =
+            if url.contains("://") { url.to_owned() } else { format!("{}://{url}", scheme(security.tls.is_some())) };
+        Self { target: Target::Url(url), security: security.clone() }
+    }
+
+    /// The admin API of the first bootstrap broker that responds.
+    pub fn through(cluster: ClusterAddress) -> Self {
+        Self { security: cluster.properties.security.clone(), target: Target::Bootstrap(cluster, OnceLock::new()) }
+    }
+
+    /// Whether it may turn out to be any of several nodes.
+    pub fn is_ambiguous(&self) -> bool {
+        matches!(&self.target, Target::Bootstrap(cluster, _) if cluster.bootstrap.addresses().len() > 1)
     }
 
     /// After this succeeds, `self` displays as its base URL.
-    fn discover(&self) -> Result<()> {
-        if let Self::Bootstrap(cluster, url) = self
+    pub fn discover(&self) -> Result<()> {
+        if let Target::Bootstrap(cluster, url) = &self.target
             && url.get().is_none()
         {
             let found = discovery::admin_api(cluster)?;
@@ -93,24 +123,28 @@ impl HttpAddress {
     }
 
     /// Of a node with this `http.listener`.
-    pub fn of(listener: &HostPort) -> Self {
+    pub fn of(listener: &HostPort, is_https: bool, security: &ClientSecurity) -> Self {
         let is_any = ["", "0.0.0.0", "::"].contains(&listener.host.as_str());
         let host = if is_any { "127.0.0.1" } else { &listener.host };
-        Self::Url(format!("http://{}", crate::client::address(host, listener.port)))
+        Self::new(&format!("{}://{}", scheme(is_https), crate::client::address(host, listener.port)), security)
     }
 
     /// The same port on another machine, where other nodes of the cluster mostly have their admin API.
     pub fn on(&self, host: &str) -> Self {
-        let port = self.to_string().parse::<Uri>().ok().and_then(|uri| uri.port_u16()).unwrap_or(80);
-        Self::Url(format!("http://{}", crate::client::address(host, port)))
+        let url = self.to_string();
+        let is_https = url.starts_with("https://");
+        let port = url.parse::<Uri>().ok().and_then(|uri| uri.port_u16()).unwrap_or(if is_https { 443 } else { 80 });
+        Self::of(&HostPort { host: host.to_owned(), port }, is_https, &self.security)
     }
 
     /// How far the node's clock is ahead of this machine's, in milliseconds; negative if it is behind. It is so far at least: HTTP tells whole
     /// seconds, and the answer takes its time.
     pub fn clock_ahead_ms(&self) -> Result<i64> {
         self.discover()?;
+        // The address may be a guess, so it gets no password.
+        let agent = agent(&self.to_string(), &ClientSecurity { login: None, ..self.security.clone() }, ANSWER_MAX)?;
         let before = now_ms();
-        let answer = agent(ANSWER_MAX).get(format!("{self}/health/live")).call()?;
+        let answer = agent.get(format!("{self}/health/live")).call()?;
         let after = now_ms();
         let date = answer.headers().get("date").and_then(|date| http_date(date.to_str().ok()?));
         Ok(ahead_ms(before, date.with_context(|| format!("{self} sent no valid Date header"))?, after))
@@ -209,7 +243,7 @@ impl HttpAddress {
         answer_max: Duration,
     ) -> Result<(StatusCode, Value)> {
         self.discover()?;
-        let mut answer = request(&agent(answer_max)).with_context(|| {
+        let mut answer = request(&agent(&self.to_string(), &self.security, answer_max)?).with_context(|| {
             format!(
                 "cannot reach the admin API at {self} (select a node with --bootstrap, --http or {})",
                 super::HTTP_VARIABLE
@@ -224,20 +258,16 @@ impl HttpAddress {
     }
 }
 
-fn agent(answer_max: Duration) -> ureq::Agent {
-    ureq::Agent::config_builder()
-        .timeout_connect(Some(CONNECT_MAX))
-        .timeout_global(Some(answer_max))
-        .http_status_as_error(false)
-        .build()
-        .into()
+fn scheme(is_https: bool) -> &'static str {
+    if is_https { "https" } else { "http" }
 }
 
 fn succeeded(status: StatusCode, body: &Value) -> Result<(), Refusal> {
     if status.is_success() {
         return Ok(());
     }
-    Err(Refusal { status, detail: body["detail"].as_str().unwrap_or("no details").to_owned() })
+    let hint = if status == StatusCode::UNAUTHORIZED { " (credentials come from --command-config)" } else { "" };
+    Err(Refusal { status, detail: format!("{}{hint}", body["detail"].as_str().unwrap_or("no details")) })
 }
 
 /// What a clock is ahead at least that said a whole second between two times of this machine, all in milliseconds.
@@ -269,12 +299,12 @@ pub fn rows(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-fn base_url(text: &str) -> Result<String, String> {
+/// Accepts `HOST:PORT`, or an http or https URL.
+pub fn checked_url(text: &str) -> Result<String, String> {
     let text = text.trim_end_matches('/');
     match text.split_once("://") {
-        None => Ok(format!("http://{text}")),
-        Some(("http", _)) => Ok(text.to_owned()),
-        Some((scheme, _)) => Err(format!("the admin API supports http, not {scheme}")),
+        None | Some(("http" | "https", _)) => Ok(text.to_owned()),
+        Some(_) => Err("the admin API supports only http and https".to_owned()),
     }
 }
 
@@ -284,9 +314,12 @@ mod tests {
 
     #[test]
     fn an_address_without_scheme_was_not_taken() {
+        let base_url =
+            |text| checked_url(text).map(|url| HttpAddress::new(&url, &ClientSecurity::default()).to_string());
         assert_eq!(base_url("n1:8090").unwrap(), "http://n1:8090");
         assert_eq!(base_url("http://n1:8090/").unwrap(), "http://n1:8090");
-        assert!(base_url("https://n1:8090").is_err());
+        assert_eq!(base_url("https://n1:8090").unwrap(), "https://n1:8090");
+        assert!(base_url("ftp://n1:8090").is_err());
     }
 
     #[test]
@@ -302,7 +335,7 @@ mod tests {
 
     #[test]
     fn other_nodes_have_the_same_port() {
-        let of = |url: &str| url.parse::<HttpAddress>().unwrap().on("n2").to_string();
+        let of = |url: &str| HttpAddress::new(url, &ClientSecurity::default()).on("n2").to_string();
         assert_eq!([of("n1:8090"), of("http://n1")], ["http://n2:8090", "http://n2:80"]);
     }
 }

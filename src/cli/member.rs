@@ -71,12 +71,15 @@ impl Member {
         let protocol = |a: &Assignor| JoinGroupRequestProtocol { name: a.name().into(), metadata: metadata.clone() };
         Ok(Self {
             client: cluster.clone().client(),
-            rebalancing: Connections::new(ClientConfig {
-                client_id: properties.client_id.unwrap_or(CLIENT_ID),
-                answer_max: REBALANCE_TIMEOUT + Duration::from_secs(5),
-                connections_max: 1,
-                silence: None,
-            }),
+            rebalancing: Connections::secured(
+                ClientConfig {
+                    client_id: properties.client_id.unwrap_or(CLIENT_ID),
+                    answer_max: REBALANCE_TIMEOUT + Duration::from_secs(5),
+                    connections_max: 1,
+                    silence: None,
+                },
+                properties.security.clone(),
+            ),
             coordinator: RefCell::default(),
             join: JoinGroupRequest {
                 group_id: group.into(),

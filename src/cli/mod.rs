@@ -3,6 +3,7 @@
 //! In: arguments. Out: text on standard output (results) and standard error (what went wrong, in one line), and an
 //! exit code, which `exit` makes of an error and `rookery --help` explains.
 
+mod acl;
 mod address;
 mod balancer;
 mod bench;
@@ -16,6 +17,7 @@ mod consume;
 mod consumer;
 mod discovery;
 mod doctor;
+mod dual_address;
 mod elect;
 mod events;
 mod exit;
@@ -31,6 +33,7 @@ mod produce;
 mod producer;
 mod queue;
 mod quorum_rebuild;
+mod quota;
 mod reassign;
 mod record_encoding;
 mod record_input;
@@ -44,6 +47,7 @@ mod topic_delete;
 mod transaction;
 mod tries;
 mod upgrade;
+mod user;
 mod why;
 
 use address::ClusterAddress;
@@ -98,6 +102,9 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     Transaction(transaction::TransactionArguments),
     Config(config::ConfigArguments),
     Security(security::SecurityArguments),
+    User(user::UserArguments),
+    Acl(Box<acl::AclArguments>),
+    Quota(quota::QuotaArguments),
     Health(health::HealthArguments),
     Doctor(Box<doctor::DoctorArguments>),
     /// Print completions for a shell
@@ -127,6 +134,7 @@ Writes one page per command, such as rookery-topic-create.1.
 /// What client commands take from the environment, where settings of a server lie too.
 const BOOTSTRAP_VARIABLE: &str = "ROOKERY_BOOTSTRAP";
 const HTTP_VARIABLE: &str = "ROOKERY_HTTP";
+const CONFIG_VARIABLE: &str = "ROOKERY_COMMAND_CONFIG";
 
 /// Parse the arguments of this process and do what they say.
 pub fn run() -> ExitCode {
@@ -155,6 +163,9 @@ fn execute() -> u8 {
         Command::Transaction(arguments) => transaction::run(arguments),
         Command::Config(arguments) => block_on(config::run(arguments)),
         Command::Security(arguments) => security::run(&arguments),
+        Command::User(arguments) => block_on(user::run(arguments)),
+        Command::Acl(arguments) => acl::run(*arguments),
+        Command::Quota(arguments) => block_on(quota::run(arguments)),
         Command::Health(arguments) => health::show(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Completions { shell } => completions(shell),

@@ -205,7 +205,9 @@ fn read_settings(arguments: &ServerArguments, settings: &mut Settings) -> anyhow
     // Invalid UTF-8 becomes U+FFFD, which is refused only in a setting that the node uses.
     let lossy = |text: OsString| text.to_string_lossy().into_owned();
     let mut strange = settings.read_environment(std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))));
-    strange.retain(|variable| ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE].contains(&variable.as_str()));
+    strange.retain(|variable| {
+        ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE, super::CONFIG_VARIABLE].contains(&variable.as_str())
+    });
     let named = |text: &String| if text.contains("://") { text.clone() } else { format!("PLAINTEXT://{text}") };
     for (flag, name, value) in [
         ("--node-id", "node.id", arguments.node_id.clone()),

@@ -82,6 +82,6 @@ fn a_properties_file_applies_and_flags_override_it() {
     let (_, text) = run("group.id=app", "consume t --last 1 -e -f %V", "");
     assert!(text.starts_with("5000") && !text.contains("assigned"), "{text}");
 
-    let (code, text) = run("sasl.jaas.config=M password=hunter2;\nsecurity.protocol=SASL_SSL", "topic list", "");
+    let (code, text) = run("sasl.jaas.config=M password=hunter2;\nsecurity.protocol=SASL_TLS", "topic list", "");
     assert!(code == 2 && text.contains("line 3 (security.protocol)") && !text.contains("hunter2"), "{text}");
 }

@@ -15,6 +15,7 @@ use super::link::{self, Answers, Requests};
 use super::pace::{Clock, Nanos};
 use super::recorder::Recorder;
 use crate::cli::client::check;
+use crate::cli::client_properties::ClientProperties;
 use crate::cli::tries::{Hopeless, is_hopeless};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -47,6 +48,8 @@ pub type Ends = Option<Arc<BTreeMap<i32, i64>>>;
 /// How to read.
 #[derive(Clone, Debug)]
 pub struct ConsumerSettings {
+    /// For the client id, TLS and SASL.
+    pub client: Arc<ClientProperties>,
     /// What.
     pub topic: SmolStr,
     /// To each broker.
@@ -232,12 +235,13 @@ impl Consumer {
 
     /// Over one connection, until every partition is at its end.
     async fn fetch(&mut self, address: &str, positions: &mut [Position], tally: &mut Tally) -> Result<()> {
-        let (mut requests, mut answers, offered) = link::connect(address).await?;
+        let (mut requests, mut answers, offered) = link::connect(address, &self.settings.client).await?;
         let version = offered.version::<FetchRequest>(FETCH_VERSION_MAX)?;
         let (mut correlation_id, mut arrived, mut session) = (0, Vec::new(), Session::default());
         positions.sort_unstable_by_key(|p| p.partition);
         loop {
-            let at_end = !self.ask(&mut requests, positions, (version, session), correlation_id).await?;
+            let at_end =
+                !answers.read_during(self.ask(&mut requests, positions, (version, session), correlation_id)).await?;
             self.look(positions, std::mem::take(&mut arrived), tally);
             if at_end {
                 return Ok(());
@@ -322,7 +326,9 @@ impl Consumer {
             forgotten_topics_data: forgotten,
             ..Default::default()
         };
-        requests.send(request_frame(&request, version, correlation_id, Some(super::CLIENT_ID))?).await?;
+        requests
+            .send(request_frame(&request, version, correlation_id, Some(link::client_id(&self.settings.client)))?)
+            .await?;
         Ok(true)
     }
 

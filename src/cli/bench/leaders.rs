@@ -1,8 +1,11 @@
 //! Who leads which partition: asked at the start, and whenever a request says that something has changed.
 
 use super::super::client::{Bootstrap, KafkaClient};
+use crate::cli::ClusterAddress;
+use crate::cli::client_properties::ClientProperties;
 use anyhow::{Result, anyhow};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -22,14 +25,20 @@ pub struct Leaders {
 #[derive(Clone)]
 pub struct Lookup {
     topic: String,
+    properties: Arc<ClientProperties>,
     addresses: Vec<String>,
     next: usize,
 }
 
 impl Lookup {
     /// Of a topic.
-    pub fn new(topic: &str, bootstrap: &Bootstrap) -> Self {
-        Self { topic: topic.to_owned(), addresses: bootstrap.addresses().to_vec(), next: 0 }
+    pub fn new(topic: &str, cluster: &ClusterAddress) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            properties: cluster.properties.clone(),
+            addresses: cluster.bootstrap.addresses().to_vec(),
+            next: 0,
+        }
     }
 
     /// Ask until one answers, each node once.
@@ -37,7 +46,7 @@ impl Lookup {
         let mut last = anyhow!("no broker address is known");
         for _ in 0..self.addresses.len() {
             let address = self.addresses[self.next % self.addresses.len()].clone();
-            let mut client = KafkaClient::quiet(Bootstrap::one(address.clone()));
+            let mut client = KafkaClient::quiet(Bootstrap::one(address.clone()), &self.properties);
             match timeout(ANSWER_MAX, client.leaders(&self.topic)).await {
                 Ok(Ok(of)) => {
                     let addresses = client.brokers().clone();

@@ -24,6 +24,7 @@ use super::pace::{Beat, Clock, Nanos, Schedule, nanos};
 use super::partition::{Numbered, Outcome, Partition, RETRY_PAUSE};
 use super::payload::{Mold, OpenBatch, Run, SealedBatch};
 use super::recorder::{Latencies, Recorder};
+use crate::cli::client_properties::ClientProperties;
 use crate::cli::tries::Tries;
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
@@ -53,6 +54,8 @@ const EVENTS_MAX: usize = 1024;
 /// How to produce.
 #[derive(Clone, Debug)]
 pub struct ProducerSettings {
+    /// For the client id, TLS and SASL.
+    pub client: Arc<ClientProperties>,
     /// Where to.
     pub topic: SmolStr,
     /// How many it has: all of them are written to.
@@ -516,7 +519,8 @@ impl Producer {
             bail!("cannot send a request on a closed connection")
         };
         link.correlation_id = link.correlation_id.wrapping_add(1);
-        let frame = request_frame(&request, *version, link.correlation_id, Some(super::CLIENT_ID))?;
+        let frame =
+            request_frame(&request, *version, link.correlation_id, Some(link::client_id(&self.settings.client)))?;
         // There is room for as many as may be in flight; one that has closed says so by an event.
         let _ = frames.try_send(frame);
         link.in_flight.push_back(Request { correlation_id: link.correlation_id, sent: now, batches });
@@ -675,7 +679,7 @@ impl Producer {
         let link = &mut self.links[at];
         link.state = LinkState::Connecting(frames);
         let events = LinkEvents { link: at, generation: link.generation, events: self.events_in.clone() };
-        tokio::spawn(serve(address, self.settings.acks != 0, outgoing, events));
+        tokio::spawn(serve(address, self.settings.client.clone(), self.settings.acks != 0, outgoing, events));
     }
 
     /// Send each partition to its leader from now on.
@@ -746,19 +750,26 @@ impl LinkEvents {
 }
 
 /// A connection, until it breaks or the producer lets go of it.
-async fn serve(address: String, answers: bool, outgoing: mpsc::Receiver<Segments>, events: LinkEvents) {
-    if let Err(error) = exchange(&address, answers, outgoing, &events).await {
+async fn serve(
+    address: String,
+    client: Arc<ClientProperties>,
+    answers: bool,
+    outgoing: mpsc::Receiver<Segments>,
+    events: LinkEvents,
+) {
+    if let Err(error) = exchange(&address, &client, answers, outgoing, &events).await {
         events.say(LinkEvent::Closed(format!("{error:#}"))).await;
     }
 }
 
 async fn exchange(
     address: &str,
+    client: &ClientProperties,
     has_answers: bool,
     mut outgoing: mpsc::Receiver<Segments>,
     events: &LinkEvents,
 ) -> Result<()> {
-    let (mut requests, mut answers, offered) = link::connect(address).await?;
+    let (mut requests, mut answers, offered) = link::connect(address, client).await?;
     let version = offered.version::<ProduceRequest>(PRODUCE_VERSION_MAX)?;
     events.say(LinkEvent::Open(version)).await;
     let sending = async {

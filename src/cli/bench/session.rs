@@ -128,7 +128,7 @@ pub async fn write(
             ends: ends.clone(),
             stop: stop_reading.clone(),
         };
-        let (lookup, starts) = (Lookup::new(&common.topic, &common.cluster.bootstrap), starts.clone());
+        let (lookup, starts) = (Lookup::new(&common.topic, &common.cluster), starts.clone());
         readers.spawn(async move { consumer.run(lookup, &starts).await });
     }
     let (records, duration) = load.measured();
@@ -235,7 +235,7 @@ pub async fn read(common: &CommonArguments, fetch: &FetchArguments, reading: &Re
     };
     let done = CancellationToken::new();
     let monitoring = monitor.start(done.clone())?;
-    let lookup = Lookup::new(&common.topic, &common.cluster.bootstrap);
+    let lookup = Lookup::new(&common.topic, &common.cluster);
     let time_over = async {
         match reading.duration {
             Some(duration) => sleep(duration).await,
@@ -315,6 +315,7 @@ async fn connect(
     let idempotent = load.is_idempotent()?;
     let shape = load.shape()?;
     let settings = ProducerSettings {
+        client: common.cluster.properties.clone(),
         topic: SmolStr::new(&common.topic),
         partitions,
         acks: load.acks,
@@ -331,7 +332,7 @@ async fn connect(
     for number in 0..load.producers {
         let id = if idempotent { Some((client.patiently(producer_id).await?, 0)) } else { None };
         let mold = Mold::new(shape.clone(), ProducerIdentity { id, number, run })?;
-        let lookup = Lookup::new(&common.topic, &common.cluster.bootstrap);
+        let lookup = Lookup::new(&common.topic, &common.cluster);
         let producer = Producer::connect(settings.clone(), clock, mold, acks.clone(), lookup, usize::from(number));
         producers.push(producer.await?);
     }
@@ -424,6 +425,7 @@ async fn offsets(client: &mut KafkaClient, topic: &str, partitions: usize, at: i
 fn consumer_settings(common: &CommonArguments, fetch: &FetchArguments, depth: Depth) -> ConsumerSettings {
     let field = |bytes: u64| i32::try_from(bytes).unwrap_or(i32::MAX);
     ConsumerSettings {
+        client: common.cluster.properties.clone(),
         topic: SmolStr::new(&common.topic),
         connections: usize::from(common.connections),
         fetch_bytes: field(fetch.fetch_bytes),

@@ -1,6 +1,6 @@
 //! `rookery queue list` and `inspect`. Neither locks a record.
 
-use super::QueueAddress;
+use super::DualAddress;
 use crate::cli::http::{rows, segment, text};
 use crate::cli::output::{OutputArgument, table};
 use anyhow::Result;
@@ -27,7 +27,7 @@ pub struct InspectArguments {
     max_records: usize,
 }
 
-pub fn list(address: &QueueAddress, output: OutputArgument) -> Result<()> {
+pub fn list(address: &DualAddress, output: OutputArgument) -> Result<()> {
     let queues = address.http.list("share-groups")?;
     output.show(&queues, || {
         let mut table = table(["queue", "unfinished", "members", "topics", "dead-letter topic"]);
@@ -44,7 +44,7 @@ pub fn list(address: &QueueAddress, output: OutputArgument) -> Result<()> {
     })
 }
 
-pub fn run(arguments: &InspectArguments, address: &QueueAddress, output: OutputArgument) -> Result<()> {
+pub fn run(arguments: &InspectArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
     let InspectArguments { queue, state, max_records } = arguments;
     let path = format!("share-groups/{}", segment(queue));
     let mut found = address.http.resource(&path)?;

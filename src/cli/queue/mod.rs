@@ -4,7 +4,6 @@
 //! also work on groups that Kafka clients created. `create` and `send` use the Kafka protocol; the
 //! others use the HTTP API, whose locks outlive the command.
 
-mod address;
 mod create;
 mod inspect;
 mod receive;
@@ -14,7 +13,7 @@ mod send;
 use super::block_on;
 use super::output::OutputArgument;
 use super::tries::NotThere;
-use address::QueueAddress;
+use crate::cli::dual_address::DualAddress;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use create::Mode;
@@ -43,7 +42,7 @@ pub struct QueueArguments {
     #[command(flatten)]
     output: OutputArgument,
     #[command(flatten)]
-    address: QueueAddress,
+    address: DualAddress,
 }
 
 #[derive(Subcommand)]

@@ -1,7 +1,7 @@
 //! `rookery queue receive` and `acknowledge`.
 
 use super::inspect::{content, position};
-use super::{QueueAddress, milliseconds};
+use super::{DualAddress, milliseconds};
 use crate::cli::client::CLIENT_ID;
 use crate::cli::http::{CHANGE_MAX, rows, text};
 use crate::cli::output::{OutputArgument, counted, say};
@@ -68,8 +68,8 @@ pub struct AcknowledgeArguments {
     lock: Option<u32>,
 }
 
-pub fn receive(arguments: &ReceiveArguments, address: &QueueAddress, output: OutputArgument) -> Result<()> {
-    let path = address.path(&arguments.queue)?;
+pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
+    let path = address.queue_path(&arguments.queue)?;
     let mut remaining_ms = arguments.wait;
     let records = loop {
         let wait_ms = remaining_ms.min(POLL_MAX_MS);
@@ -120,7 +120,7 @@ fn block(record: &Value, with_receipt: bool) -> String {
     lines.join("\n") + "\n\n"
 }
 
-pub fn acknowledge(arguments: &AcknowledgeArguments, address: &QueueAddress, output: OutputArgument) -> Result<()> {
+pub fn acknowledge(arguments: &AcknowledgeArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
     let action = match arguments {
         AcknowledgeArguments { release: true, .. } => "release",
         AcknowledgeArguments { reject: true, .. } => "reject",
@@ -136,13 +136,13 @@ pub fn acknowledge(arguments: &AcknowledgeArguments, address: &QueueAddress, out
             "lock_ms": arguments.lock,
         })
     });
-    let response = post_acknowledgements(address, &address.path(&arguments.queue)?, acknowledgements.collect())?;
+    let response = post_acknowledgements(address, &address.queue_path(&arguments.queue)?, acknowledgements.collect())?;
     // A closed pipe must not turn a failure into success.
     let shown = output.tell(&response["results"]);
     check_results(&response).and(shown)
 }
 
-fn post_acknowledgements(address: &QueueAddress, path: &str, acknowledgements: Value) -> Result<Value> {
+fn post_acknowledgements(address: &DualAddress, path: &str, acknowledgements: Value) -> Result<Value> {
     address.http.post(&format!("{path}/acknowledge"), &json!({ "acknowledgements": acknowledgements }), CHANGE_MAX)
 }
 

@@ -1,7 +1,7 @@
 //! `rookery queue redrive`: repeats the redrive request until it is done. The cluster stores the
 //! progress, so an interrupted command continues when it is run again.
 
-use super::QueueAddress;
+use super::DualAddress;
 use crate::cli::confirm::Confirm;
 use crate::cli::http::{CHANGE_MAX, text};
 use crate::cli::output::{OutputArgument, counted};
@@ -49,8 +49,8 @@ impl Totals {
     }
 }
 
-pub fn run(arguments: &RedriveArguments, address: &QueueAddress, output: OutputArgument) -> Result<()> {
-    let path = format!("{}/redrive", address.path(&arguments.queue)?);
+pub fn run(arguments: &RedriveArguments, address: &DualAddress, output: OutputArgument) -> Result<()> {
+    let path = format!("{}/redrive", address.queue_path(&arguments.queue)?);
     if arguments.skip {
         arguments.confirm.ask(["skipped dead letters are no longer listed or redriven"], "Skip them?")?;
     }
@@ -65,7 +65,7 @@ pub fn run(arguments: &RedriveArguments, address: &QueueAddress, output: OutputA
     }))
 }
 
-fn repeat(arguments: &RedriveArguments, address: &QueueAddress, path: &str, totals: &mut Totals) -> Result<()> {
+fn repeat(arguments: &RedriveArguments, address: &DualAddress, path: &str, totals: &mut Totals) -> Result<()> {
     let wanted = arguments.max_records.unwrap_or(u64::MAX);
     let mut until = Value::Null;
     loop {

@@ -1,0 +1,272 @@
+//! `rookery acl`: manages ACLs over the Kafka protocol, and explains decisions over HTTP.
+
+use super::block_on;
+use super::client::KafkaClient;
+use super::confirm::{Confirm, abridged};
+use super::dual_address::DualAddress;
+use super::exit::WrongUsage;
+use super::http::{HttpAddress, text};
+use super::output::{OutputArgument, counted, say, table};
+use super::tries::NotThere;
+use crate::client::ClientError;
+use crate::client::acls::{self, Acl, Filter, OPERATIONS};
+use crate::text::escape;
+use anyhow::{Result, ensure};
+use clap::{Args, Subcommand};
+use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
+use std::net::IpAddr;
+
+/// ACLs in one DeleteAcls request.
+const DELETIONS_MAX: usize = 500;
+
+/// Grant, deny, list and check access
+#[derive(Args)]
+#[command(after_help = "\
+A deny takes precedence over every allow. Allowing read, write, delete or alter also allows describe.
+
+  rookery acl allow alice write --topic orders
+  rookery acl allow billing read --topic orders --group billing
+  rookery acl allow team-a all --topic team-a. --prefixed
+  rookery acl check alice read --topic orders      show the decision and the ACL that makes it
+  rookery acl delete --principal alice")]
+pub struct AclArguments {
+    #[command(subcommand)]
+    command: AclCommand,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    address: DualAddress,
+}
+
+#[derive(Subcommand)]
+enum AclCommand {
+    /// Allow operations on resources
+    Allow(NewAcls),
+    /// Deny operations on resources
+    Deny(NewAcls),
+    /// List ACLs; for a resource, also the prefixed and wildcard ACLs that cover it
+    List(Selection),
+    /// Delete the ACLs that match; a resource selects only the ACLs with exactly that name
+    Delete {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Show whether a principal may perform an operation, and why; exits with 1 if not
+    Check(Attempt),
+}
+
+#[derive(Args)]
+struct NewAcls {
+    /// NAME or User:NAME; `*` is everyone
+    #[arg(value_parser = principal)]
+    principal: String,
+    /// Such as read, write, create, delete, alter, describe, alter-configs or all; comma-separated
+    #[arg(required = true, value_delimiter = ',', value_parser = operation)]
+    operations: Vec<String>,
+    #[command(flatten)]
+    resources: Resources,
+    /// Apply to every resource whose name starts with the given one
+    #[arg(long, conflicts_with = "cluster")]
+    prefixed: bool,
+    /// Client IP address or CIDR range
+    #[arg(long, default_value = "*")]
+    host: String,
+}
+
+#[derive(Args)]
+struct Selection {
+    /// NAME or User:NAME
+    #[arg(long, value_parser = principal)]
+    principal: Option<String>,
+    /// Such as read
+    #[arg(long, value_parser = operation)]
+    operation: Option<String>,
+    /// Only allows, or only denies
+    #[arg(long, value_parser = ["allow", "deny"], ignore_case = true)]
+    permission: Option<String>,
+    #[command(flatten)]
+    resources: Resources,
+    /// Only prefixed ACLs
+    #[arg(long)]
+    prefixed: bool,
+    /// The host as the ACL names it
+    #[arg(long)]
+    host: Option<String>,
+}
+
+#[derive(Args)]
+struct Attempt {
+    /// NAME or User:NAME
+    #[arg(value_parser = principal)]
+    principal: String,
+    /// Such as read
+    #[arg(value_parser = operation)]
+    operation: String,
+    #[command(flatten)]
+    resources: Resources,
+    /// The client's IP address [default: that of this command]
+    #[arg(long)]
+    host: Option<IpAddr>,
+}
+
+#[derive(Args)]
+struct Resources {
+    /// A topic; `*` is all topics
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// A group of any type
+    #[arg(long, value_name = "ID")]
+    group: Vec<String>,
+    /// A transactional id
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// A delegation token
+    #[arg(long, value_name = "ID")]
+    delegation_token: Vec<String>,
+    /// An owner of delegation tokens, such as User:alice
+    #[arg(long, value_name = "PRINCIPAL")]
+    user_principal: Vec<String>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+}
+
+impl Resources {
+    /// Each resource's type and name.
+    fn all(&self) -> Vec<(&'static str, &str)> {
+        let named = [
+            ("TOPIC", &self.topic),
+            ("GROUP", &self.group),
+            ("TRANSACTIONAL_ID", &self.transactional_id),
+            ("DELEGATION_TOKEN", &self.delegation_token),
+            ("USER", &self.user_principal),
+        ];
+        let named = named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.as_str())));
+        named.chain(self.cluster.then_some(("CLUSTER", CLUSTER_RESOURCE_NAME))).collect()
+    }
+}
+
+/// An ACL for `user:alice` would be stored, and match no client.
+fn principal(text: &str) -> Result<String, &'static str> {
+    match text.split_once(':') {
+        None if !text.is_empty() => Ok(format!("User:{text}")),
+        Some(("User", name)) if !name.is_empty() => Ok(text.to_owned()),
+        _ => Err("expected NAME or User:NAME"),
+    }
+}
+
+fn operation(text: &str) -> Result<String, ClientError> {
+    OPERATIONS.concrete_id(text).map(|id| OPERATIONS.name(id))
+}
+
+pub fn run(AclArguments { command, output, address }: AclArguments) -> Result<()> {
+    let acls = match command {
+        AclCommand::Check(attempt) => return check(attempt, &address.http, output),
+        AclCommand::Allow(new) => block_on(create(address.kafka()?.client(), &new, "ALLOW")),
+        AclCommand::Deny(new) => block_on(create(address.kafka()?.client(), &new, "DENY")),
+        AclCommand::List(selection) => block_on(find(&mut address.kafka()?.client(), &selection, "MATCH")),
+        AclCommand::Delete { selection, confirm } => {
+            return output.tell(&block_on(delete(address.kafka()?.client(), &selection, confirm))?);
+        }
+    }?;
+    output.show(&acls, || {
+        let mut table = table(["permission", "principal", "operation", "type", "pattern", "resource", "host"]);
+        table.add_rows(acls.iter().map(cells)).to_string()
+    })
+}
+
+fn cells(acl: &Acl) -> [String; 7] {
+    let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
+    [permission, principal, operation, resource_type, pattern_type, resource_name, host]
+        .map(|cell| escape(cell).into_owned())
+}
+
+async fn create(mut client: KafkaClient, new: &NewAcls, permission: &str) -> Result<Vec<Acl>> {
+    let mut created = Vec::new();
+    for (kind, name) in new.resources.all() {
+        let is_glob = name.contains('*') && (new.prefixed || name != "*");
+        ensure!(
+            !(is_glob && kind == "TOPIC"),
+            WrongUsage(format!("`{name}` matches no topic: pass the prefix without `*`, and --prefixed"))
+        );
+        created.extend(new.operations.iter().map(|operation| Acl {
+            resource_type: kind.to_owned(),
+            resource_name: name.to_owned(),
+            pattern_type: if new.prefixed { "PREFIXED" } else { "LITERAL" }.to_owned(),
+            principal: new.principal.clone(),
+            host: new.host.clone(),
+            operation: operation.clone(),
+            permission: permission.to_owned(),
+        }));
+    }
+    ensure!(!created.is_empty(), WrongUsage("name a resource, such as --topic NAME or --cluster".to_owned()));
+    let request = acls::create(&created)?;
+    client.patiently(async |client| Ok(acls::created(&client.ask_any(&request).await?)?)).await?;
+    Ok(created)
+}
+
+/// `pattern` is how a resource name matches without `--prefixed`.
+async fn find(client: &mut KafkaClient, selection: &Selection, pattern: &str) -> Result<Vec<Acl>> {
+    let mut resources: Vec<_> = selection.resources.all().into_iter().map(Some).collect();
+    if resources.is_empty() {
+        resources.push(None);
+    }
+    let mut found = Vec::new();
+    for resource in resources {
+        let (resource_type, resource_name) = resource.unzip();
+        let request = acls::describe(Filter {
+            resource_type,
+            resource_name,
+            pattern_type: if selection.prefixed { Some("PREFIXED") } else { resource.and(Some(pattern)) },
+            principal: selection.principal.as_deref(),
+            host: selection.host.as_deref(),
+            operation: selection.operation.as_deref(),
+            permission: selection.permission.as_deref(),
+        })?;
+        found.extend(client.patiently(async |client| Ok(acls::described(&client.ask_any(&request).await?)?)).await?);
+    }
+    found.sort_unstable();
+    found.dedup();
+    Ok(found)
+}
+
+/// Deletes exactly the ACLs that the user has confirmed.
+async fn delete(mut client: KafkaClient, selection: &Selection, confirm: Confirm) -> Result<Vec<Acl>> {
+    let is_narrowed = selection.principal.is_some() || !selection.resources.all().is_empty();
+    ensure!(is_narrowed, WrongUsage("name a --principal or a resource, such as --topic NAME".to_owned()));
+    let found = find(&mut client, selection, "LITERAL").await?;
+    ensure!(!found.is_empty(), NotThere("no ACL matches: see `rookery acl list`".to_owned()));
+    let losses = abridged(found.iter().map(|acl| format!("deleting {}", cells(acl).join(" "))));
+    confirm.ask(losses, &format!("Delete {}?", counted(found.len(), "ACL")))?;
+    for part in found.chunks(DELETIONS_MAX) {
+        let request = acls::delete(part.iter().map(Acl::filter))?;
+        client.patiently(async |client| Ok(acls::deleted(client.ask_any(&request).await?)?)).await?;
+    }
+    Ok(found)
+}
+
+fn check(attempt: Attempt, http: &HttpAddress, output: OutputArgument) -> Result<()> {
+    let [(kind, name)] = attempt.resources.all()[..] else {
+        return Err(WrongUsage("name one resource, such as --topic NAME or --cluster".to_owned()).into());
+    };
+    let mut parameters = vec![
+        ("principal", attempt.principal),
+        ("operation", attempt.operation),
+        ("resource_type", kind.to_owned()),
+        ("resource_name", name.to_owned()),
+    ];
+    parameters.extend(attempt.host.map(|host| ("host", host.to_string())));
+    let decision = http.get_with("/admin/v1/acls/check", &parameters)?;
+    if decision["enforced"] == false {
+        say("warning: this node only logs denials (authorizer.mode=log)");
+    }
+    let is_allowed = decision["allowed"] == true;
+    let result = if is_allowed { "allowed" } else { "denied" };
+    // A closed pipe must not turn a denial into success.
+    let shown =
+        output.show(&decision, || format!("{result} from {}: {}", text(&decision["host"]), text(&decision["reason"])));
+    ensure!(is_allowed, "the operation is denied");
+    shown
+}

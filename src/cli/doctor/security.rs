@@ -1,0 +1,90 @@
+//! The checks that show whether a cluster that is being secured can start to enforce.
+
+use super::{Finding, Verdict};
+use crate::admin::security::status::{NodeSecurity, SecurityStatus};
+use crate::cli::confirm::abridged;
+use crate::cli::exit::Failure;
+use crate::cli::http::HttpAddress;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {
+    match http.get("/admin/v1/security").and_then(|status| Ok(serde_json::from_value(status)?)) {
+        Ok(status) => findings(&status),
+        // An older version.
+        Err(error) if Failure::of(&error) == Failure::Unknown => Vec::new(),
+        Err(error) => vec![finding("security", false, format!("not checked: {error:#}"))],
+    }
+}
+
+fn finding(what: &str, is_ok: bool, found: String) -> Finding {
+    Finding { what: what.to_owned(), verdict: if is_ok { Verdict::Ok } else { Verdict::Warning }, found }
+}
+
+fn modes(node: &NodeSecurity) -> [&str; 3] {
+    [&node.peer_security, &node.http_authentication, &node.authorizer]
+}
+
+fn findings(status: &SecurityStatus) -> Vec<Finding> {
+    let nodes = || status.nodes.values();
+    if nodes().all(|node| modes(node) == ["off", "none", "off"]) {
+        return vec![finding(
+            "security",
+            true,
+            "off: every client has full access; see `rookery security init`".to_owned(),
+        )];
+    }
+    let mut by_modes = BTreeMap::<_, Vec<i32>>::new();
+    for (id, node) in &status.nodes {
+        by_modes.entry(modes(node)).or_default().push(*id);
+    }
+    let is_enforced = by_modes.keys().all(|modes| *modes == ["require", "required", "enforce"]);
+    let states = by_modes.iter().map(|([peers, http, acls], ids)| {
+        format!("nodes {ids:?}: peer.security={peers}, http.authentication={http}, authorizer: {acls}")
+    });
+    let mut findings = vec![
+        finding("security", is_enforced, states.collect::<Vec<_>>().join("; ")),
+        expect_none(status, "anonymous clients", nodes().flat_map(|node| &node.anonymous_clients).collect()),
+    ];
+    let logging: Vec<_> = nodes().filter(|node| node.authorizer == "log").collect();
+    if !logging.is_empty() {
+        findings.push(expect_none(status, "would-be denials", logging.iter().flat_map(|node| &node.denials).collect()));
+    }
+    findings
+}
+
+/// Passes only if every node has responded.
+fn expect_none(status: &SecurityStatus, what: &str, seen: BTreeSet<&String>) -> Finding {
+    let mut problems = abridged(seen.into_iter().cloned());
+    if !status.unchecked_nodes.is_empty() {
+        problems.push(format!("unknown on nodes {:?}", status.unchecked_nodes));
+    }
+    match problems.is_empty() {
+        true => finding(what, true, "none in the last ten minutes".to_owned()),
+        false => finding(what, false, problems.join("; ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_does_not_respond_is_not_reported_as_clean() {
+        let results = |unchecked_nodes| {
+            let [peer_security, http_authentication, authorizer] = ["send", "optional", "log"].map(String::from);
+            let node = NodeSecurity {
+                peer_security,
+                http_authentication,
+                authorizer,
+                anonymous_clients: vec![],
+                denials: vec![],
+            };
+            findings(&SecurityStatus { nodes: [(1, node)].into(), unchecked_nodes })
+                .iter()
+                .map(|finding| finding.verdict)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(results(vec![]), [Verdict::Warning, Verdict::Ok, Verdict::Ok]);
+        assert_eq!(results(vec![2]), [Verdict::Warning; 3]);
+    }
+}

@@ -1,0 +1,61 @@
+//! Derives the Kafka address and the HTTP address from each other, so that a command that uses
+//! both reaches the same cluster whichever of the two is given.
+
+use crate::cli::HTTP_VARIABLE;
+use crate::cli::address::{ClusterAddress, args_from_flags, is_flag};
+use crate::cli::http::{HttpAddress, checked_url, rows, segment, text};
+use crate::client::address;
+use anyhow::{Result, anyhow};
+use clap::{ArgMatches, Args};
+
+#[derive(Args)]
+struct DualFlags {
+    /// HTTP API of any node [default: found through --bootstrap]
+    #[arg(long, global = true, env = HTTP_VARIABLE, value_name = "URL", value_parser = checked_url)]
+    http: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+pub struct DualAddress {
+    pub http: HttpAddress,
+    cluster: ClusterAddress,
+    /// Whether the brokers are those that the HTTP API lists.
+    follows_http: bool,
+}
+
+args_from_flags!(DualAddress, DualFlags);
+
+impl DualAddress {
+    fn resolve(DualFlags { http, cluster }: DualFlags, matches: &ArgMatches) -> Self {
+        let has_bootstrap = is_flag(matches, "bootstrap") || cluster.properties.bootstrap.is_some();
+        let properties = &cluster.properties;
+        let by_flag =
+            is_flag(matches, "bootstrap") || (is_flag(matches, "command_config") && properties.names_cluster());
+        let from_file = properties
+            .http_url
+            .clone()
+            .filter(|_| Some(&cluster.bootstrap) == properties.bootstrap.as_ref() || !has_bootstrap);
+        match http.filter(|_| is_flag(matches, "http") || !by_flag).or(from_file) {
+            Some(url) => {
+                Self { http: HttpAddress::new(&url, &properties.security), cluster, follows_http: !has_bootstrap }
+            }
+            None => Self { http: HttpAddress::through(cluster.clone()), cluster, follows_http: false },
+        }
+    }
+
+    pub fn kafka(self) -> Result<ClusterAddress> {
+        if !self.follows_http {
+            return Ok(self.cluster);
+        }
+        let brokers = self.http.list("brokers")?;
+        let addresses: Vec<_> = rows(&brokers).map(|broker| address(&text(&broker["host"]), &broker["port"])).collect();
+        let bootstrap = addresses.join(",").parse().map_err(|_| anyhow!("{} lists no broker in service", self.http))?;
+        Ok(ClusterAddress { bootstrap, ..self.cluster })
+    }
+
+    /// The path of a queue's share group in the HTTP API.
+    pub fn queue_path(&self, queue: &str) -> Result<String> {
+        Ok(format!("{}/share-groups/{}", self.http.cluster()?, segment(queue)))
+    }
+}

@@ -1,0 +1,44 @@
+//! An HTTP client with the certificates and credentials of `--command-config`.
+//!
+//! Credentials are sent only over HTTPS or directly to a loopback address, and follow no redirect.
+
+use crate::client::ClientSecurity;
+use crate::security::tls::ClientTls;
+use anyhow::{Result, anyhow};
+use std::net::IpAddr;
+use std::time::Duration;
+use ureq::http::{HeaderValue, Request, Uri, header};
+use ureq::middleware::MiddlewareNext;
+use ureq::{Agent, SendBody};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// For requests to the base URL `url`.
+pub fn agent(url: &str, security: &ClientSecurity, timeout: Duration) -> Result<Agent> {
+    let mut config = Agent::config_builder()
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_global(Some(timeout))
+        .http_status_as_error(false);
+    let is_https = url.starts_with("https://");
+    if is_https {
+        let tls = security.tls.clone().map_or_else(|| ClientTls::new(&|_| None), Ok).map_err(|why| anyhow!(why))?;
+        config = config.tls_config(tls.for_http());
+    }
+    let is_local = url.parse::<Uri>().is_ok_and(|uri| uri.host().is_some_and(is_loopback));
+    if let Some(login) = security.login.as_ref().filter(|_| is_https || is_local) {
+        let mut value = HeaderValue::from_str(login.http_authorization()?.expose())?;
+        value.set_sensitive(true);
+        config = config.max_redirects(0).middleware(move |mut request: Request<SendBody>, next: MiddlewareNext| {
+            request.headers_mut().insert(header::AUTHORIZATION, value.clone());
+            next.handle(request)
+        });
+        if is_local {
+            config = config.proxy(None);
+        }
+    }
+    Ok(config.build().into())
+}
+
+pub fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}

@@ -1,0 +1,152 @@
+//! `rookery user`: manages SCRAM users over the Kafka protocol. No flag takes a password, and only
+//! its salted hash leaves the process.
+
+mod password;
+mod recovery;
+
+use super::ClusterAddress;
+use super::client::KafkaClient;
+use super::confirm::Confirm;
+use super::exit::WrongUsage;
+use super::output::{OutputArgument, table};
+use super::tries::NotThere;
+use crate::client::users::{self, Credentials};
+use crate::config::Secret;
+use crate::text::escape;
+use anyhow::{Context, Result, ensure};
+use clap::{Args, Subcommand};
+use password::PasswordSource;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::AlterUserScramCredentialsRequest;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// Create, list and delete users
+#[derive(Args)]
+#[command(after_help = "\
+A user can log in with SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic. `rookery acl` grants it access.
+
+  rookery user create alice                        prompt for the password, or read standard input
+  rookery user create billing --generate           print a random password
+  rookery user set-password alice --password-file alice.password
+  rookery user recover admin --secret-file cluster.secret --peer node1:9093")]
+pub struct UserArguments {
+    #[command(subcommand)]
+    command: UserCommand,
+    #[command(flatten)]
+    output: OutputArgument,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+#[derive(Subcommand)]
+enum UserCommand {
+    /// List the users
+    List,
+    /// Create a user
+    Create(NewPassword),
+    /// Change the password of a user
+    SetPassword(NewPassword),
+    /// Delete a user and close its connections; its ACLs and quotas stay
+    Delete {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Create or reset an administrator with the cluster secret instead of a login
+    Recover(recovery::RecoverArguments),
+}
+
+#[derive(Args)]
+struct NewPassword {
+    /// User name
+    name: String,
+    #[command(flatten)]
+    source: PasswordSource,
+    /// PBKDF2 iterations, from 4096 (the default) to 16384
+    #[arg(long, value_name = "N")]
+    iterations: Option<i32>,
+}
+
+impl NewPassword {
+    /// Reads the password. Returns it with the requests that set it.
+    fn prepare(&self) -> Result<(Secret, Vec<AlterUserScramCredentialsRequest>)> {
+        let password = self.source.read()?;
+        let requests = users::set_password(&self.name, &password, self.iterations)
+            .map_err(|error| WrongUsage(error.to_string()))?;
+        Ok((password, requests))
+    }
+
+    /// Prints a generated password.
+    fn report(&self, password: &Secret, output: OutputArgument) -> Result<()> {
+        let generated = self.source.generate.then(|| password.expose());
+        output.show(&json!({ "name": self.name, "password": generated }), || generated.unwrap_or_default().to_owned())
+    }
+}
+
+pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> Result<()> {
+    let mut client = cluster.client();
+    let new = match command {
+        UserCommand::Recover(arguments) => return recovery::run(arguments, output).await,
+        UserCommand::List => return show(&all(&mut client).await?, output),
+        UserCommand::Delete { name, confirm } => {
+            let credentials = existing(&mut client, &name).await?;
+            confirm.ask(
+                [format!("deleting user {name} disconnects its clients; its ACLs and quotas stay")],
+                "Delete the user?",
+            )?;
+            alter(&mut client, users::delete(&name, &credentials)).await?;
+            return output.tell(&json!({ "name": name }));
+        }
+        UserCommand::Create(new) => {
+            let exists = all(&mut client).await?.contains_key(&new.name);
+            ensure!(!exists, "user {} exists: use `rookery user set-password`", new.name);
+            new
+        }
+        UserCommand::SetPassword(new) => {
+            existing(&mut client, &new.name).await?;
+            new
+        }
+    };
+    let (password, requests) = new.prepare()?;
+    alter(&mut client, requests).await?;
+    new.report(&password, output)
+}
+
+async fn all(client: &mut KafkaClient) -> Result<BTreeMap<String, Credentials>> {
+    client.patiently(async |client| Ok(users::described(client.ask_any(&users::describe_all()).await?)?)).await
+}
+
+async fn existing(client: &mut KafkaClient, name: &str) -> Result<Credentials> {
+    Ok(all(client).await?.remove(name).ok_or_else(|| NotThere(format!("there is no user {name}")))?)
+}
+
+async fn alter(client: &mut KafkaClient, requests: Vec<AlterUserScramCredentialsRequest>) -> Result<()> {
+    for (index, request) in requests.iter().enumerate() {
+        let result = client.patiently(async |client| match users::altered(&client.ask_any(request).await?) {
+            // A deletion that was retried.
+            Err(error) if error.kafka() == Some(ErrorCode::ResourceNotFound) => Ok(()),
+            result => Ok(result?),
+        });
+        match index {
+            0 => result.await?,
+            _ => result.await.context("the change may have reached only one of the two SCRAM mechanisms")?,
+        }
+    }
+    Ok(())
+}
+
+fn show(all: &BTreeMap<String, Credentials>, output: OutputArgument) -> Result<()> {
+    let users: Vec<_> =
+        all.iter().map(|(name, mechanisms)| json!({ "name": name, "mechanisms": mechanisms })).collect();
+    output.show(&users, || {
+        let mut table = table(["user", "mechanisms (iterations)"]);
+        for (name, mechanisms) in all {
+            let mechanisms: Vec<_> =
+                mechanisms.iter().map(|(name, iterations)| format!("{name} ({iterations})")).collect();
+            table.add_row([escape(name).into_owned(), mechanisms.join(", ")]);
+        }
+        table.to_string()
+    })
+}
