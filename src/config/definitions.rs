@@ -50,8 +50,8 @@ pub const OWN: &[ConfigDef] = &[
         "http.authentication",
         Text,
         "",
-        "whether the HTTP API needs a login: `required`, `optional` or `none`; by default `required` if every \
-         listener needs one, otherwise `optional` with TLS, SASL or an authorizer",
+        "whether the HTTP API needs a login: `required`, `optional` or `none`; by default `required` if any \
+         listener needs one, otherwise `optional` with TLS or an authorizer",
     ),
     ConfigDef::setting(
         "http.session.timeout.ms",

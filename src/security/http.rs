@@ -48,7 +48,7 @@ impl HttpSettings {
     }
 }
 
-/// By default the HTTP API admits anonymous clients only if one of the node's other ports does.
+/// A node that requires a login on a listener does not leave the HTTP API open by default.
 fn default_authentication(config: &ServerConfig) -> HttpAuthentication {
     let settings = &config.settings;
     let requires_login = |name: &str| match settings.security_protocol(name) {
@@ -56,11 +56,11 @@ fn default_authentication(config: &ServerConfig) -> HttpAuthentication {
         SecurityProtocol::Ssl => settings.listener(name).text("ssl.client.auth").eq_ignore_ascii_case("required"),
         _ => true,
     };
-    let is_closed = match config.is_broker {
-        true => config.listeners.iter().all(|listener| requires_login(&listener.name)),
-        false => settings.peer_mode().is_ok_and(|mode| mode == super::PeerMode::Require),
+    let needs_login = match config.is_broker {
+        true => config.listeners.iter().any(|listener| requires_login(&listener.name)),
+        false => settings.secures_clients() || settings.peer_mode().is_ok_and(|mode| mode == super::PeerMode::Require),
     };
-    match (is_closed, settings.secures_clients()) {
+    match (needs_login, settings.secures_clients()) {
         (true, _) => HttpAuthentication::Required,
         (false, true) => HttpAuthentication::Optional,
         (false, false) => HttpAuthentication::None,
