@@ -58,6 +58,7 @@ mod producer_id_control;
 mod reassignment;
 pub mod reassignment_plan;
 mod request;
+pub mod security_control;
 mod topic_control;
 
 pub use command::{CommandResponse, ControllerCommand};

@@ -16,6 +16,18 @@ impl ClientQuotasImage {
     pub fn of(&self, entity: &[QuotaEntity]) -> Option<&BTreeMap<String, f64>> {
         self.entities.get(entity).map(Arc::as_ref)
     }
+    /// The number of entities with quotas.
+    pub fn len(&self) -> usize {
+        self.entities.size()
+    }
+    /// Whether there are no entities with quotas.
+    pub fn is_empty(&self) -> bool {
+        self.entities.is_empty()
+    }
+    /// Compares in constant time. `true` proves that the images are equal; `false` proves nothing.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.entities.ptr_eq(&other.entities)
+    }
     /// All entities with quotas.
     pub fn iter(&self) -> impl Iterator<Item = (&[QuotaEntity], &BTreeMap<String, f64>)> {
         self.entities.iter().map(|(entity, quotas)| (entity.as_slice(), quotas.as_ref()))
@@ -32,6 +44,18 @@ impl ScramImage {
     /// A user's credential.
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&Arc<UserScramCredential>> {
         self.credentials.get(&(user.to_owned(), mechanism))
+    }
+    /// The number of credentials.
+    pub fn len(&self) -> usize {
+        self.credentials.size()
+    }
+    /// Whether there are no credentials.
+    pub fn is_empty(&self) -> bool {
+        self.credentials.is_empty()
+    }
+    /// Compares in constant time. `true` proves that the images are equal; `false` proves nothing.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.credentials.ptr_eq(&other.credentials)
     }
     /// All credentials, by user.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<UserScramCredential>> {

@@ -16,6 +16,8 @@ pub enum StateTable {
     DelegationTokens,
     /// The last known head of each node's audit log.
     AuditAnchors,
+    /// Steps that a cluster takes only once, such as creating its first admin.
+    Bootstrap,
     /// Brokers in maintenance mode.
     Maintenance,
     /// Reassignments that the balancer started.
@@ -43,6 +45,7 @@ impl StateTable {
         match self {
             Self::DelegationTokens => "@delegation-tokens",
             Self::AuditAnchors => "@audit-anchors",
+            Self::Bootstrap => "@bootstrap",
             Self::Maintenance => "@maintenance",
             Self::AutomaticMoves => "@automatic-moves",
         }

@@ -22,7 +22,7 @@ const PARKED: &str = "a request waits in the coordinator until the previous tran
 const PEERS: &str = "nodes communicate over peer.listener, which has its own timeouts";
 const PURGATORY: &str = "completed requests leave the purgatory immediately";
 const QUORUM: &str = "the metadata quorum uses the quorum.* settings";
-const QUOTAS: &str = "there are no client quotas yet";
+const QUOTAS: &str = "rates are limited by token buckets, which keep no samples";
 const SASL: &str = "nodes authenticate to each other with cluster.secret.file, not as SASL clients";
 const SASL_PLUGIN: &str = "there is no JVM; a SASL listener refuses to start with a class that is not Kafka's own";
 pub(super) const SEGMENTS: &str =
@@ -69,7 +69,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("broker.id", Int(-1, INT), "", Does("alias of node.id")),
     fixed("broker.rack", Text, "", Does("rack or zone of this broker, for replica placement")),
     fixed("broker.session.timeout.ms", Int(1, INT), "3000", Does("time without a heartbeat after which a broker is fenced, in milliseconds")),
-    fixed("client.quota.callback.class", Class, "", Nothing(QUOTAS)),
+    fixed("client.quota.callback.class", Class, "", Nothing("Java plugins cannot be loaded; set quotas with AlterClientQuotas")),
     fixed("config.providers", List, "", Does("names of the providers for `${provider:key}` in settings: environment, file or directory")),
     fixed("connection.failed.authentication.delay.ms", Int(0, INT), "100", Does("delay before the response to a failed login, in milliseconds")),
     fixed("connections.max.idle.ms", ANY_LONG, "600000", Does("idle time after which a client connection is closed, in milliseconds; -1 disables the timeout")),
@@ -87,13 +87,13 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("controller.quorum.request.timeout.ms", Int(0, INT), "2000", Nothing(QUORUM)),
     fixed("controller.quorum.retry.backoff.ms", Int(0, INT), "20", Nothing(QUORUM)),
     fixed("controller.quorum.voters", List, "", Does("ID@HOST:PORT of every initial voter (peer addresses); if empty, this node is the only voter")),
-    fixed("controller.quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
-    fixed("controller.quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
+    fixed("controller.quota.window.num", Int(1, INT), "11", Does("windows of unused `controller_mutation_rate` that a client may save up")),
+    fixed("controller.quota.window.size.seconds", Int(1, INT), "1", Does("length of one window of `controller.quota.window.num`, in seconds")),
     fixed("controller.socket.timeout.ms", ANY_INT, "30000", Nothing(PEERS)),
     live(CORDONED_LOG_DIRS, List, "", Does("if not empty (usually `*`, as a node has one data directory), no new partitions are placed on this broker; takes effect only as a dynamic config")),
     fixed("create.topic.policy.class.name", Class, "", Nothing(UNENFORCED)),
     fixed("default.replication.factor", Int(1, SHORT as i32), "3", Does("default replication factor of new topics, capped at the number of brokers")),
-    fixed("delegation.token.expiry.check.interval.ms", Long(1, LONG), "3600000", Nothing(SASL)),
+    fixed("delegation.token.expiry.check.interval.ms", Long(1, LONG), "3600000", Does("interval at which expired delegation tokens are removed from the metadata")),
     fixed("delegation.token.expiry.time.ms", Long(1, LONG), "86400000", Does("time after which a delegation token expires unless it is renewed, in milliseconds")),
     fixed("delegation.token.max.lifetime.ms", Long(1, LONG), "604800000", Does("time after which a delegation token cannot be renewed, in milliseconds")),
     fixed("delegation.token.secret.key", Password, "", Does("key that signs delegation tokens, the same on all nodes; empty disables them")),
@@ -231,7 +231,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("queued.max.request.bytes", ANY_LONG, "234881024", Does("memory for requests being read or processed, in bytes: half for requests up to 1 MiB, half for larger ones; at the limit the node stops reading from sockets (the default is a share of `memory.budget`)")),
     fixed("queued.max.requests", Int(1, INT), "500", Nothing("queued requests are limited by size, with queued.max.request.bytes")),
     fixed("quota.window.num", Int(1, INT), "11", Nothing(QUOTAS)),
-    fixed("quota.window.size.seconds", Int(1, INT), "1", Nothing(QUOTAS)),
+    fixed("quota.window.size.seconds", Int(1, INT), "1", Does("seconds of an unused byte, request time or connection quota that a client may save up")),
     live("remote.fetch.max.wait.ms", Int(1, INT), "500", Nothing(TIERED)),
     live("remote.list.offsets.request.timeout.ms", Long(1, LONG), "30000", Nothing(TIERED)),
     live("remote.log.index.file.cache.total.size.bytes", Long(1, LONG), "1073741824", Nothing(TIERED)),

@@ -1,0 +1,207 @@
+//! Changes to ACLs, SCRAM credentials, quotas, delegation tokens and audit anchors.
+//!
+//! Brokers authorize the caller and do all cryptography. The controller validates each item against
+//! the batch's image, so concurrent changes through different brokers have one order.
+//!
+//! # Invariants
+//!
+//! - An item that fails writes nothing. The other items of its command still apply.
+//! - Repeating a command, as a broker does after a controller change, creates no duplicate.
+//! - A command, and each kind of state, has a size limit.
+//! - The first admin is created at most once in a cluster, even if it is deleted later.
+
+mod acls;
+mod audit_anchors;
+mod error;
+mod first_admin;
+mod quotas;
+mod scram;
+mod tokens;
+
+pub use acls::CLUSTER_RESOURCE_NAME;
+pub use audit_anchors::AuditAnchor;
+pub use error::SecurityError;
+pub use first_admin::first_admin;
+pub use quotas::{ENTITY_CLIENT_ID, ENTITY_IP, ENTITY_USER, QuotaChange, QuotaKind};
+pub use scram::{SCRAM_ITERATIONS, ScramChange};
+pub use tokens::{DelegationToken, NewToken};
+
+use super::{Batch, Controller, ControllerError};
+use crate::ids::NodeId;
+use crate::image::{AclFilter, MetadataImage};
+use crate::record::{AccessControlEntry, Cause, MetadataRecord, UserScramCredential, encode_records};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The longest user name, principal, client id or resource name.
+pub const NAME_BYTES_MAX: usize = 4096;
+/// Items in one command, as in Kafka.
+const ITEMS_MAX: usize = 10_000;
+/// The size of one command's records, or of its response. A peer frame holds four times as much.
+const COMMAND_BYTES_MAX: usize = 4 << 20;
+/// A command up to this size joins any batch.
+const SMALL_COMMAND_BYTES: usize = 4 << 10;
+
+/// A change to the cluster's security metadata.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SecurityCommand {
+    /// Creates the ACLs that do not exist yet. Their ids are ignored. Returns `Results`.
+    CreateAcls(Vec<AccessControlEntry>),
+    /// Deletes the ACLs that match any filter. Returns `DeletedAcls`.
+    DeleteAcls(Vec<AclFilter>),
+    /// Sets and deletes credentials. Returns `Results`.
+    AlterScram(Vec<ScramChange>),
+    /// Sets and removes quotas. Returns `Results`.
+    AlterQuotas {
+        /// One for each entity.
+        changes: Vec<QuotaChange>,
+        /// Whether to write nothing.
+        validate_only: bool,
+    },
+    /// Creates a delegation token. Returns `Token`.
+    CreateToken(NewToken),
+    /// Moves a token's expiry, up to its maximum lifetime. Returns `Token`.
+    RenewToken {
+        /// The token.
+        token_id: String,
+        /// Must be the owner or a renewer.
+        caller: String,
+        /// The time from now to the new expiry.
+        period_ms: i64,
+    },
+    /// Like `RenewToken`, but a negative period removes the token. Returns `Token`.
+    ExpireToken {
+        /// The token.
+        token_id: String,
+        /// Must be the owner or a renewer.
+        caller: String,
+        /// The time from now to the new expiry.
+        period_ms: i64,
+    },
+    /// Removes the tokens that have expired. Returns `Done`.
+    RemoveExpiredTokens,
+    /// Replaces a node's audit anchor, if it is `expected` or absent. Returns `Anchor`.
+    AnchorAudit {
+        /// The node that writes the audit log.
+        node: NodeId,
+        /// The anchor that the node has compared with its log.
+        expected: Option<AuditAnchor>,
+        /// The new anchor.
+        anchor: AuditAnchor,
+    },
+    /// Stores these credentials of one user and allows that user everything, unless the cluster has
+    /// had a [`first_admin`]. Returns `FirstAdminCreated` or `Done`.
+    CreateFirstAdmin(Vec<UserScramCredential>),
+}
+
+/// The result of a [`SecurityCommand`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SecurityResponse {
+    /// There is nothing to report.
+    Done,
+    /// One result for each item, in order.
+    Results(Vec<Result<(), SecurityError>>),
+    /// The ACLs that each filter matched, in order.
+    DeletedAcls(Vec<Result<Vec<AccessControlEntry>, SecurityError>>),
+    /// The token after the change.
+    Token(Result<DelegationToken, SecurityError>),
+    /// The node's anchor after the command.
+    Anchor(AuditAnchor),
+    /// This command created the first admin.
+    FirstAdminCreated,
+}
+
+/// One command's view of the cluster, and the records that it has produced.
+struct SecurityControl<'a> {
+    image: &'a MetadataImage,
+    /// The controller's wall clock. Tokens expire by it.
+    unix_ms: i64,
+    records: Vec<MetadataRecord>,
+}
+
+impl Controller {
+    pub(super) fn security_command(
+        &mut self,
+        batch: &mut Batch,
+        command: SecurityCommand,
+        _now: Duration,
+    ) -> Result<SecurityResponse, ControllerError> {
+        use SecurityCommand as Command;
+        use SecurityResponse as Response;
+        let mut control = SecurityControl { image: &batch.image, unix_ms: batch.author.unix_ms, records: Vec::new() };
+        let response = match command {
+            Command::CreateAcls(acls) => Response::Results(control.create_acls(&bounded(acls)?, &mut self.random)),
+            Command::DeleteAcls(filters) => Response::DeletedAcls(control.delete_acls(&bounded(filters)?)),
+            Command::AlterScram(changes) => Response::Results(control.alter_scram(&bounded(changes)?)),
+            Command::AlterQuotas { changes, validate_only } => {
+                let results = control.alter_quotas(&bounded(changes)?);
+                if validate_only {
+                    control.records.clear();
+                }
+                Response::Results(results)
+            }
+            Command::CreateToken(new) => Response::Token(control.create_token(new)),
+            Command::RenewToken { token_id, caller, period_ms } => {
+                Response::Token(control.renew_token(&token_id, &caller, period_ms))
+            }
+            Command::ExpireToken { token_id, caller, period_ms } => {
+                Response::Token(control.expire_token(&token_id, &caller, period_ms))
+            }
+            Command::RemoveExpiredTokens => {
+                control.remove_expired_tokens();
+                Response::Done
+            }
+            Command::AnchorAudit { node, expected, anchor } => {
+                Response::Anchor(control.anchor_audit(node, expected.as_ref(), anchor)?)
+            }
+            Command::CreateFirstAdmin(credentials) => control
+                .create_first_admin(&credentials, &mut self.random)
+                .map_err(|error| ControllerError::InvalidRequest(error.to_string()))?,
+        };
+        let records = control.records;
+        check_size(batch, &records)?;
+        batch.push(Cause::ConfigsRequested, records)?;
+        Ok(response)
+    }
+}
+
+fn bounded<T>(items: Vec<T>) -> Result<Vec<T>, ControllerError> {
+    if items.len() > ITEMS_MAX {
+        return Err(ControllerError::PolicyViolation(format!("a request may have at most {ITEMS_MAX} items")));
+    }
+    Ok(items)
+}
+
+/// Keeps the batch small enough to be replicated in one frame.
+fn check_size(batch: &Batch, records: &[MetadataRecord]) -> Result<(), ControllerError> {
+    let bytes = encode_records(records).len();
+    if bytes > COMMAND_BYTES_MAX {
+        return Err(ControllerError::PolicyViolation(format!(
+            "a request may write at most {COMMAND_BYTES_MAX} bytes of metadata"
+        )));
+    }
+    if bytes > SMALL_COMMAND_BYTES && encode_records(batch.records()).len() > COMMAND_BYTES_MAX {
+        return Err(ControllerError::NotReady("the controller is writing other large changes".to_owned()));
+    }
+    Ok(())
+}
+
+fn check_length(what: &str, name: &str) -> Result<(), SecurityError> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(SecurityError::invalid(format!("the {what} is longer than {NAME_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}
+
+/// Fails if `count` has reached `max`.
+fn check_capacity(what: &str, count: usize, max: usize) -> Result<(), SecurityError> {
+    if count >= max {
+        return Err(SecurityError::LimitReached(format!("the limit of {max} {what} has been reached")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,95 @@
+//! Sets and deletes SCRAM credentials (KIP-554).
+
+use super::{NAME_BYTES_MAX, SecurityControl, SecurityError, check_capacity};
+use crate::record::{MetadataRecord, ScramMechanism, UserScramCredential};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+/// The PBKDF2 iteration counts that Kafka accepts.
+pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
+const SALT_BYTES_MAX: usize = 1024;
+const CREDENTIALS_MAX: usize = 200_000;
+
+/// A change to one credential.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ScramChange {
+    /// Creates or replaces it.
+    Upsert(UserScramCredential),
+    /// Deletes it.
+    Delete {
+        /// The user name, without `User:`.
+        user: String,
+        /// Selects one of the user's credentials.
+        mechanism: ScramMechanism,
+    },
+}
+
+impl ScramChange {
+    fn user(&self) -> &str {
+        match self {
+            Self::Upsert(credential) => &credential.user,
+            Self::Delete { user, .. } => user,
+        }
+    }
+}
+
+impl SecurityControl<'_> {
+    /// As in Kafka, a command may change only one credential of each user.
+    pub(super) fn alter_scram(&mut self, changes: &[ScramChange]) -> Vec<Result<(), SecurityError>> {
+        let mut seen = BTreeSet::new();
+        let repeated: BTreeSet<&str> =
+            changes.iter().map(ScramChange::user).filter(|user| !seen.insert(*user)).collect();
+        let alter = |change: &ScramChange| {
+            check_user(change.user())?;
+            match change {
+                _ if repeated.contains(change.user()) => Err(SecurityError::DuplicateResource),
+                ScramChange::Upsert(credential) => self.upsert_credential(credential),
+                ScramChange::Delete { user, mechanism } => self.delete_credential(user, *mechanism),
+            }
+        };
+        changes.iter().map(alter).collect()
+    }
+
+    pub(super) fn upsert_credential(&mut self, credential: &UserScramCredential) -> Result<(), SecurityError> {
+        check_parameters(credential).map_err(SecurityError::UnacceptableCredential)?;
+        match self.image.scram.credential(&credential.user, credential.mechanism) {
+            Some(stored) if **stored == *credential => return Ok(()),
+            Some(_) => {}
+            None => check_capacity("credentials", self.image.scram.len() + self.records.len(), CREDENTIALS_MAX)?,
+        }
+        self.records.push(MetadataRecord::UserScramCredential(credential.clone()));
+        Ok(())
+    }
+
+    fn delete_credential(&mut self, user: &str, mechanism: ScramMechanism) -> Result<(), SecurityError> {
+        self.image.scram.credential(user, mechanism).ok_or(SecurityError::CredentialNotFound)?;
+        self.records.push(MetadataRecord::RemoveUserScramCredential { user: user.to_owned(), mechanism });
+        Ok(())
+    }
+}
+
+pub(super) fn check_user(user: &str) -> Result<(), SecurityError> {
+    if user.is_empty() || user.len() > NAME_BYTES_MAX {
+        let message = format!("the user name must have 1 to {NAME_BYTES_MAX} bytes");
+        return Err(SecurityError::UnacceptableCredential(message));
+    }
+    Ok(())
+}
+
+fn check_parameters(credential: &UserScramCredential) -> Result<(), String> {
+    if !SCRAM_ITERATIONS.contains(&credential.iterations) {
+        return Err(format!("iterations must be from {} to {}", SCRAM_ITERATIONS.start(), SCRAM_ITERATIONS.end()));
+    }
+    if credential.salt.is_empty() || credential.salt.len() > SALT_BYTES_MAX {
+        return Err(format!("the salt must have 1 to {SALT_BYTES_MAX} bytes"));
+    }
+    let key_bytes = match credential.mechanism {
+        ScramMechanism::Sha256 => 32,
+        ScramMechanism::Sha512 => 64,
+    };
+    if credential.stored_key.len() != key_bytes || credential.server_key.len() != key_bytes {
+        return Err(format!("the keys must have {key_bytes} bytes"));
+    }
+    Ok(())
+}
