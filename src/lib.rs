@@ -27,6 +27,7 @@
 //! | 2 | [`gossip`] | failure detection with SWIM |
 //! | 1 | [`storage`] | partition logs, stored in a journal with a RocksDB index |
 //! | 1 | [`peer`] | connections between nodes |
+//! | 1 | `quota` | client quotas: byte rates, request time, mutations, connections |
 //! | 1 | `security` | TLS, SASL, ACLs, the audit log and the cluster secret |
 //! | 1 | [`client`] | a small Kafka client for the command line and the HTTP API |
 //! | 0 | [`config`], [`telemetry`] | node settings; logs and metrics |
@@ -84,6 +85,7 @@ pub mod net;
 pub mod peer;
 mod planted;
 pub mod principal;
+mod quota;
 mod reassignment;
 pub mod replica;
 #[cfg(test)]
