@@ -1,6 +1,6 @@
 # `make help` lists the targets. Their logic lives in scripts/.
 .DEFAULT_GOAL := help
-.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth soak clean
+.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -66,6 +66,8 @@ bench-micro: ## Run the single-core benchmarks of the codec, the log and metadat
 growth: ## Measure metadata up to a million partitions and simulated gossip up to 1,000 nodes
 	@cargo bench --locked --package rookery-raft --bench growth | scripts/benchmark/table.py "Metadata, by partitions" ms target/bench/metadata.svg
 	@cargo test --locked --package rookery --lib -- --ignored --exact gossip::simulation::growth --nocapture 2>&1 | scripts/benchmark/table.py "Gossip, by nodes" s target/bench/gossip.svg
+scale: ## Simulate a rack failure with 1,000 brokers and a million partitions (SCALE_BROKERS= SCALE_PARTITIONS=)
+	@cargo bench --locked --package rookery --bench scale
 soak: build ## Run at half the maximum load for an hour; check that memory, disk and latency stay flat (SECONDS= RETENTION=)
 	@SECONDS="$(or $(SECONDS),3600)" scripts/soak
 clean: ## Delete build output, except the cached RocksDB

@@ -1,6 +1,7 @@
 //! Decides which of the waiting moves start now.
 
 use super::config::Config;
+use super::copies::Copies;
 use crate::planted::planted;
 use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +14,7 @@ const STARTS_PER_STEP: usize = 500;
 const REORDERS_PER_SECOND: usize = 100;
 /// A follower cannot throttle a partition that fits into one fetch, so starts are spaced out by the
 /// time that this first fetch may take.
-const FIRST_FETCH_BYTES: u64 = 1 << 20;
+pub(super) const FIRST_FETCH_BYTES: u64 = 1 << 20;
 
 /// A waiting move.
 pub(super) struct Candidate<'a> {
@@ -42,6 +43,7 @@ pub(super) struct Pass<'a> {
     config: &'a Config,
     now: Duration,
     copies: BTreeMap<NodeId, usize>,
+    bytes_per_second: u64,
     started: usize,
     /// When a move that waits only for time can start.
     pub retry_at: Option<Duration>,
@@ -49,8 +51,7 @@ pub(super) struct Pass<'a> {
 }
 
 impl Admission {
-    /// `copies` counts the running copies of each receiving broker.
-    pub fn pass<'a>(&'a mut self, copies: BTreeMap<NodeId, usize>, config: &'a Config, now: Duration) -> Pass<'a> {
+    pub fn pass<'a>(&'a mut self, running: &Copies, config: &'a Config, now: Duration) -> Pass<'a> {
         self.next_start.retain(|_, at| *at > now);
         while let Some((_, bytes)) = self.charges.pop_front_if(|(at, _)| *at + HOUR <= now) {
             self.charged = self.charged.saturating_sub(bytes);
@@ -59,7 +60,16 @@ impl Admission {
             self.reorders = 0;
             self.reorders_until = now + Duration::from_secs(1);
         }
-        Pass { admission: self, config, now, copies, started: 0, retry_at: None, is_over_budget: false }
+        Pass {
+            admission: self,
+            config,
+            now,
+            copies: running.per_receiver(),
+            bytes_per_second: running.lowest_rate(config),
+            started: 0,
+            retry_at: None,
+            is_over_budget: false,
+        }
     }
 
     /// Forgets delays that were computed from an earlier rate.
@@ -105,7 +115,7 @@ impl Pass<'_> {
             self.retry_by(at);
             return false;
         }
-        let spacing = Duration::from_millis(candidate.bytes.min(FIRST_FETCH_BYTES) * 1000 / settings.bytes_per_second);
+        let spacing = Duration::from_millis(candidate.bytes.min(FIRST_FETCH_BYTES) * 1000 / self.bytes_per_second);
         for broker in brokers() {
             *self.copies.entry(broker).or_default() += 1;
             if !spacing.is_zero() {

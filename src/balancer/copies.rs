@@ -5,7 +5,7 @@
 //! partitions' produce rate comes on top, so that a busy partition catches up too.
 
 use super::RunningMove;
-use super::admission::receivers;
+use super::admission::{FIRST_FETCH_BYTES, receivers};
 use super::config::Config;
 use super::history::History;
 use super::load::LoadTracker;
@@ -138,13 +138,16 @@ impl Copies {
         now: Duration,
     ) -> Vec<TopicIdPartition> {
         self.stuck_at.retain(|_, at| now < *at + config.stuck_timeout);
+        // At a low rate, the throttle itself pauses a copy for long.
+        let pause = FIRST_FETCH_BYTES * config.planner.copies_per_broker as u64 / self.lowest_rate(config);
+        let timeout = config.stuck_timeout + Duration::from_secs(pause);
         let mut cancelled = Vec::new();
         for (id, running) in &mut self.running {
             if running.cancelled_at.is_some_and(|at| now < at + config.interval) {
                 continue;
             }
             let MoveMark { reason, from, to, .. } = &running.mark;
-            let is_stuck = now >= running.progressed_at + config.stuck_timeout && !planted!(KeepStuckCopy);
+            let is_stuck = now >= running.progressed_at + timeout && !planted!(KeepStuckCopy);
             let is_needless = *reason == MoveReason::Repair
                 && from.iter().all(|broker| to.contains(broker) || !history.is_down(*broker))
                 && !running.behind.is_empty()

@@ -254,7 +254,7 @@ impl Engine {
         if !self.agenda.is_current || self.agenda.obstacles.iter().any(is_outage) {
             return (Vec::new(), Vec::new());
         }
-        let mut pass = self.admission.pass(self.copies.per_receiver(), &self.config, now);
+        let mut pass = self.admission.pass(&self.copies, &self.config, now);
         let started = self.agenda.moves.extract_if(.., |planned| {
             let is_budgeted = !MoveReason::from(planned.reason.goal()).is_healing();
             pass.admit(&Candidate { from: &planned.from, to: &planned.to, bytes: planned.bytes, is_budgeted })

@@ -1,5 +1,6 @@
 //! Whole quorums on one thread: virtual time, seeded randomness, a network and disks in memory, the shipped code.
 
+mod backlog;
 mod upgrade;
 
 use super::codec::Encode as _;

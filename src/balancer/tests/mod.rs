@@ -205,12 +205,8 @@ fn each_threshold_and_delay_holds_back_balancing_until_it_is_lowered() {
 
 #[test]
 fn stored_bytes_are_balanced_only_above_their_floor() {
-    let mut cluster = skewed(4);
-    cluster.run(2);
+    let mut cluster = Cluster::new(4, 12);
     let mut has_move_for_bytes = |floor: u64| {
-        cluster.traffic.fill(0);
-        cluster.set("mode", "advise");
-        cluster.set("load.window.ms", 1);
         cluster.set("imbalance.min.bytes", floor);
         cluster.run(4);
         let plan = cluster.engine.dry_run(&WhatIf::default(), cluster.scenario.now);
