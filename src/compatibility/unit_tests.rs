@@ -32,6 +32,26 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "log.cleaner.io.max.bytes.per.second" => "a_pass_keeps_to_the_io_limit",
         "log.cleaner.io.buffer.load.factor" => "a_full_map_refuses_new_keys_and_still_updates_known_ones",
         "security.inter.broker.protocol" => "settings_that_would_start_a_different_cluster_are_refused",
+        "connection.failed.authentication.delay.ms" | "sasl.enabled.mechanisms" => {
+            "a_failed_login_gets_one_delayed_error_and_is_closed"
+        }
+        "connections.max.reauth.ms" => "a_session_expires_unless_the_client_authenticates_again",
+        "delegation.token.expiry.time.ms" | "delegation.token.max.lifetime.ms" | "delegation.token.secret.key" => {
+            "a_delegation_token_acts_as_its_owner_until_it_expires"
+        }
+        "sasl.jaas.config" => "plain_accepts_the_users_of_its_listeners_login_module",
+        "sasl.server.max.receive.size" => "a_login_has_bounded_time_and_bytes",
+        "sasl.oauthbearer.allow.unverified.audience" | "sasl.oauthbearer.allow.unverified.issuer" => {
+            "issuer_and_audience_are_required_unless_they_are_waived"
+        }
+        "sasl.oauthbearer.clock.skew.seconds"
+        | "sasl.oauthbearer.expected.audience"
+        | "sasl.oauthbearer.expected.issuer"
+        | "sasl.oauthbearer.sub.claim.name" => "every_claim_of_a_bearer_token_is_checked",
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms"
+        | "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"
+        | "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"
+        | "sasl.oauthbearer.jwks.endpoint.url" => "keys_are_refreshed_and_outlast_an_outage_of_the_provider",
         "ssl.cipher.suites" | "ssl.enabled.protocols" => "only_the_enabled_versions_and_cipher_suites_are_negotiated",
         "ssl.client.auth" | "ssl.principal.mapping.rules" => "a_trusted_client_certificate_names_the_principal",
         "ssl.keystore.key" | "ssl.keystore.certificate.chain" | "ssl.truststore.certificates" => {

@@ -1,6 +1,8 @@
 //! Every API and version that is advertised, through the bytes: what a handler answers can be written in the version it was
 //! asked in, and read again.
 
+#[path = "authentication_tests.rs"]
+mod authentication_tests;
 #[path = "consumer_group_tests.rs"]
 mod consumer_group_tests;
 #[path = "dispatch_tests.rs"]
@@ -1095,6 +1097,7 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
     for row in APIS {
         for version in row.accepted.clone() {
             data(&f, row.key, version).await;
+            authentication_tests::as_anonymous(&f, row.key, version).await;
         }
     }
     for newest in 0..=10 {

@@ -2,6 +2,7 @@
 //!
 //! | file | what it shows |
 //! |---|---|
+//! | `authentication` | SCRAM credentials, delegation tokens, a flood of logins |
 //! | `authorization` | ACLs on every API and version, compared with Kafka; sessions; indirect access |
 //! | `bench` | the load tool: what it says is what is there |
 //! | `brokers` | brokers join, get their share, are emptied and leave, under load |
@@ -42,6 +43,8 @@
 //! | `without_gossip` | failures are found with gossip switched off |
 #![allow(clippy::unwrap_used)] // a test that cannot go on stops
 
+#[cfg(feature = "rocksdb")]
+mod authentication;
 #[cfg(feature = "rocksdb")]
 mod authorization;
 #[cfg(feature = "rocksdb")]

@@ -189,7 +189,7 @@ impl KeySet {
     }
 
     /// Returns whether it has loaded usable keys.
-    pub(super) async fn reload(&self) -> bool {
+    async fn reload(&self) -> bool {
         let result = self.endpoint.load_in_background().await;
         let before = self.warning();
         self.loaded.send_modify(|loaded| match result {

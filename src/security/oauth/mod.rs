@@ -5,7 +5,7 @@
 
 mod keys;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use super::sasl::jaas::LoginModule;
 use super::sasl::{AuthError, CredentialId, Identity, unix_ms};

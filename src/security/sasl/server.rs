@@ -31,7 +31,7 @@ const EQUIVALENT_CLASSES: &[&str] = &[
 
 pub(crate) struct SaslServer {
     pub(super) credentials: Arc<Credentials>,
-    pub(super) jwt: Option<Arc<JwtVerifier>>,
+    pub(in crate::security) jwt: Option<Arc<JwtVerifier>>,
     /// The enabled mechanisms, each with its `connections.max.reauth.ms`.
     mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// The `user_NAME` options of PLAIN's login module. They take precedence over SCRAM users.
