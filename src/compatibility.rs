@@ -305,7 +305,7 @@ fn difference(key: ApiKey) -> &'static str {
              limits](#memory-limits)"
         }
         ApiKey::Fetch => {
-            "only leaders serve consumers: fetching from followers (KIP-392) is not supported yet. A request with a \
+            "a follower serves only [consumers with `client.rack`](network.md#fetch-from-followers). A request with a \
              replica id gets INVALID_REQUEST, because followers use the peer listener. Batches that compaction \
              has emptied are left out unless they end the response, because kafka-go crashes on two in a row"
         }

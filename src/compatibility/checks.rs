@@ -95,7 +95,7 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
         | "offsets.commit.timeout.ms"
         | "offsets.topic.replication.factor"
         | "replica.lag.time.max.ms" => &["effects sessions"],
-        "replica.selector.class" => &["racks leader-only"],
+        "replica.selector.class" => &["java rack-transactions", "confluent rack-leader-only"],
         "cleanup.policy" => &["effects cleanup-policy", "effects compact-and-delete"],
         "compression.gzip.level" => &["effects gzip-level"],
         "compression.type" => &["effects compression-type"],
@@ -162,9 +162,9 @@ fn program(client: &str) -> String {
         "tools" => &["tools.sh", "exactly_once/tool.py", "queues/tools.py"],
         "configs" => &["configs.sh"],
         "connect" => &["connect.sh"],
-        "confluent" => &["confluent.py", "consumer_groups.py", "exactly_once/transactions.py", "queues"],
+        "confluent" => &["confluent.py", "consumer_groups.py", "racks.py", "exactly_once/transactions.py", "queues"],
         "effects" => &["effects.py", "exactly_once/settings.py"],
-        "java" => &["java/Checks.java", "java/4.4", "exactly_once/transactions.py", "queues"],
+        "java" => &["java/Checks.java", "java/4.4", "racks.py", "exactly_once/transactions.py", "queues"],
         "streams" | "streams-groups" => &["java/4.4"],
         "java-2.1" => &["java/Checks.java", "java/2.1", "exactly_once/transactions.py"],
         "franz" => &["go/franz.go"],

@@ -89,7 +89,7 @@ pub const TOOLS: &[Tool] = &[
     ),
     tool(
         "kafka-replica-verification",
-        "does not work: Kafka has deprecated it, and it needs fetches from followers, which are not supported yet; \
+        "does not work: Kafka has deprecated it, and followers serve only consumers with `client.rack`; \
          each node verifies its own checksums, periodically and on `POST /admin/v1/scrub`",
         &[],
     ),

@@ -468,10 +468,6 @@ def check_brokers():
         wait_for(20, "a coordinator", coordinated)
         wait_for(20, "a commit", lambda: commit() == "NoError")
         expect(len(cluster.partitions("__consumer_offsets")[0].replica_nodes) == 2, cluster.partitions("__consumer_offsets")[0])
-        # The brokers count as silent together only if their heartbeats are within 400 ms. After a
-        # pause of more than one interval, both send theirs at once.
-        with cluster.hanging(3, 4):
-            time.sleep(1.1)
         cluster.produce("all")
         with cluster.hanging(3, 4) as began:
             expect(commit() == "CoordinatorNotAvailableError", "a commit that nobody else has")

@@ -37,6 +37,7 @@ def should_commit(key: bytes) -> bool:
 
 def confluent_consumer(group: str, topic: str) -> confluent_kafka.Consumer:
     config = {name.replace("_", "."): value for name, value in CONSUMER.items()}
+    config["client.rack"] = os.environ.get("CLIENT_RACK", "")
     consumer = confluent_kafka.Consumer({**config, "group.id": group, "log_level": 0})
     consumer.subscribe([topic])
     return consumer

@@ -2,6 +2,7 @@
 
 `read TOPIC` reads all partitions from the start with `read_committed`, until it is killed. It
 prints `PARTITION OFFSET KEY VALUE` for each record, with NULL for a tombstone.
+Java and librdkafka take `client.rack` from CLIENT_RACK.
 
 `copy NAME` is a consume-transform-produce loop. NAME is its group id and its transactional id. For
 each record of `NAME-in` it begins a transaction, writes the key and the upper-cased value to all

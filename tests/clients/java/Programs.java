@@ -33,7 +33,8 @@ public final class Programs {
     }
 
     private static void read(String topic) {
-        var consumer = Checks.consumer("isolation.level", "read_committed");
+        var rack = System.getenv().getOrDefault("CLIENT_RACK", "");
+        var consumer = Checks.consumer("isolation.level", "read_committed", "client.rack", rack);
         var partitions = consumer.partitionsFor(topic).stream().map(p -> new TopicPartition(topic, p.partition()));
         consumer.assign(partitions.toList());
         while (true) {
