@@ -36,7 +36,7 @@ test-clients: build ## Test a cluster with every supported Kafka client
 	@scripts/setup clients && tests/clients/run
 root:
 	@[ "$$(id -u)" = 0 ] || { echo "These tests need root, for network namespaces: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
-faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= SEED= FAULTS= CLIENTS= WORKLOADS= RATE= RECORD_BYTES= CONFIGS=)
+faults: root build ## Inject faults into a cluster and check its history; needs root (SECONDS= ONCE= SEED= FAULTS= CLIENTS= WORKLOADS= RATE= RECORD_BYTES= CONFIGS= SECURE=1)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/run run
 faults-gaps: root build ## Measure the write outage when a node is killed, paused or isolated; needs root (TIMES= ACTIONS= VICTIMS= BROKERS=rookery,kafka)
 	@scripts/setup clients faults && tests/faults/run gaps
@@ -46,7 +46,7 @@ faults-rolling: root build ## Measure the effect of a rolling restart on clients
 	@scripts/setup clients faults && tests/faults/run rolling
 faults-calm: root build ## Count needless fencings and elections under CPU, network or disk load; needs root (SECONDS= CONDITIONS=cpu,jitter,disk,cpu+disk)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),3600)" tests/faults/run calm
-faults-campaign: root build ## Run every fault group with many seeds, resuming an interrupted campaign; needs root (SECONDS= SEEDS= JOBS= OUT=)
+faults-campaign: root build ## Run every fault group with many seeds, resuming an interrupted campaign; needs root (SECONDS= SEEDS= JOBS= OUT= SECURE=1)
 	@scripts/setup clients faults && FAULTS_SECONDS="$(or $(SECONDS),300)" tests/faults/campaign
 faults-table: ## Print the results of saved measurements (RUN="DIR ...")
 	@tests/faults/run table $(RUN)

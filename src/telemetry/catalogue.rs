@@ -102,6 +102,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_coordinator_transactions_total", Counter, "result", "completed transactions: `commit` or `abort`"),
     metric("rookery_coordinator_unknown_records_total", Counter, "topic", "coordinator records of a type unknown to this version"),
     metric("rookery_fetch_read_seconds", Histogram, "", "time that a fetch spent reading records from cache or disk, including waiting for memory"),
+    metric("rookery_fetch_referrals_total", Counter, "", "times that this leader referred a consumer of a partition to a follower in its rack"),
     metric("rookery_fetch_wait_seconds", Histogram, "", "time that a fetch waited for new records (fetch.max.wait.ms)"),
     metric("rookery_gossip_changes_total", Counter, "liveness", "changes of a node's gossip state, by new state: alive, suspect, down or leaving"),
     metric("rookery_gossip_distrust", Gauge, "", "local health penalty of gossip: rises when this node is slow itself, so that it trusts its own suspicions less"),

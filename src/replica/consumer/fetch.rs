@@ -186,8 +186,11 @@ impl ConsumerFetches {
                         partition.meter.sent(read.size);
                     }
                 }
-                // A follower without consumers may not have received the high watermark yet.
-                self.followers.call_back(reads.iter().filter_map(PartitionResult::preferred_replica));
+                for follower in reads.iter().filter_map(PartitionResult::preferred_replica) {
+                    metrics::counter!("rookery_fetch_referrals_total").increment(1);
+                    // A follower without consumers may not have received the high watermark yet.
+                    self.followers.call_back([follower]);
+                }
                 self.read_ahead(&reads, room);
                 clock.stop();
                 return FetchResult { reads, memory };

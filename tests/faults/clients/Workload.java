@@ -106,6 +106,13 @@ public final class Workload {
 
     Properties base() {
         Properties p = new Properties();
+        if (options.containsKey("properties")) {
+            try (var file = Files.newInputStream(Path.of(options.get("properties")))) {
+                p.load(file);
+            } catch (IOException e) {
+                throw new UncheckedIOException(e);
+            }
+        }
         p.put("bootstrap.servers", options.get("bootstrap"));
         p.put("client.id", options.get("name"));
         p.put("metric.reporters", ""); // JMX needs a distinct id for each client.
@@ -115,6 +122,7 @@ public final class Workload {
     Properties consumerConfig() {
         Properties p = base();
         p.put("fetch.max.wait.ms", 500 * slowdown);
+        p.put("client.rack", options.getOrDefault("rack", ""));
         return p;
     }
 

@@ -2,7 +2,7 @@
 
 It writes what it does to a file of JSON lines (see src/history.rs) and ends when its standard input does.
     librdkafka.py producer|consumer|tail|member|topics --bootstrap A,B --topic T --partitions N --out FILE
-                  [--writer W --rate R --bytes B] [--group G] [--slowdown N]
+                  [--writer W --rate R --bytes B] [--group G] [--slowdown N] [--rack R] [--properties FILE]
 The role exactly-once takes the topic of each workload: [--transactions T] [--output T] [--compacted T]
 The role share takes --queue T --share-groups G,H --lock-ms N
 """
@@ -12,6 +12,7 @@ import json
 import sys
 import threading
 import time
+from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -55,11 +56,13 @@ def stopping():
 
 
 def base(a):
-    return {"bootstrap.servers": a.bootstrap, "log_level": 3, "client.id": a.name, "error_cb": lambda e: a.journal.write("notice", error=f"{e.name()}: {e.str()}")}
+    lines = Path(a.properties).read_text().splitlines() if a.properties else []
+    security = dict(line.split("=", 1) for line in lines)
+    return {**security, "bootstrap.servers": a.bootstrap, "log_level": 3, "client.id": a.name, "error_cb": lambda e: a.journal.write("notice", error=f"{e.name()}: {e.str()}")}
 
 
 def consumer_config(a: argparse.Namespace) -> dict:
-    return {**base(a), **NO_REBOOTSTRAP, "fetch.wait.max.ms": 500 * a.slowdown}
+    return {**base(a), **NO_REBOOTSTRAP, "client.rack": a.rack, "fetch.wait.max.ms": 500 * a.slowdown}
 
 
 def value_of(message):
@@ -213,7 +216,7 @@ def topics(a):
 
 
 def exactly_once(a: argparse.Namespace) -> None:
-    ExactlyOnce(a, {**base(a), **NO_REBOOTSTRAP}, a.writer * WRITER_STEP, stopping()).run()
+    ExactlyOnce(a, {**base(a), **NO_REBOOTSTRAP, "client.rack": a.rack}, a.writer * WRITER_STEP, stopping()).run()
 
 
 def share(a: argparse.Namespace) -> None:
@@ -230,6 +233,8 @@ def main():
         parser.add_argument(f"--{number}", type=int)
     parser.add_argument("--rate", type=float)
     parser.add_argument("--slowdown", type=int, default=1)
+    parser.add_argument("--rack", default="")
+    parser.add_argument("--properties")
     a = parser.parse_args()
     a.journal = Journal(a.out)
     roles[a.role](a)

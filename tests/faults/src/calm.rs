@@ -10,7 +10,7 @@ use crate::figures::{Goal, Unit};
 use crate::history::{Clock, History, Line, Op};
 use crate::hogs::{Condition, DiskProbe, Harsh};
 use crate::lab::Stop;
-use crate::nodes::{EventView, Nodes, Role as NodeRole};
+use crate::nodes::{EventView, Nodes, Role as NodeRole, counter};
 use crate::reader::Whole;
 use crate::run::{NODES, Place};
 use crate::workload::{Client, Library, Role};
@@ -125,6 +125,7 @@ fn stretch(
         bench.await_acks(producer, &target, WARM)?;
     }
     let mut seen = Seen::begin(nodes)?;
+    let isolated_before = isolations(nodes)?;
     let (began, disk) = (Clock::now(), DiskProbe::start(&bench.dir));
     let mut harsh = Harsh::begin(&bench.lab, conditions, &nodes.ids(), &bench.place.runtimes.programs, &bench.dir)?;
     report::say(&format!("{words}: for {} s", arguments.seconds));
@@ -165,6 +166,7 @@ fn stretch(
         let goal = if allowed { None } else { Goal::none() };
         bench.keep(&of, name, Unit::Count, goal, vec![count as f64])?;
     }
+    bench.keep(&of, "isolations", Unit::Count, Goal::none(), vec![(isolations(nodes)? - isolated_before) as f64])?;
     bench.keep(&of, "terms of the quorum", Unit::Count, Goal::none(), vec![seen.terms(nodes)? as f64])?;
     for p in 0..target.partitions {
         let Whole { leader, epoch, rows, batches } = bench.whole(&nodes.brokers(), &target, p)?;
@@ -184,6 +186,11 @@ fn stretch(
     let acks = facts.acks.iter().filter(|a| (began..ended).contains(&a.sent)).map(|a| milliseconds(a.t - a.sent));
     bench.keep(&of, "produce → ack", Unit::Milliseconds, None, acks.collect())?;
     bench.keep(&of, "synced write of 4 KiB", Unit::Milliseconds, None, disk)
+}
+
+/// How often brokers have found themselves isolated. The event log cannot show that.
+fn isolations(nodes: &Nodes) -> Result<u64> {
+    nodes.ids().into_iter().map(|id| counter(id, "rookery_broker_isolations_total")).sum()
 }
 
 /// What the cluster said of itself.

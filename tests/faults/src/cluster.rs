@@ -91,6 +91,9 @@ pub trait Cluster: DerefMut<Target = Processes> {
         for id in self.ids() {
             self.wait_ready(id, self.patience(), stop)?;
         }
+        if let Some(credentials) = crate::security::credentials() {
+            crate::faults::insist(&self.brokers(), stop, |broker| credentials.create_user(broker))?;
+        }
         self.await_well(stop).map(drop)
     }
 

@@ -9,10 +9,11 @@
 
 use crate::bench::{Bench, CLIENT_PATIENCE, Case};
 use crate::cluster::Cluster;
+use crate::faults::between;
 use crate::figures::{Goal, Unit};
 use crate::history::Clock;
 use crate::kafka::{KafkaNodes, KafkaPlace};
-use crate::lab::{Loss, Port, Stop};
+use crate::lab::{Port, Stop};
 use crate::nodes::{Nodes, Role as NodeRole};
 use crate::run::{NODES, Place, seconds};
 use crate::workload::{Library, Role};
@@ -28,6 +29,8 @@ use std::time::{Duration, Instant};
 const BEFORE: Duration = Duration::from_millis(2500);
 /// And that long after the first ack.
 const AFTER: Duration = Duration::from_millis(2500);
+/// Long enough for connections to time out, and for leaderships to return if they flap.
+const AFTER_PARTIAL_CUT: Duration = Duration::from_secs(8);
 
 /// From one fault of a node to the next one of the same node: a broker that has just been fenced for silence is not fenced
 /// for it again within ten seconds (flapping), and a repetition that comes sooner would measure that.
@@ -75,6 +78,10 @@ enum Action {
     Stop,
     /// Cut off from everyone
     Isolate,
+    /// Cut off from the other nodes, but not from clients
+    Split,
+    /// Cut off from one broker that is not the active controller
+    Link,
 }
 
 /// To whom.
@@ -88,14 +95,17 @@ enum Victim {
     Controller,
     /// The active controller, which leads
     Both,
+    /// Like `leader`, but of the topic's only partition, so the producer needs no other connection
+    Sole,
 }
 
 /// What issue and page promise, in seconds: for the producer, for the probe.
 fn goals(action: Action, victim: Victim) -> (Option<Goal>, Option<Goal>) {
     match (action, victim) {
-        (Action::Kill, Victim::Leader | Victim::Follower) => (Goal::of(0.3, 1.0), Goal::of(0.3, 1.0)),
+        (Action::Kill, Victim::Leader | Victim::Follower | Victim::Sole) => (Goal::of(0.3, 1.0), Goal::of(0.3, 1.0)),
         (Action::Kill, Victim::Controller | Victim::Both) => (Goal::of(0.8, 1.5), Goal::of(0.8, 1.5)),
         (Action::Stop | Action::Isolate, _) => (None, Goal::of(1.2, 2.0)),
+        (Action::Split | Action::Link, _) => (Goal::of(2.0, 2.0), Goal::of(2.0, 2.0)),
     }
 }
 
@@ -117,6 +127,7 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
             Broker::Rookery => {
                 Box::new(Nodes::new(&place.rookery, &dir, &[NodeRole::Both; NODES as usize], &place.settings)?)
             }
+            Broker::Kafka if place.secure => bail!("SECURE=1 works only with BROKERS=rookery"),
             Broker::Kafka => Box::new(KafkaNodes::new(&arguments.kafka, &dir, NODES)?),
         };
         subjects.push(Subject { cluster, mended: BTreeMap::new() });
@@ -167,11 +178,12 @@ fn once(
     // The first partition is the one that is probed.
     let (node, leaders) = match victim {
         Victim::Leader => (one, vec![one, other, controller]),
+        Victim::Sole => (one, vec![one]),
         Victim::Follower => (one, vec![other, controller]),
         Victim::Controller => (controller, vec![one, other]),
         Victim::Both => (controller, vec![controller, one, other]),
     };
-    if let Some(mended) = mended.get(&node) {
+    if let Some(mended) = mended.get(&node).max(mended.get(&other).filter(|_| action == Action::Link)) {
         bench.stop.sleep(APART.saturating_sub(mended.elapsed() + BEFORE))?;
     }
     let target = bench.topic(cluster, "gaps", &leaders)?;
@@ -179,23 +191,19 @@ fn once(
     let name = client.plan.name.clone();
     bench.await_acks(&mut client, &target, BEFORE)?;
     let others = Port::all(NODES).into_iter().filter(|p| *p != Port::Node(node)).collect::<Vec<_>>();
+    let cut = |from: &[Port]| bench.lab.cut("gap", &between(&[Port::Node(node)], from));
     let before = Clock::now();
     match action {
         Action::Kill => cluster.signal(node, Signal::KILL)?,
         Action::Stop => cluster.signal(node, Signal::STOP)?,
-        Action::Isolate => {
-            let one = vec![Port::Node(node)];
-            let losses = [
-                Loss { from: one.clone(), to: others.clone(), percent: 100 },
-                Loss { from: others, to: one, percent: 100 },
-            ];
-            bench.lab.cut("gap", &losses)?;
-        }
+        Action::Isolate => cut(&others)?,
+        Action::Split => cut(&(1..=NODES).filter(|id| *id != node).map(Port::Node).collect::<Vec<_>>())?,
+        Action::Link => cut(&[Port::Node(other)])?,
     }
     let patience = cluster.patience();
     let acked = probe::first_ack(&cluster.ids(), &target.topic, 0, 800 * crate::history::WRITER_STEP, patience);
     let Some(acked) = acked else { bail!("nothing was acknowledged within {} s", patience.as_secs()) };
-    bench.stop.sleep(AFTER)?;
+    bench.stop.sleep(if matches!(action, Action::Split | Action::Link) { AFTER_PARTIAL_CUT } else { AFTER })?;
     let after = Clock::now();
     match action {
         Action::Kill => {
@@ -203,9 +211,12 @@ fn once(
             cluster.start(&bench.lab, node)?;
         }
         Action::Stop => cluster.signal(node, Signal::CONT)?,
-        Action::Isolate => bench.lab.restore("gap")?,
+        Action::Isolate | Action::Split | Action::Link => bench.lab.restore("gap")?,
     }
     mended.insert(node, Instant::now());
+    if action == Action::Link {
+        mended.insert(other, Instant::now());
+    }
     client.wait(CLIENT_PATIENCE, &bench.stop)?;
     let case = format!("{action:?} {victim:?}").to_lowercase();
     bench.note(format!(
@@ -222,7 +233,11 @@ fn once(
     };
     let lost = bench.lost(cluster, &target, &facts)?;
     let (gap, probe) = (seconds(gap), seconds(acked - before));
-    report::say(&format!("{} {case} {n}: producer {gap:.3} s, probe {probe:.3} s", cluster.name()));
+    let each: Vec<f64> = report::longest_gaps(&facts, before, after).into_values().map(seconds).collect();
+    report::say(&format!(
+        "{} {case} {n}: producer {gap:.3} s (by partition {each:.3?}), probe {probe:.3} s",
+        cluster.name()
+    ));
     let ours = cluster.name() == "rookery";
     let (producer_goal, probe_goal) = if ours { goals(action, victim) } else { (None, None) };
     let of = Case { case: &case, broker: cluster.name(), n };

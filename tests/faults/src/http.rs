@@ -1,5 +1,6 @@
 //! `GET` and `POST` over HTTP/1.0: all that is needed of the admin API.
 
+use crate::security::{self, Credentials};
 use anyhow::{Context, Result};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,10 +19,13 @@ pub fn post(address: SocketAddr, path: &str, json: &str, patience: Duration) -> 
 }
 
 fn ask(address: SocketAddr, head: &str, body: &str, patience: Duration) -> Result<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&address, patience)?;
+    let stream = TcpStream::connect_timeout(&address, patience)?;
     stream.set_read_timeout(Some(patience))?;
     stream.set_write_timeout(Some(patience))?;
-    stream.write_all(format!("{head}host: {address}\r\nconnection: close\r\n\r\n{body}").as_bytes())?;
+    stream.set_nodelay(true)?;
+    let mut stream = security::wrap(stream)?;
+    let login = security::credentials().map(Credentials::authorization).unwrap_or_default();
+    stream.write_all(format!("{head}{login}host: {address}\r\nconnection: close\r\n\r\n{body}").as_bytes())?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer)?;
     let answer = String::from_utf8_lossy(&answer);

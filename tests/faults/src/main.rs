@@ -21,6 +21,7 @@
 //! | a file system per node: freeze, fill, lose power | [`disks`] |
 //! | a cluster to measure, whichever broker | [`cluster`], its processes: [`processes`] |
 //! | `rookery server`, its health over HTTP | [`nodes`], [`http`] |
+//! | a secured cluster | [`security`] |
 //! | Apache Kafka's nodes | [`kafka`] |
 //! | what can be broken, how it heals, how it is seen to have worked: one file per family | [`faults`] |
 //! | which fault comes when | [`schedule`] |
@@ -64,6 +65,7 @@ mod report;
 mod rolling;
 mod run;
 mod schedule;
+mod security;
 mod wire;
 mod workload;
 

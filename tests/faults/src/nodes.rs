@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, address};
 use crate::http;
 use crate::lab::{Lab, Port};
 use crate::processes::Processes;
+use crate::security;
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use std::fs;
@@ -266,8 +267,14 @@ impl Cluster for Nodes {
         let mut command = lab.command(Port::Node(id), "env");
         command.args(environment).arg(&self.binary).arg("server");
         command.args(["--node-id", &id.to_string(), "--roles", role.setting(), "--voters", &voters.join(",")]);
+        let mut listener = address(id).to_string();
+        if let Some(credentials) = security::credentials() {
+            command.arg("--config").arg(credentials.properties("server"));
+            listener.insert_str(0, "SASL_SSL://");
+        }
         command
-            .args(["--listen", &address(id).to_string(), "--http", &admin(id).to_string()])
+            .args(["--set", &format!("broker.rack={}", rack(id))])
+            .args(["--listen", &listener, "--http", &admin(id).to_string()])
             .args(["--peer", &format!("{}:{PEER_PORT}", Port::Node(id).address())])
             .arg("--data-dir")
             .arg(data);
@@ -325,9 +332,21 @@ pub fn admin(id: i32) -> SocketAddr {
     (Port::Node(id).address(), HTTP_PORT).into()
 }
 
+/// Each node has a rack of its own.
+pub fn rack(id: impl std::fmt::Display) -> String {
+    format!("rack-{id}")
+}
+
+/// A node's counter without labels; 0 until its first increment.
+pub fn counter(id: i32, name: &str) -> Result<u64> {
+    let (_, metrics) = http::get(admin(id), "/metrics", VIEW_MAX)?;
+    Ok(metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0))
+}
+
 /// Run a command of an operator's.
-fn operate(binary: &Path, arguments: &[&str]) -> Result<()> {
-    let done = Command::new(binary).args(arguments).output()?;
+pub fn operate(binary: &Path, arguments: &[&str]) -> Result<()> {
+    let login = security::credentials().map(|admin| ("ROOKERY_COMMAND_CONFIG", admin.properties("client")));
+    let done = Command::new(binary).envs(login).args(arguments).output()?;
     if !done.status.success() {
         bail!("rookery {}: {}", arguments.join(" "), String::from_utf8_lossy(&done.stderr).trim());
     }
@@ -336,7 +355,8 @@ fn operate(binary: &Path, arguments: &[&str]) -> Result<()> {
 
 /// `add` or `remove` a voter through the node `ask`.
 pub fn change_voters(binary: &Path, verb: &str, id: i32, ask: i32) -> Result<()> {
-    operate(binary, &["quorum", verb, &id.to_string(), "--http", &format!("http://{}", admin(ask))])
+    let scheme = if security::credentials().is_some() { "https" } else { "http" };
+    operate(binary, &["quorum", verb, &id.to_string(), "--http", &format!("{scheme}://{}", admin(ask))])
 }
 
 /// Who votes, as the active controller tells the node `ask`.

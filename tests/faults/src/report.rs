@@ -127,14 +127,20 @@ fn window<'f>(facts: &'f Facts<'_>, n: usize) -> (&'f Injected, Time, Time) {
 
 /// The longest time between two acks of one partition that meets this stretch. Only what clients sent counts.
 pub fn longest_gap(facts: &Facts<'_>, from: Time, to: Time) -> Option<Time> {
+    longest_gaps(facts, from, to).into_values().max()
+}
+
+/// The same for each partition.
+pub fn longest_gaps(facts: &Facts<'_>, from: Time, to: Time) -> BTreeMap<i32, Time> {
     let mut last: BTreeMap<i32, Time> = BTreeMap::new();
-    let mut longest = None;
+    let mut longest = BTreeMap::new();
     for ack in facts.acks.iter().filter(|a| facts.sent.get(&a.v).is_some_and(|(_, _, by)| by.ends_with("producer"))) {
         if let Some(before) = last.insert(ack.p, ack.t)
             && ack.t >= from
             && before <= to
         {
-            longest = longest.max(Some(ack.t - before));
+            let gap = longest.entry(ack.p).or_default();
+            *gap = (ack.t - before).max(*gap);
         }
     }
     longest

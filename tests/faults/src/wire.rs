@@ -1,5 +1,6 @@
 //! One connection to one broker, over Kafka's protocol, with a deadline for everything.
 
+use crate::security::{self, Stream};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::SmolStr;
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -30,24 +31,32 @@ const DELETE_RECORDS: i16 = 2;
 
 /// A connection.
 pub struct Wire {
-    stream: TcpStream,
+    /// The socket under `stream`, for timeouts.
+    socket: TcpStream,
+    stream: Box<dyn Stream>,
     correlation_id: i32,
 }
 
 impl Wire {
     /// Connect before the deadline.
     pub fn open(address: SocketAddr, deadline: Instant) -> Result<Wire> {
-        let stream = TcpStream::connect_timeout(&address, left(deadline)?)?;
-        stream.set_nodelay(true)?;
-        Ok(Wire { stream, correlation_id: 0 })
+        let socket = TcpStream::connect_timeout(&address, left(deadline)?)?;
+        socket.set_nodelay(true)?;
+        let mut wire = Wire { stream: security::wrap(socket.try_clone()?)?, socket, correlation_id: 0 };
+        if let Some(credentials) = security::credentials() {
+            wire.socket.set_read_timeout(Some(left(deadline)?))?;
+            credentials.log_in(&mut wire, deadline)?;
+        }
+        Ok(wire)
     }
 
     /// Ask, and wait for the answer until the deadline. After an error the connection is of no use.
     pub fn ask<R: Request>(&mut self, request: &R, version: i16, deadline: Instant) -> Result<R::Response> {
         self.correlation_id += 1;
         let frame = request_frame(request, version, self.correlation_id, Some(CLIENT_ID))?.into_bytes();
-        self.stream.set_write_timeout(Some(left(deadline)?))?;
+        self.socket.set_write_timeout(Some(left(deadline)?))?;
         self.stream.write_all(&frame)?;
+        self.stream.flush()?;
         let mut length = [0; 4];
         self.read(&mut length, deadline)?;
         let length = usize::try_from(i32::from_be_bytes(length)).ok().filter(|l| *l <= FRAME_BYTES_MAX);
@@ -62,7 +71,7 @@ impl Wire {
 
     fn read(&mut self, mut into: &mut [u8], deadline: Instant) -> Result<()> {
         while !into.is_empty() {
-            self.stream.set_read_timeout(Some(left(deadline)?))?;
+            self.socket.set_read_timeout(Some(left(deadline)?))?;
             let got = self.stream.read(into)?;
             if got == 0 {
                 bail!("the broker closed the connection");

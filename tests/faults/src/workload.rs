@@ -182,6 +182,9 @@ impl Plan {
         std::fs::create_dir_all(out.parent().context("a run has a directory")?)?;
         let errors = File::create(run.join(format!("{}.err", self.name)))?;
         command.arg(self.role.name()).args(&self.options);
+        if let Some(credentials) = crate::security::credentials() {
+            command.arg("--properties").arg(credentials.properties(self.library.name()));
+        }
         command.args(["--name", &self.name, "--bootstrap", &goal.bootstrap, "--topic", &goal.topic]);
         command.args(["--partitions", &goal.partitions.to_string(), "--writer", &self.writer.to_string()]);
         command.args(["--bytes", &self.record_bytes.to_string()]);

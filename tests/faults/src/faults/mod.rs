@@ -4,6 +4,7 @@
 //! In: the [`World`] of a run. Out: changes to processes, cables, disks and files. Never here: when ([`schedule`](crate::schedule)), and
 //! what clients make of it ([`checkers`](crate::checkers)).
 
+mod balancer;
 mod clock;
 mod damage;
 mod delay;
@@ -29,6 +30,9 @@ pub use delay::{Delay, Order, Pump};
 pub use disk_slow::sweep as sweep_throttles;
 pub use later::LATER;
 pub use shim::Shim;
+
+pub use operator::insist;
+pub use partition::between;
 
 use crate::disks::{self, Disks};
 use crate::lab::{Lab, Stop};
@@ -190,7 +194,7 @@ impl Kind {
 
     /// Whether it is an [operator]'s, who begins while all is well.
     pub fn comes_first(&self) -> bool {
-        [voters::GROUP, reassign::GROUP].contains(&self.group)
+        [voters::GROUP, reassign::GROUP, balancer::GROUP].contains(&self.group)
     }
 }
 
@@ -228,6 +232,7 @@ pub fn catalogue() -> Vec<Kind> {
         wiped::kinds(),
         voters::kinds(),
         reassign::kinds(),
+        balancer::kinds(),
     ]
     .into_iter()
     .flatten()

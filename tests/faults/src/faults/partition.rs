@@ -33,7 +33,8 @@ impl Active for Cut {
     }
 }
 
-fn between(one: &[Port], other: &[Port]) -> Vec<Loss> {
+/// Drops all packets between the two sides.
+pub fn between(one: &[Port], other: &[Port]) -> Vec<Loss> {
     vec![
         Loss { from: one.to_vec(), to: other.to_vec(), percent: 100 },
         Loss { from: other.to_vec(), to: one.to_vec(), percent: 100 },

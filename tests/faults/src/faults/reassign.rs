@@ -40,7 +40,7 @@ pub fn kinds() -> Vec<Kind> {
 }
 
 /// Every partition of every topic is to have a replica on each of these nodes and nowhere else; they lead in turn. An error until it is so.
-fn move_to(nodes: &[i32], ask: i32) -> Result<String> {
+pub(super) fn move_to(nodes: &[i32], ask: i32) -> Result<String> {
     let deadline = Instant::now() + ANSWER_MAX;
     let mut wire = Wire::open(address(ask), deadline)?;
     let target = |p: i32| {

@@ -9,11 +9,11 @@ use crate::exactly_once::{self, OUTPUT_PREFIX, Workload};
 use crate::faults::{Active, Kind, LATER, Need, Shim, World, catalogue};
 use crate::history::{Clock, FaultPhase, Header, History, Journal, Op, Phase, Time};
 use crate::lab::{Lab, Stop};
-use crate::nodes::{Nodes, Role as NodeRole};
+use crate::nodes::{Nodes, Role as NodeRole, counter, rack};
 use crate::queue::{LOCK_SETTING, Worker};
 use crate::schedule::{Schedule, Turn};
 use crate::workload::{Client, Goal, Library, Plan, RECORD_BYTES, Role, Runtimes, slowdown};
-use crate::{reader, report};
+use crate::{reader, report, security};
 use anyhow::{Context, Result, bail};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -82,6 +82,9 @@ pub struct Place {
     /// A setting of every node, NAME=VALUE
     #[arg(long = "set", value_name = "NAME=VALUE")]
     pub settings: Vec<String>,
+    /// Secure the cluster with TLS, SCRAM, ACLs and a cluster secret
+    #[arg(long, env = "SECURE", value_parser = clap::builder::BoolishValueParser::new())]
+    pub secure: bool,
     /// Keep the nodes' data
     #[arg(long, env = "KEEP")]
     pub keep: bool,
@@ -91,7 +94,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// A new directory for a run of this name.
+    /// A new directory for a run of this name, with the credentials of a secured run.
     pub fn directory_for(&self, name: &str) -> Result<PathBuf> {
         let dir = match &self.dir {
             Some(dir) => dir.clone(),
@@ -101,7 +104,11 @@ impl Place {
             bail!("{} holds a run already", dir.display());
         }
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        Ok(std::fs::canonicalize(dir)?)
+        let dir = std::fs::canonicalize(dir)?;
+        if self.secure {
+            security::init(&self.rookery, &dir)?;
+        }
+        Ok(dir)
     }
 }
 
@@ -198,12 +205,7 @@ impl Run {
         let needs: Vec<Need> = chosen.iter().map(|k| k.need).collect();
         self.world.prepare(&needs);
         let World { lab, nodes, stop, .. } = &mut self.world;
-        for id in nodes.ids() {
-            nodes.start(lab, id)?;
-        }
-        for id in nodes.ids() {
-            nodes.wait_ready(id, PATIENCE, stop)?;
-        }
+        nodes.start_all(lab, stop)?;
         self.goal.bootstrap = nodes.bootstrap();
         // Each node leads as many partitions as the others.
         let turns = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]];
@@ -232,6 +234,7 @@ impl Run {
                         exactly_once::options(&arguments.workloads, *library),
                         crate::queue::options(&arguments.workloads),
                         slowdown(share),
+                        vec!["--rack".to_owned(), rack(n)],
                     ]
                     .concat(),
                 };
@@ -240,6 +243,11 @@ impl Run {
         }
         self.journal.write(Op::Phase { name: Phase::Warm })?;
         self.rest(WARM, "the start")?;
+        // No client runs in the last node's rack.
+        self.wait_for("consumers are referred to followers", PATIENCE, |_| {
+            let referrals = counter(NODES, "rookery_fetch_referrals_total")?;
+            Ok(Vec::from_iter((referrals == 0).then(|| format!("none by node {NODES}"))))
+        })?;
         self.all_acknowledge("the first acknowledgement of every partition")
     }
 
