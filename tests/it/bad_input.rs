@@ -145,7 +145,7 @@ impl Operation<'_> {
                 "partition" | "partition_id" => "0",
                 "broker" | "broker_id" => "1",
                 "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
-                "consumer_id" | "transactional_id" => "nobody",
+                "consumer_id" | "transactional_id" | "user" => "nobody",
                 "name" => "retention.ms",
                 other => panic!("{}: what is there for {other}?", self.path),
             };
@@ -229,6 +229,12 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     }
     for duration_ms in [0, u64::MAX] {
         all.push(("POST", "/admin/v1/brokers/1/maintenance", json!({ "duration_ms": duration_ms, "force": true })));
+    }
+    for body in [json!({ "password": "" }), json!({ "password": long }), json!({ "password": "p", "iterations": -1 })] {
+        all.push(("PUT", "/admin/v1/users/u", body));
+    }
+    for (entity, limit) in [(json!({}), 1), (json!({ "team": "a" }), 1), (json!({ "user": "u" }), -1)] {
+        all.push(("POST", "/admin/v1/quotas", json!({ "entity": entity, "limits": { "producer_byte_rate": limit } })));
     }
     for path in ["/admin/v1/quorum/add", "/admin/v1/quorum/remove"] {
         all.push(("POST", path, json!({ "node_id": -1 })));

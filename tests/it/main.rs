@@ -7,6 +7,7 @@
 //! | `bench` | the load tool: what it says is what is there |
 //! | `brokers` | brokers join, get their share, are emptied and leave, under load |
 //! | `cluster` | records survive kill -9 of any node and of all; a node alone is a cluster |
+//! | `http_security` | logins, ACLs and quotas in the HTTP API and the command line |
 //! | `http` | the HTTP API's resource model of the cluster, asked of a node that is not the controller |
 //! | `conflicts`, `bad_input` | on the same cluster: changes that contradict each other, and requests that cannot be meant |
 //! | `bad_frames` | on Kafka's port: every API with random values, damaged, and with impossible lengths |
@@ -80,6 +81,8 @@ mod harness;
 mod health;
 #[cfg(feature = "rocksdb")]
 mod http;
+#[cfg(feature = "rocksdb")]
+mod http_security;
 #[cfg(feature = "rocksdb")]
 mod kafka_requests;
 #[cfg(feature = "rocksdb")]

@@ -68,9 +68,7 @@ pub async fn set_user(
     if !caller.identity().remote.is_confidential() {
         return Err(Problem::new(StatusCode::FORBIDDEN, "setting a password needs HTTPS: set http.ssl.enable"));
     }
-    // The parser's message could quote the password.
-    let expected = "expected a JSON object with the string `password` and, optionally, the number `iterations`";
-    let Json(NewPassword { password, iterations }) = body.map_err(|error| Problem::new(error.status(), expected))?;
+    let Json(NewPassword { password, iterations }) = body.map_err(without_values)?;
     let requests = tokio::task::spawn_blocking(move || users::set_password(&name, &password, iterations)).await;
     alter(caller, requests.map_err(|_| interrupted())??).await
 }
@@ -82,6 +80,15 @@ pub async fn delete_user(caller: Caller, name: Result<Path<String>, PathRejectio
     let missing = || Problem::not_found(format!("there is no user `{name}`")).kafka(ErrorCode::ResourceNotFound);
     let credentials = all(&caller).await?.remove(&name).ok_or_else(missing)?;
     alter(caller, users::delete(&name, &credentials)).await
+}
+
+/// The parser's message could quote the password.
+fn without_values(error: JsonRejection) -> Problem {
+    let detail = match error.body_text().contains(" iterations: ") {
+        true => "invalid body: iterations: expected a whole number",
+        false => "invalid body: password: expected a string, and no other field than iterations",
+    };
+    Problem::new(error.status(), detail)
 }
 
 async fn all(caller: &Caller) -> Result<BTreeMap<String, users::Credentials>, Problem> {

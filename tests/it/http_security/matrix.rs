@@ -1,0 +1,81 @@
+//! Sends every route without a login, without each grant, with a deny, and with the exact grants.
+
+use super::{Client, secured_node};
+use std::collections::BTreeSet;
+
+/// Its header explains the format.
+const MATRIX: &str = include_str!("matrix.txt");
+const EVERYTHING: [&str; 4] = ["ALL:CLUSTER", "ALL:TOPIC:*", "ALL:GROUP:*", "ALL:TRANSACTIONAL_ID:*"];
+
+#[derive(Debug)]
+struct Row {
+    status: u16,
+    method: &'static str,
+    route: &'static str,
+    body: &'static str,
+}
+
+impl Row {
+    fn parse(line: &'static str) -> Self {
+        let fields: Vec<_> = line.splitn(4, ' ').chain([""]).collect();
+        Self { status: fields[0].parse().unwrap(), method: fields[1], route: fields[2], body: fields[3] }
+    }
+
+    fn path(&self) -> String {
+        let config = match self.route {
+            route if route.starts_with("~/topics") => "retention.ms",
+            route if route.starts_with("~/groups") => "share.session.timeout.ms",
+            _ => "max.connections.per.ip",
+        };
+        let pieces = self.route.split(['{', '}']).map(|piece| match piece {
+            "topic" | "topic_name" => "t",
+            "group" | "group_id" | "consumer_group_id" | "share_group_id" => "g",
+            "partition" | "partition_id" => "0",
+            "broker" | "broker_id" => "1",
+            "consumer_id" | "transactional_id" | "user" => "x",
+            "name" => config,
+            fixed => fixed,
+        });
+        pieces.collect()
+    }
+}
+
+#[test]
+fn every_route_needs_exactly_its_grants() {
+    let cluster = secured_node(&[]);
+    cluster.rookery(&["queue", "create", "g", "--topic", "t", "--partitions", "1", "--dead-letter-topic", "dlq.g"], "");
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    let mut covered = BTreeSet::new();
+    let mut wrong = Vec::new();
+    for section in MATRIX.split("\n\n").skip(1) {
+        let (heading, rows) = section.split_once('\n').unwrap();
+        let needs: Vec<_> = heading.split(' ').filter(|word| word.contains(':')).collect();
+        let rows: Vec<_> = rows.lines().map(Row::parse).collect();
+        let mut expect = |client: &Client, acls: &[&str], refusal: Option<u16>| {
+            admin.grant(acls);
+            for row in &rows {
+                let response = client.send(row.method, &row.path(), row.body);
+                let hides_denial = refusal.is_none() && response.text.contains("AUTHORIZATION_FAILED");
+                if response.status != refusal.unwrap_or(row.status) || hides_denial {
+                    wrong.push(format!("{row:?} with {acls:?}: {} {:.300}", response.status, response.text));
+                }
+            }
+        };
+        expect(&admin.anonymous(), &[], (heading != "public").then_some(401));
+        for need in &needs {
+            expect(&alice, &needs.iter().copied().filter(|other| other != need).collect::<Vec<_>>(), Some(403));
+            let allowed = &EVERYTHING[usize::from(heading.ends_with("or on the cluster"))..];
+            expect(&alice, &[allowed, &[format!("!{need}").as_str()]].concat(), Some(403));
+        }
+        expect(&alice, &needs, None);
+        covered.extend(rows.iter().map(|row| format!("{} {}", row.method, row.route.split('?').next().unwrap())));
+    }
+    for (route, item) in admin.get("/openapi.json")["paths"].as_object().unwrap() {
+        let methods = item.as_object().unwrap().keys().filter(|key| *key != "parameters");
+        let routes = methods
+            .map(|method| format!("{} {}", method.to_uppercase(), route.replace("/v3/clusters/{cluster_id}", "~")));
+        wrong.extend(routes.filter(|route| !covered.contains(route)).map(|route| format!("matrix.txt lacks {route}")));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
