@@ -224,6 +224,43 @@ pub const OWN: &[ConfigDef] = &[
         "info,openraft=error",
         "tracing filter, such as `info` or `rookery::replica=debug,info`",
     ),
+    ConfigDef::setting(
+        "audit.log.enable",
+        OneOf(&["auto", "true", "false"]),
+        "auto",
+        "record logins, denials and administrative changes; `auto` does so if `cluster.secret.file` is set",
+    ),
+    ConfigDef::setting(
+        "audit.log.dir",
+        Text,
+        "",
+        "directory of this node's audit log; defaults to `audit` in the data directory",
+    ),
+    ConfigDef::setting(
+        "audit.log.file.bytes",
+        Long(4096, 1 << 30),
+        "16777216",
+        "size after which the audit log starts a new file",
+    ),
+    ConfigDef::setting("audit.log.files", Int(2, 10_000), "32", "number of audit log files to keep"),
+    ConfigDef::setting(
+        "audit.log.data.access",
+        Boolean,
+        "false",
+        "also record allowed reads and writes, once per connection and resource; needs an authorizer",
+    ),
+    ConfigDef::setting(
+        "bootstrap.admin.user",
+        Text,
+        "",
+        "user that is created with all permissions, once in the life of a cluster",
+    ),
+    ConfigDef::setting(
+        "bootstrap.admin.password.file",
+        Text,
+        "",
+        "file that holds the first password of `bootstrap.admin.user`",
+    ),
 ];
 
 /// Every setting.

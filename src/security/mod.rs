@@ -108,6 +108,7 @@ impl Security {
         warnings.extend(self.secret.as_ref().and_then(|secret| secret.status.warning()));
         warnings.extend(self.tls.iter().flat_map(|acceptor| acceptor.warnings(UnixTime::now())));
         warnings.extend(self.sasl.warnings());
+        warnings.extend(self.audit.warning());
         warnings.extend(self.authorizer.iter().flat_map(|authorizer| authorizer.warnings()));
         warnings
     }

@@ -155,6 +155,11 @@ impl ClusterSecret {
         let _ = self.ring.subscribe().wait_for(|ring| !ring.verify(purpose, parts, tag)).await;
     }
 
+    /// Resolves once [`Self::sign`] no longer returns `tag`, because another key signs.
+    pub async fn superseded(&self, purpose: Purpose, parts: &[&[u8]], tag: &[u8; TAG_BYTES]) {
+        let _ = self.ring.subscribe().wait_for(|ring| ring.derived[0].sign(purpose, parts) != *tag).await;
+    }
+
     /// Blocks on the file.
     pub(super) fn reload(&self) {
         self.status.record(SecretFile::read(&self.path).map(|file| self.replace(file)));

@@ -1,0 +1,168 @@
+//! The audit log: logins, denials and administrative changes, in files that show tampering.
+//!
+//! ```text
+//! request → Audit → queue (bounded) → writer thread → chain of files → head → metadata log
+//! ```
+//!
+//! | file | job |
+//! |---|---|
+//! | `entry.rs` | the fields of an entry, and its signed line |
+//! | `queue.rs`, `change.rs` | limits what waits to be written; reserves space for a change |
+//! | `writer.rs`, `chain.rs`, `files.rs` | the thread; appending and rotation; names and readers |
+//! | `verify.rs`, `search.rs` | checks the files; lists recent entries |
+//! | `rpc.rs` | runs both on another node |
+//!
+//! # Invariants
+//!
+//! 1. Each entry holds the SHA-256 of the previous line and an HMAC under the cluster secret. So
+//!    one valid HMAC authenticates all earlier entries, also after their key was retired.
+//! 2. A node never vouches for files that it cannot authenticate. If at startup the last entry has
+//!    no valid HMAC, or the anchored entry is missing, it records that in the chain.
+//! 3. Only an fsynced entry is anchored, so a crash does not look like tampering.
+//! 4. A change runs only once its entries have space in the queue. Other events cannot use that
+//!    space; they are counted when they are dropped.
+//! 5. A request never waits for the disk.
+
+mod chain;
+mod change;
+mod entry;
+mod files;
+mod queue;
+pub(crate) mod rpc;
+mod search;
+mod verify;
+mod writer;
+
+pub(crate) use change::Change;
+pub(crate) use entry::{AuditEntry, AuditEvent, AuditKind, AuditOutcome};
+pub(crate) use search::AuditQuery;
+pub(crate) use verify::{AuditReport, verify_directory};
+
+use super::secret::ClusterSecret;
+use crate::config::{ConfigError, ServerConfig};
+use chain::ChainConfig;
+use parking_lot::{Condvar, Mutex};
+use queue::Queue;
+use rookery_raft::controller::security_control::AuditAnchor;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, watch};
+
+/// The client that caused an event.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Actor<'a> {
+    /// Such as `User:alice`. Empty if it is not known.
+    pub principal: &'a str,
+    pub address: IpAddr,
+    pub listener: &'a str,
+}
+
+/// A cheap handle to a node's audit log. The default is a disabled log, which ignores all events.
+#[derive(Clone, Default)]
+pub(crate) struct Audit(Option<Arc<AuditLog>>);
+
+/// An enabled audit log.
+pub(crate) struct AuditLog {
+    config: ChainConfig,
+    records_access: bool,
+    queue: Mutex<Queue>,
+    queue_changed: Condvar,
+    /// The last entry that this process has fsynced.
+    head: watch::Sender<Option<AuditAnchor>>,
+    write_error: Mutex<Option<String>>,
+    /// Limits the threads that read the files.
+    readers: Arc<Semaphore>,
+}
+
+impl Audit {
+    /// Touches no file. Events are queued until [`AuditLog::start`].
+    pub fn new(config: &ServerConfig, secret: Option<Arc<ClusterSecret>>) -> Result<Self, ConfigError> {
+        const ENABLE: &str = "audit.log.enable";
+        let settings = config.settings.node();
+        let secret = match (settings.text(ENABLE).to_ascii_lowercase().as_str(), secret) {
+            ("true", None) => return Err(settings.invalid(ENABLE, "auto or false, unless cluster.secret.file is set")),
+            ("false", _) | (_, None) => return Ok(Self::default()),
+            (_, Some(secret)) => secret,
+        };
+        let directory = match settings.text("audit.log.dir") {
+            "" => config.data_dir.join("audit"),
+            path => path.into(),
+        };
+        let chain = ChainConfig {
+            node: config.node_id.0,
+            directory,
+            file_bytes: settings.number("audit.log.file.bytes")?,
+            files: settings.number("audit.log.files")?,
+            secret,
+        };
+        Ok(Self::enabled(chain, settings.boolean("audit.log.data.access")?))
+    }
+
+    fn enabled(config: ChainConfig, records_access: bool) -> Self {
+        Self(Some(Arc::new(AuditLog {
+            config,
+            records_access,
+            queue: Mutex::default(),
+            queue_changed: Condvar::new(),
+            head: watch::Sender::new(None),
+            write_error: Mutex::new(None),
+            readers: Arc::new(Semaphore::new(2)),
+        })))
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub fn log(&self) -> Option<&Arc<AuditLog>> {
+        self.0.as_ref()
+    }
+
+    /// Records a login. `failure` must not contain a secret.
+    pub fn login(&self, actor: Actor<'_>, mechanism: &str, failure: Option<&str>) {
+        let Some(log) = &self.0 else { return };
+        let outcome = if failure.is_some() { AuditOutcome::Failure } else { AuditOutcome::Success };
+        let error = entry::shorten(failure.unwrap_or_default(), entry::TEXT_BYTES_MAX);
+        log.observe(AuditEvent { error, ..AuditEvent::new(AuditKind::Login, outcome, actor, mechanism) });
+    }
+
+    /// Records that the ACLs deny `operation` on `resource`. `action` names the API or the route.
+    pub fn denial(&self, actor: Actor<'_>, action: &str, operation: &str, resource: &str, is_enforced: bool) {
+        let Some(log) = &self.0 else { return };
+        let outcome = if is_enforced { AuditOutcome::Denied } else { AuditOutcome::WouldDeny };
+        log.observe(AuditEvent::new(AuditKind::Denial, outcome, actor, action).on(resource, operation));
+    }
+
+    /// Records an allowed read or write, if `audit.log.data.access` is set.
+    pub fn access(&self, actor: Actor<'_>, action: &str, operation: &str, resource: &str) {
+        let Some(log) = self.0.as_ref().filter(|log| log.records_access) else { return };
+        log.observe(AuditEvent::new(AuditKind::Access, AuditOutcome::Success, actor, action).on(resource, operation));
+    }
+
+    /// For health checks.
+    pub fn warning(&self) -> Option<String> {
+        let error = self.0.as_ref()?.write_error.lock().clone()?;
+        Some(format!("cannot write the audit log: {error}; administrative changes are refused once its queue is full"))
+    }
+}
+
+impl fmt::Debug for Audit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Audit").field("is_enabled", &self.is_enabled()).finish()
+    }
+}
+
+impl AuditLog {
+    fn observe(&self, event: AuditEvent) {
+        if self.queue.lock().observe(event) {
+            self.queue_changed.notify_one();
+        }
+    }
+
+    /// Changes the queue and wakes the writer.
+    fn update(&self, change: impl FnOnce(&mut Queue)) {
+        change(&mut self.queue.lock());
+        self.queue_changed.notify_one();
+    }
+}

@@ -1,0 +1,61 @@
+//! Lists a node's entries, newest first. It does not verify them.
+
+use super::files::{self, ReverseLines};
+use super::{AuditEntry, AuditKind, AuditOutcome};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::Path;
+
+const PAGE_BYTES_MAX: usize = 512 << 10;
+
+/// Selects entries. `None` selects every value.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct AuditQuery {
+    pub kind: Option<AuditKind>,
+    pub outcome: Option<AuditOutcome>,
+    pub principal: Option<String>,
+    /// A part of the resource.
+    pub resource: Option<String>,
+    /// Only lower sequence numbers.
+    pub before: Option<u64>,
+    pub limit: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SearchResult {
+    pub entries: Vec<AuditEntry>,
+    /// Whether older entries match too.
+    pub has_more: bool,
+}
+
+impl AuditQuery {
+    /// Blocks.
+    pub(super) fn run(&self, directory: &Path) -> io::Result<SearchResult> {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for number in files::numbers(directory)?.into_iter().rev() {
+            let Some(file) = files::open(directory, number)? else { continue };
+            let mut lines = ReverseLines::new(file)?;
+            while let Some(line) = lines.previous()? {
+                let Some(entry) = serde_json::from_slice(&line).ok().filter(|entry| self.matches(entry)) else {
+                    continue;
+                };
+                if entries.len() >= self.limit || bytes >= PAGE_BYTES_MAX {
+                    return Ok(SearchResult { entries, has_more: true });
+                }
+                bytes += line.len();
+                entries.push(entry);
+            }
+        }
+        Ok(SearchResult { entries, has_more: false })
+    }
+
+    fn matches(&self, entry: &AuditEntry) -> bool {
+        let event = &entry.event;
+        self.before.is_none_or(|before| entry.sequence < before)
+            && self.kind.is_none_or(|kind| kind == event.kind)
+            && self.outcome.is_none_or(|outcome| outcome == event.outcome)
+            && self.principal.as_ref().is_none_or(|principal| *principal == event.principal)
+            && self.resource.as_ref().is_none_or(|part| event.resource.contains(part.as_str()))
+    }
+}
