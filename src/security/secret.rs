@@ -33,11 +33,10 @@ pub(crate) enum Purpose {
     HttpSession,
     Audit,
     ScramSalt,
-    Operator,
 }
 
 /// The HKDF label of each [`Purpose`], in order. Other nodes and stored signatures depend on them.
-const LABELS: [&str; 6] = ["peer", "gossip", "http session", "audit", "scram salt", "operator"];
+const LABELS: [&str; 5] = ["peer", "gossip", "http session", "audit", "scram salt"];
 
 /// The keys of a secret file, in base64.
 #[derive(PartialEq)]

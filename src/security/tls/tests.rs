@@ -104,7 +104,8 @@ async fn an_expired_client_certificate_gets_the_standard_alert() {
     let acceptor = listener(&[(KEY, &own.server), (TRUSTED, &own.ca), REQUIRED]).unwrap();
     let [ca, expired] = [&own.ca, &own.expired].map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap());
     let key = PrivateKeyDer::from_pem_slice(own.expired.as_bytes()).unwrap();
-    let config = rustls::ClientConfig::builder().with_root_certificates(store::roots(&[ca]));
+    let builder = rustls::ClientConfig::builder_with_provider(options::provider().into());
+    let config = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(store::roots(&[ca]));
     let config = Arc::new(config.with_client_auth_cert(vec![expired], key).unwrap());
     let (near, far) = sockets().await;
     let (client, server) =

@@ -105,7 +105,8 @@ impl Cluster {
     pub fn connect_tls(&self, port: u16, certificate: Option<&str>) -> TlsClient {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.security_file("ca.pem")).unwrap()).unwrap();
-        let builder = ClientConfig::builder().with_root_certificates(roots);
+        let builder = ClientConfig::builder_with_provider(default_provider().into());
+        let builder = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         let config = match certificate {
             None => builder.with_no_client_auth(),
             Some(name) => {
