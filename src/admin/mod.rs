@@ -16,6 +16,7 @@
 //! | `/admin/v1/leaders` | `elections` | manual leader elections |
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
 //! | `/admin/v1/{,blocking-}transactions` | `transactions` | open and hanging transactions |
+//! | `/admin/v1/audit` | `audit` | the audit logs of all nodes |
 //! | `/admin/v1/upgrade` | `upgrade` | the state of an upgrade, and its finalization |
 //! | `/admin/v1/{login,logout,whoami}` | `access` | sessions |
 //! | `/admin/v1/{users,quotas,acls,security}` | `security` | users, quotas and access checks |
@@ -32,6 +33,7 @@
 //!    which Kafka has no sessionless API, is reached by peer requests.
 
 mod access;
+pub(crate) mod audit;
 mod backlog;
 mod balancer;
 mod bounds;

@@ -33,6 +33,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(moves::routes())
         .merge(access::session::routes())
         .merge(security::routes())
+        .merge(super::audit::routes())
         .merge(v3::routes())
         .routes(routes!(openapi_json))
 }

@@ -5,6 +5,7 @@
 
 mod acl;
 mod address;
+mod audit;
 mod balancer;
 mod bench;
 mod broker;
@@ -105,6 +106,7 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     User(user::UserArguments),
     Acl(Box<acl::AclArguments>),
     Quota(quota::QuotaArguments),
+    Audit(audit::AuditArguments),
     Health(health::HealthArguments),
     Doctor(Box<doctor::DoctorArguments>),
     /// Print completions for a shell
@@ -165,6 +167,7 @@ fn execute() -> u8 {
         Command::Security(arguments) => security::run(&arguments),
         Command::User(arguments) => block_on(user::run(arguments)),
         Command::Acl(arguments) => acl::run(*arguments),
+        Command::Audit(arguments) => audit::run(arguments),
         Command::Quota(arguments) => block_on(quota::run(arguments)),
         Command::Health(arguments) => health::show(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),

@@ -49,6 +49,7 @@ apis! {
         AddOffsetsToTxn => add_offsets_to_txn,
         AddPartitionsToTxn => add_partitions_to_txn,
         AddRaftVoter => add_raft_voter,
+        AlterClientQuotas => alter_client_quotas,
         AlterConfigs => alter_configs,
         AlterPartitionReassignments => alter_partition_reassignments,
         AlterReplicaLogDirs => alter_replica_log_dirs,
@@ -66,6 +67,7 @@ apis! {
         DeleteShareGroupOffsets => delete_share_group_offsets,
         DeleteTopics => delete_topics,
         DescribeAcls => describe_acls,
+        DescribeClientQuotas => describe_client_quotas,
         DescribeCluster => describe_cluster,
         DescribeConfigs => describe_configs,
         DescribeDelegationToken => describe_delegation_token,
@@ -114,9 +116,7 @@ apis! {
         WriteTxnMarkers => write_txn_markers,
     }
     unsupported {
-        AlterClientQuotas,
         DeleteShareGroupState,
-        DescribeClientQuotas,
         GetTelemetrySubscriptions,
         InitializeShareGroupState,
         PushTelemetry,

@@ -3,6 +3,7 @@
 
 use super::memory::RequestMemory;
 use crate::net::{ConnectionInfo, Session};
+use crate::quota::ClientBuckets;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::ApiKey;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub(crate) struct RequestContext {
     pub client_id: Option<SmolStr>,
     pub order: Order,
     pub memory: RequestMemory,
+    /// `None` if no quota applies to the request.
+    pub quotas: Option<Arc<ClientBuckets>>,
 }
 
 impl RequestContext {

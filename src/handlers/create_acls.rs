@@ -29,6 +29,9 @@ pub async fn handle(
 
 /// The controller validates the names and assigns the id.
 fn parse(creation: AclCreation) -> Result<AccessControlEntry, AclError> {
+    if !creation.principal.contains(':') {
+        return Err(AclError::new(ErrorCode::InvalidRequest, "the principal must have the form `User:NAME`"));
+    }
     // Kafka stores a host name and never matches it, so such a Deny would protect nothing.
     if creation.host != "*" && parse_host(&creation.host).is_none() {
         return Err(AclError::new(ErrorCode::InvalidRequest, "the host must be `*`, an IP address or a CIDR range"));

@@ -4,6 +4,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::{bounded_timeout, named_twice};
+use super::throttling::mutations::{EXCEEDED, MutationQuota};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult};
@@ -16,7 +17,7 @@ use rookery_raft::ids::NodeId;
 
 pub async fn handle(
     handlers: &Handlers,
-    _context: &mut RequestContext,
+    context: &mut RequestContext,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     // Kafka refuses a name that is there twice, and says so once.
@@ -29,6 +30,14 @@ pub async fn handle(
         request.topics.iter().filter(|t| !twice.contains(&t.name)).partition(|t| is_internal(&t.name));
     let message = "an internal topic cannot get more partitions: coordinators would no longer find their stored state";
     results.extend(internal.iter().map(|topic| result(&topic.name, refused(ErrorCode::InvalidRequest, message))));
+    let mut quota = MutationQuota::new(context);
+    let image = handlers.broker.image();
+    let (asked, throttled): (Vec<_>, Vec<_>) = asked.into_iter().partition(|topic: &&CreatePartitionsTopic| {
+        let known = image.topics.by_name(&topic.name).filter(|_| !request.validate_only);
+        let count = usize::try_from(topic.count).unwrap_or(0);
+        quota.admit(known.map_or(0, |known| count.saturating_sub(known.partitions.len())))
+    });
+    results.extend(throttled.iter().map(|topic| result(&topic.name, refused(EXCEEDED, EXCEEDED.message()))));
     if !asked.is_empty() {
         let create =
             Create { topics: asked.iter().map(|topic| wanted(topic)).collect(), validate_only: request.validate_only };
@@ -52,6 +61,7 @@ pub async fn handle(
                 results.extend(asked.iter().map(|topic| result(&topic.name, outcome.clone())));
             }
         }
+        quota.refund_failed(results[results.len() - asked.len()..].iter().map(|result| result.error_code));
     }
     CreatePartitionsResponse { results, ..Default::default() }
 }

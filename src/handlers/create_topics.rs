@@ -5,6 +5,7 @@ use super::config_changes::{OFFSETS_POLICY, check_offsets_policy};
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::{bounded_timeout, named_twice, source_number};
+use super::throttling::mutations::{EXCEEDED, MutationQuota};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult};
@@ -20,13 +21,21 @@ use std::collections::BTreeMap;
 
 pub async fn handle(
     handlers: &Handlers,
-    _context: &mut RequestContext,
+    context: &mut RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     // Kafka refuses a name that is there twice; the others of the request are created.
     let twice = named_twice(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut asked = Vec::with_capacity(request.topics.len());
+    let mut quota = MutationQuota::new(context);
+    let image = handlers.broker.image();
+    let cost = |new: &NewTopic| match new.partitions {
+        _ if request.validate_only || image.topics.by_name(&new.name).is_some() => 0,
+        _ if !new.assignments.is_empty() => new.assignments.len(),
+        -1 => usize::try_from(handlers.broker.config.topics.num_partitions).unwrap_or(1),
+        count => usize::try_from(count).unwrap_or(0),
+    };
     for topic in &request.topics {
         match wanted(topic) {
             _ if is_reserved(&topic.name) && topic.name != GROUP_METADATA_TOPIC => {
@@ -37,7 +46,8 @@ pub async fn handle(
                 results.push(refused(topic, ErrorCode::InvalidRequest, "the topic is named twice in the request"));
             }
             Err((error, message)) => results.push(refused(topic, error, message)),
-            Ok(new) => asked.push((topic, new)),
+            Ok(new) if quota.admit(cost(&new)) => asked.push((topic, new)),
+            Ok(_) => results.push(refused(topic, EXCEEDED, EXCEEDED.message())),
         }
     }
     if !asked.is_empty() {
@@ -64,6 +74,7 @@ pub async fn handle(
                 results.extend(asked.iter().map(|(t, _)| refused(t, code, &message)));
             }
         }
+        quota.refund_failed(results[results.len() - asked.len()..].iter().map(|result| result.error_code));
     }
     CreateTopicsResponse { topics: results, ..Default::default() }
 }

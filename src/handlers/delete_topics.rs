@@ -4,6 +4,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::{bounded_timeout, named_twice};
+use super::throttling::mutations::{EXCEEDED, MutationQuota};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::delete_topics::{DeletableTopicResult, DeleteTopicState};
@@ -32,8 +33,16 @@ pub async fn handle(
     let twice = named_twice(asked.iter().map(named));
     let is_clear = |t: &DeleteTopicState| t.name.is_some() == t.topic_id.is_nil() && !twice.contains(&named(t));
     let (asked, unclear): (Vec<_>, Vec<_>) = asked.into_iter().partition(is_clear);
+    let mut quota = MutationQuota::new(context);
+    let image = handlers.broker.image();
+    let (asked, throttled): (Vec<_>, Vec<_>) = asked.into_iter().partition(|topic: &DeleteTopicState| {
+        let id = topic.name.as_ref().and_then(|name| image.topics.id_of(name)).unwrap_or(TopicId(topic.topic_id));
+        quota.admit(image.topics.by_id(id).map_or(0, |known| known.partitions.len()))
+    });
     let mut responses =
         if asked.is_empty() { Vec::new() } else { delete(handlers, version, &asked, request.timeout_ms).await };
+    quota.refund_failed(responses.iter().map(|response| response.error_code));
+    responses.extend(throttled.iter().map(|topic| refused(version, topic, EXCEEDED, EXCEEDED.message())));
     let message = "specify each topic once, either by name or by id";
     responses.extend(unclear.iter().map(|topic| refused(version, topic, ErrorCode::InvalidRequest, message)));
     DeleteTopicsResponse { responses, ..Default::default() }

@@ -16,7 +16,7 @@
 
 use super::context::{Order, RequestContext};
 use super::outcome::{Completion, Outcome};
-use super::{Handlers, api_versions, apis, authorization, memory};
+use super::{Handlers, api_versions, apis, authorization, memory, throttling};
 use crate::memory::Held;
 use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session};
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use futures_util::future::BoxFuture;
 use rookery_protocol::codec::{DecodeError, DecodeLimits, Decoder, Segments};
 use rookery_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind, response_frame};
 use rookery_protocol::versions;
+use std::pin::pin;
 use std::sync::Arc;
 
 impl RequestHandler for Handlers {
@@ -73,12 +74,18 @@ async fn dispatch(
         client_id: None,
         order: api.and_then(apis::order).unwrap_or(Order::InOrder),
         memory: handlers.memory.for_request(api, held),
+        quotas: None,
     };
     let outcome = match key {
         Err(error) => Outcome::Done(Completion::Close(format!("invalid request header: {error}"))),
         Ok(key) if !versions::accepts(key, version) => Outcome::Done(unsupported(&mut context, key)),
         Ok(key) => match context.order {
-            Order::InOrder => run_in_order(handlers, &mut context, key, frame).await,
+            Order::InOrder => {
+                let (outcome, busy) =
+                    throttling::timed(handlers, pin!(run_in_order(handlers, &mut context, key, frame))).await;
+                throttling::charge_time(&context, busy);
+                outcome
+            }
             Order::Deferred => return defer(handlers.clone(), context, key, frame),
         },
     };
@@ -94,7 +101,7 @@ async fn dispatch(
 /// The exit. Encodes the response, writes the request log and settles the request's memory.
 fn finish(context: RequestContext, completion: Completion) -> Handled {
     let frame = match completion {
-        Completion::Response { body, encoded } => encoded.map_or_else(|| encode(&context, &body), Ok).map(Some),
+        Completion::Response { body, encoded } => encode_throttled(&context, body, encoded).map(Some),
         Completion::NoResponse => Ok(None),
         Completion::Close(reason) => Err(reason),
     };
@@ -145,7 +152,9 @@ async fn run_in_order(handlers: &Handlers, context: &mut RequestContext, key: Ap
 fn defer(handlers: Handlers, mut context: RequestContext, key: ApiKey, frame: Bytes) -> Handled {
     Handled::Later(Box::pin(async move {
         // A separate box keeps the future in the connection's queue small.
-        let completion = run_deferred(&handlers, &mut context, key, &frame).boxed().await;
+        let (completion, busy) =
+            throttling::timed(&handlers, Box::pin(run_deferred(&handlers, &mut context, key, &frame)).as_mut()).await;
+        throttling::charge_time(&context, busy);
         finish(context, completion.unwrap_or_else(Completion::Close))
     }))
 }
@@ -179,8 +188,8 @@ async fn run_deferred(
     }
 }
 
-/// Decodes the request, reserves memory for it and sets the context's client id. An error is the
-/// reason to close the connection.
+/// Decodes the request, reserves memory for it, sets the context's client id and applies its
+/// quotas. An error is the reason to close the connection.
 async fn decode(
     handlers: &Handlers,
     context: &mut RequestContext,
@@ -198,15 +207,28 @@ async fn decode(
     loop {
         let mut input = Decoder::with_limits(frame.clone(), limits);
         let (_, header) = RequestHeader::decode(&mut input).map_err(malformed)?;
-        let request = RequestKind::decode(key, version, &mut input).map_err(malformed)?;
+        let mut request = RequestKind::decode(key, version, &mut input).map_err(malformed)?;
         let cost = memory::cost(key, input.elements(), frame_bytes, input.text_growth());
         if context.memory.entries.try_grow_to(cost) {
             context.client_id = header.client_id;
+            if let Some(delay) = throttling::admit(handlers, context, &mut request, frame.len()) {
+                throttling::wait(delay).boxed().await;
+            }
             return Ok(request);
         }
         drop((header, request));
         context.memory.entries.wait_for(cost).await;
     }
+}
+
+/// The throttle time depends on the response's size, so a throttled response is encoded twice.
+fn encode_throttled(
+    context: &RequestContext,
+    mut body: ResponseKind,
+    encoded: Option<Segments>,
+) -> Result<Segments, String> {
+    let frame = encoded.map_or_else(|| encode(context, &body), Ok)?;
+    if throttling::settle(context, &mut body, frame.len()) { encode(context, &body) } else { Ok(frame) }
 }
 
 /// Fails only if a handler has set a field that the request's version lacks.

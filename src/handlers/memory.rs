@@ -153,6 +153,7 @@ fn only_reads(key: ApiKey) -> bool {
         Metadata
             | OffsetFetch
             | DescribeAcls
+            | DescribeClientQuotas
             | DescribeCluster
             | DescribeConfigs
             | DescribeDelegationToken

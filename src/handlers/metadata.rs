@@ -64,7 +64,7 @@ pub async fn handle(
             }
             if !missing.is_empty() {
                 let names = missing.iter().map(|(_, name)| name.clone()).collect();
-                let created = handlers.broker.create_asked_topics(names).await;
+                let created = super::auto_creation::create(handlers, context, names).await;
                 for ((at, _), error) in missing.into_iter().zip(created) {
                     answers[at].error_code = error.code();
                 }

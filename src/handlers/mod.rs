@@ -9,6 +9,7 @@
 //! | `dispatch.rs` | the entry and the exit of every request; decoding, encoding, the request log |
 //! | `apis.rs` | the table of APIs: each one's handler, and whether it is in-order or deferred |
 //! | `context.rs`, `outcome.rs` | what every handler receives and returns |
+//! | `throttling/`, `auditing/` | charges quotas; records administrative requests |
 //! | `memory.rs` | the memory that requests and responses may hold |
 //! | `produce.rs`, `fetch.rs`, … | one handler each; they never import each other |
 //! | `produce_config.rs`, `record_validation.rs` | typed topic configs, and the checks they set |
@@ -55,7 +56,8 @@
 //! | refuse a request before it is decoded | `dispatch` in `dispatch.rs` |
 //! | check a resource that only the handler knows | `authorization/in_handler.rs` |
 //! | report what the caller may do (KIP-430) | `authorized_operations.rs` |
-//! | audit a request or charge a quota | `finish` in `dispatch.rs` |
+//! | audit an administrative request | `auditing/requests.rs` |
+//! | charge a quota | `throttling/` |
 //!
 //! Audit and quotas do not belong in a handler, because a read-only one may run twice. A request
 //! whose connection ends early may take effect without reaching `finish`, so record attempts and
@@ -65,6 +67,7 @@ mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;
+mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
@@ -72,8 +75,10 @@ mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod api_versions;
 mod apis;
+mod auditing;
 mod authorization;
 mod authorized_operations;
+mod auto_creation;
 mod broker_loggers;
 mod commit_outcomes;
 mod config_changes;
@@ -91,6 +96,7 @@ mod delete_records;
 mod delete_share_group_offsets;
 mod delete_topics;
 mod describe_acls;
+mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_delegation_token;
@@ -146,6 +152,7 @@ mod share_group_heartbeat;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
+mod throttling;
 mod transactions;
 mod txn_offset_commit;
 mod unregister_broker;

@@ -6,6 +6,7 @@
 
 use super::ReadPause;
 use crate::principal::Principal;
+use crate::quota::QuotaCache;
 use crate::security::acl::Access;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -33,6 +34,7 @@ pub struct Session {
     pub(crate) access: Option<Arc<Access>>,
     /// Stops the reading of requests, to enforce a quota.
     pub(crate) read_pause: Arc<ReadPause>,
+    pub(crate) quotas: Arc<QuotaCache>,
     /// `NAME/VERSION` of the client library, from its last valid ApiVersions request (KIP-511).
     pub(crate) client_software: Option<Arc<str>>,
     /// Cancelled when the connection reads no more requests: the client has left, or the listener
@@ -47,6 +49,7 @@ impl Session {
             login,
             access: None,
             read_pause: Arc::default(),
+            quotas: Arc::default(),
             client_software: None,
             closing: CancellationToken::new(),
         }

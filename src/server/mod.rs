@@ -14,6 +14,7 @@
 //! | `drain` | hands leaderships over before a shutdown | yes |
 //! | `disk` | opens the data directory and its stores | no |
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
+//! | `first_admin`, `security_tasks` | the first admin; audit anchors and token expiry | no |
 //! | `view`, `isr_rejoin` | the node's state for the HTTP API | no |
 //!
 //! Start a new broker component in `broker_role`, so that the simulation runs it too.
@@ -85,6 +86,8 @@ mod endpoints;
 #[cfg(feature = "rocksdb")]
 mod envelopes;
 #[cfg(feature = "rocksdb")]
+mod first_admin;
+#[cfg(feature = "rocksdb")]
 mod identity_check;
 #[cfg(feature = "rocksdb")]
 mod isr_rejoin;
@@ -96,6 +99,8 @@ mod node_metrics;
 mod quorum_keeper;
 #[cfg(feature = "rocksdb")]
 mod quorum_membership;
+#[cfg(feature = "rocksdb")]
+mod security_tasks;
 #[cfg(feature = "rocksdb")]
 mod sockets;
 #[cfg(feature = "rocksdb")]

@@ -10,7 +10,7 @@ use super::metadata_role::MetadataRole;
 use super::sockets::{EarlyPorts, Sockets};
 use super::tasks::CLOSE_MAX;
 use super::view::View;
-use super::{endpoints, sockets};
+use super::{endpoints, first_admin, security_tasks, sockets};
 use crate::config::ServerConfig;
 use crate::gossip::Gossip;
 use crate::peer::{PeerIdentity, PeerPool, PeerServer};
@@ -64,6 +64,7 @@ impl Node {
         stop: impl Future<Output = ()>,
         on_bound: impl FnOnce(),
     ) -> Result<(), StartError> {
+        first_admin::check_settings(&config)?;
         tokio::pin!(stop);
         let (ports, sockets) = tokio::select! {
             bound = sockets::bind(&mut config) => bound?,
@@ -116,6 +117,7 @@ impl Node {
         let connections = context.peer_events.subscribe();
         let peers = endpoints::serve_peers(&context, ports.peer, peer_config, peer_security)?;
         let disk = Disk::monitor(&context).await?;
+        security_tasks::start_audit(&context)?;
         let view = Arc::new(View::new(&context, &disk, directory, prometheus));
         let http = HttpApi::serve(&context, ports.http, &view);
         on_bound();
@@ -131,6 +133,7 @@ impl Node {
         let context = &self.context;
         let cluster_id = self.metadata.wait_for_cluster(context).await;
         directory.bind_cluster(cluster_id).map_err(|e| StartError::Directory(e.to_string()))?;
+        first_admin::ensure(context).await?;
         if context.config.is_broker {
             let parts = self.disk.open_broker(context, directory, cluster_id).await?;
             let broker = self.broker.insert(BrokerRole::start(context, parts)?);
@@ -141,6 +144,7 @@ impl Node {
         } else {
             self.directory_lock = Some(directory);
         }
+        security_tasks::spawn(context)?;
         // After the registration, so that a second process with this node id never gossips.
         if let Some(socket) = sockets.gossip {
             let gossip = endpoints::start_gossip(context, &self.metadata, socket, cluster_id).await?;
@@ -165,6 +169,9 @@ impl Node {
         let _ = timeout(CLOSE_MAX, self.peers.shutdown()).await;
         if let Some(http) = self.http {
             http.stop().await;
+        }
+        if let Some(log) = self.context.security.audit.log() {
+            let _ = timeout(CLOSE_MAX, log.stop()).await;
         }
         tracing::info!("stopped");
     }

@@ -1,6 +1,7 @@
 //! What other nodes ask of this one: who answers which kind of request, on which lane.
 
 use super::context::NodeContext;
+use crate::admin::audit::rpc::{AuditService, KIND_AUDIT};
 use crate::admin::security::status::{KIND_SECURITY_STATUS, SecurityStatusService};
 use crate::balancer;
 use crate::broker::links::probe::{FencingStatusService, KIND_FENCING_STATUS};
@@ -33,6 +34,7 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
             KIND_SECURITY_STATUS..=KIND_SECURITY_STATUS,
             Arc::new(SecurityStatusService(node.security.clone())),
         )
+        .with(Lane::Replication, KIND_AUDIT..=KIND_AUDIT, Arc::new(AuditService(node.security.audit.clone())))
         .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())
         .with(Lane::Replication, balancer::KINDS, Arc::new(node.balancer.clone()))
         .with(Lane::Replication, share::rpc::KINDS, node.share_router.clone())

@@ -64,7 +64,7 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         | ("POST" | "DELETE", "reassignments" | "reassignments/throttle" | "brokers/{broker}/maintenance")
         | ("DELETE", "brokers/{broker}")
         | ("PUT", "log/level") => AsNode(&[Cluster(Alter)]),
-        ("GET", "audit" | "audit/verify") => AsNode(&[Cluster(Alter)]),
+        ("GET", "audit") | ("POST", "audit/verify") => AsNode(&[Cluster(Alter)]),
         ("GET", "transactions") => FILTERED,
         ("GET", "transactions/{transactional_id}") => AsCaller(&[Transaction(Describe)]),
         ("POST", "transactions/{transactional_id}/abort") => AsCaller(&[Transaction(Write)]),

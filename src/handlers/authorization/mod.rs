@@ -29,7 +29,7 @@ mod transactions;
 
 use super::context::RequestContext;
 use super::outcome::{Completion, Outcome};
-use super::{Handlers, apis};
+use super::{Handlers, apis, auditing};
 use crate::net::{ConnectionInfo, Session};
 use crate::security::acl::Access;
 use caller::Caller;
@@ -90,7 +90,14 @@ pub(super) async fn call(handlers: &Handlers, context: &mut RequestContext, mut 
         Some(Ruling::Amend(amendment)) => Some(amendment),
         Some(Ruling::Refuse(response)) => return Outcome::Done(Completion::response(response)),
     };
+    let audited = match auditing::begin(handlers, context, &request) {
+        Ok(audited) => audited,
+        Err(error) => return Outcome::Done(Completion::Close(error.to_string())),
+    };
     let outcome = apis::call(handlers, context, request).await;
+    if let Some(audited) = audited {
+        audited.finish(&outcome);
+    }
     let Some(amendment) = amendment else { return outcome };
     let mut response: ResponseKind = match outcome {
         Outcome::Done(Completion::Response { body, .. }) => body,

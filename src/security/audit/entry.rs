@@ -11,7 +11,6 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use std::time::{SystemTime, UNIX_EPOCH};
-use utoipa::ToSchema;
 
 /// The length at which text from clients is cut.
 pub(super) const TEXT_BYTES_MAX: usize = 300;
@@ -25,7 +24,7 @@ pub(super) const UNVERIFIED_HISTORY: &str = "unverified_history";
 pub(super) const ANCHOR_MISSING: &str = "anchor_missing";
 
 /// What an entry is about. `log` is the audit log itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AuditKind {
     Login,
@@ -37,7 +36,7 @@ pub(crate) enum AuditKind {
 }
 
 /// The result. `unknown` is a change that timed out or lost its connection, and may have applied.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AuditOutcome {
     #[default]
@@ -50,7 +49,7 @@ pub(crate) enum AuditOutcome {
 }
 
 /// What happened. Empty fields are omitted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct AuditEvent {
     pub kind: AuditKind,
     pub outcome: AuditOutcome,
@@ -75,7 +74,7 @@ pub(crate) struct AuditEvent {
 }
 
 /// An event in a node's audit log.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AuditEntry {
     pub node: i32,
     /// Counts the node's entries from 1.

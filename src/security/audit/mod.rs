@@ -10,7 +10,6 @@
 //! | `queue.rs`, `change.rs` | limits what waits to be written; reserves space for a change |
 //! | `writer.rs`, `chain.rs`, `files.rs` | the thread; appending and rotation; names and readers |
 //! | `verify.rs`, `search.rs` | checks the files; lists recent entries |
-//! | `rpc.rs` | runs both on another node |
 //!
 //! # Invariants
 //!
@@ -28,14 +27,13 @@ mod change;
 mod entry;
 mod files;
 mod queue;
-pub(crate) mod rpc;
 mod search;
 mod verify;
 mod writer;
 
-pub(crate) use change::Change;
+pub(crate) use change::{AuditUnavailable, Change};
 pub(crate) use entry::{AuditEntry, AuditEvent, AuditKind, AuditOutcome};
-pub(crate) use search::AuditQuery;
+pub(crate) use search::{AuditQuery, SearchResult};
 pub(crate) use verify::{AuditReport, verify_directory};
 
 use super::secret::ClusterSecret;
@@ -44,6 +42,7 @@ use chain::ChainConfig;
 use parking_lot::{Condvar, Mutex};
 use queue::Queue;
 use rookery_raft::controller::security_control::AuditAnchor;
+use rookery_raft::ids::NodeId;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -140,6 +139,13 @@ impl Audit {
         log.observe(AuditEvent::new(AuditKind::Access, AuditOutcome::Success, actor, action).on(resource, operation));
     }
 
+    /// Records a change that the node made because of its settings.
+    pub fn node_change(&self, action: &str, resource: &str) {
+        let Some(log) = &self.0 else { return };
+        let event = AuditEvent { kind: AuditKind::Change, ..AuditEvent::of_log(action, AuditOutcome::Success) };
+        log.update(|queue| queue.push(event.on(resource, "")));
+    }
+
     /// For health checks.
     pub fn warning(&self) -> Option<String> {
         let error = self.0.as_ref()?.write_error.lock().clone()?;
@@ -154,6 +160,10 @@ impl fmt::Debug for Audit {
 }
 
 impl AuditLog {
+    pub fn node(&self) -> NodeId {
+        NodeId(self.config.node)
+    }
+
     fn observe(&self, event: AuditEvent) {
         if self.queue.lock().observe(event) {
             self.queue_changed.notify_one();

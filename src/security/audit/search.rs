@@ -1,10 +1,11 @@
 //! Lists a node's entries, newest first. It does not verify them.
 
 use super::files::{self, ReverseLines};
-use super::{AuditEntry, AuditKind, AuditOutcome};
+use super::{AuditEntry, AuditKind, AuditLog, AuditOutcome};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 const PAGE_BYTES_MAX: usize = 512 << 10;
 
@@ -26,6 +27,12 @@ pub(crate) struct SearchResult {
     pub entries: Vec<AuditEntry>,
     /// Whether older entries match too.
     pub has_more: bool,
+}
+
+impl AuditLog {
+    pub async fn search(self: &Arc<Self>, query: AuditQuery) -> io::Result<SearchResult> {
+        self.read(move |log| query.run(&log.config.directory)).await
+    }
 }
 
 impl AuditQuery {

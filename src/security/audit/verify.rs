@@ -9,7 +9,7 @@
 //! | one of these, and then the node restarts | the same, or the node's own finding in the chain |
 
 use super::entry::{self, ANCHOR_MISSING, Link, UNVERIFIED_HISTORY};
-use super::{AuditKind, files};
+use super::{AuditKind, AuditLog, files};
 use crate::security::secret::ClusterSecret;
 use rookery_raft::controller::security_control::AuditAnchor;
 use serde::{Deserialize, Serialize};
@@ -17,20 +17,16 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use utoipa::ToSchema;
 
 const PROBLEMS_MAX: usize = 20;
 
 /// The result of checking one node's audit log.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AuditReport {
-    /// Null if it cannot be determined.
+    /// `None` if it cannot be determined.
     pub node: Option<i32>,
-    pub entries: u64,
     pub first_sequence: Option<u64>,
     pub last_sequence: Option<u64>,
-    /// The entry that is anchored in the metadata log. Null if there is none.
-    pub anchored_sequence: Option<u64>,
     /// The first signs of tampering or damage. Empty if the log is intact.
     pub problems: Vec<String>,
 }
@@ -44,6 +40,16 @@ struct Verifier<'a> {
     unsigned_from: Option<(u64, u64)>,
     oldest_kept: u64,
     report: AuditReport,
+}
+
+impl AuditLog {
+    /// Checks the files against `anchor`, and against the last entry that this process has written.
+    pub async fn verify(self: &Arc<Self>, anchor: Option<AuditAnchor>) -> io::Result<AuditReport> {
+        let anchors: Vec<_> = anchor.into_iter().chain(self.head.borrow().clone()).collect();
+        let secrets = [self.config.secret.clone()];
+        let report = self.read(move |log| verify_directory(&log.config.directory, &secrets, &anchors)).await?;
+        Ok(AuditReport { node: Some(self.config.node), ..report })
+    }
 }
 
 /// Blocks. The node may be writing meanwhile. `anchors` are entries that are known to have existed.
@@ -97,7 +103,6 @@ impl Verifier<'_> {
 
     fn check_link(&mut self, link: &Link, file: u64, position: u64) -> Result<(), &'static str> {
         self.report.node = Some(link.node);
-        self.report.entries += 1;
         self.report.first_sequence.get_or_insert(link.sequence);
         self.report.last_sequence = Some(link.sequence);
         self.oldest_kept = self.oldest_kept.max(link.file.map_or(0, |header| header.oldest_kept));

@@ -1,22 +1,20 @@
 //! Searches and verifies the audit log of any node, so that one HTTP request covers the cluster.
 
-pub(crate) use super::search::SearchResult;
-
-use super::{Audit, AuditLog, AuditQuery, AuditReport, verify_directory};
+use super::DISABLED;
 use crate::peer::{Lane, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use crate::security::audit::{Audit, AuditQuery, AuditReport, SearchResult};
 use bytes::Bytes;
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// The request kind on [`LANE`], from `metadata.version` 5.
 pub(crate) const KIND_AUDIT: u16 = 0x600;
 /// The only lane that does not use the control runtime.
-pub(crate) const LANE: Lane = Lane::Replication;
+const LANE: Lane = Lane::Replication;
 const SEARCH_MAX: Duration = Duration::from_secs(8);
 const VERIFY_MAX: Duration = Duration::from_secs(50);
 /// After this wait for queued entries, the files are read without them.
@@ -30,7 +28,7 @@ enum Request {
 }
 
 /// The audit log of this node or of another. Errors are messages for the operator.
-pub(crate) enum NodeAudit<'a> {
+pub(super) enum NodeAudit<'a> {
     Local(&'a Audit),
     Remote(&'a PeerPool, NodeId),
 }
@@ -46,7 +44,7 @@ impl NodeAudit<'_> {
 
     async fn call<T: DeserializeOwned>(self, request: Request, limit: Duration) -> Result<T, String> {
         let response = match self {
-            Self::Local(audit) => timeout(limit, audit.serve(request)).await.map_err(|error| error.to_string())?,
+            Self::Local(audit) => timeout(limit, serve(audit, request)).await.map_err(|error| error.to_string())?,
             Self::Remote(pool, node) => {
                 let call = pool.call(node, LANE, KIND_AUDIT, vec![encode(&request)], limit);
                 call.await.map_err(|error| error.to_string())?
@@ -56,39 +54,24 @@ impl NodeAudit<'_> {
     }
 }
 
-impl Audit {
-    async fn serve(&self, request: Request) -> Bytes {
-        let Some(log) = &self.0 else {
-            return refusal("the audit log is off: see audit.log.enable and cluster.secret.file");
-        };
-        let _ = timeout(FLUSH_MAX, log.flush()).await;
-        log.respond(request).await.unwrap_or_else(|error| refusal(&error.to_string()))
-    }
+async fn serve(audit: &Audit, request: Request) -> Bytes {
+    let Some(log) = audit.log() else { return refusal(DISABLED) };
+    let _ = timeout(FLUSH_MAX, log.flush()).await;
+    let response = match request {
+        Request::Search(query) => log.search(query).await.map(success),
+        Request::Verify(anchor) => log.verify(anchor).await.map(success),
+    };
+    response.unwrap_or_else(|error| refusal(&error.to_string()))
 }
 
-impl AuditLog {
-    async fn respond(self: &Arc<Self>, request: Request) -> std::io::Result<Bytes> {
-        self.read(|log| {
-            let config = &log.config;
-            match request {
-                Request::Search(query) => query.run(&config.directory).map(success),
-                Request::Verify(anchor) => {
-                    let anchored_sequence = anchor.as_ref().map(|anchor| anchor.sequence);
-                    let anchors: Vec<_> = anchor.into_iter().chain(log.head.borrow().clone()).collect();
-                    let report = verify_directory(&config.directory, std::slice::from_ref(&config.secret), &anchors)?;
-                    Ok(success(AuditReport { node: Some(config.node), anchored_sequence, ..report }))
-                }
-            }
-        })
-        .await
-    }
-}
+/// Serves this node's audit log to the other nodes.
+pub(crate) struct AuditService(pub Audit);
 
-impl PeerService for Audit {
+impl PeerService for AuditService {
     fn call(&self, _: PeerIdentity, _: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
             Ok(vec![match rmp_serde::from_slice(&body) {
-                Ok(request) => self.serve(request).await,
+                Ok(request) => serve(&self.0, request).await,
                 Err(_) => refusal("malformed request"),
             }])
         })

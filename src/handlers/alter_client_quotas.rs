@@ -1,0 +1,48 @@
+//! AlterClientQuotas (key 49, KIP-546). The controller validates the entries.
+
+use super::Handlers;
+use super::context::RequestContext;
+use super::errors::channel_code;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::alter_client_quotas::{RequestEntryData, ResponseEntryData};
+use rookery_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use rookery_raft::controller::security_control::{QuotaChange, SecurityCommand, SecurityResponse};
+use rookery_raft::controller::{CommandResponse, ControllerCommand};
+use rookery_raft::record::QuotaEntity;
+use std::time::Duration;
+
+/// The request has no timeout of its own.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+pub async fn handle(
+    handlers: &Handlers,
+    _context: &mut RequestContext,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let count = request.entries.len();
+    let changes = request.entries.iter().map(change).collect();
+    let command = SecurityCommand::AlterQuotas { changes, validate_only: request.validate_only };
+    let failed = |code: i16, message: &str| (code, Some(SmolStr::new(message)));
+    let results = match handlers.broker.command(ControllerCommand::Security(command), TIMEOUT).await {
+        Ok(CommandResponse::Security(SecurityResponse::Results(results))) if results.len() == count => results
+            .into_iter()
+            .map(|result| result.err().map_or((0, None), |error| failed(error.code(), &error.to_string())))
+            .collect(),
+        Ok(_) => vec![failed(ErrorCode::UnknownServerError.code(), "unexpected response from the controller"); count],
+        Err(error) => vec![failed(channel_code(&error).code(), &error.to_string()); count],
+    };
+    let entries = request.entries.into_iter().zip(results).map(|(entry, (error_code, error_message))| {
+        ResponseEntryData { error_code, error_message, entity: entry.entity }
+    });
+    AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
+}
+
+fn change(entry: &RequestEntryData) -> QuotaChange {
+    let entity = entry.entity.iter().map(|part| QuotaEntity {
+        kind: part.entity_type.to_string(),
+        name: part.entity_name.as_ref().map(ToString::to_string),
+    });
+    let values = entry.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
+    QuotaChange { entity: entity.collect(), values: values.collect() }
+}

@@ -1,0 +1,220 @@
+//! What each administrative request changes.
+
+use super::Item;
+use crate::handlers::Handlers;
+use rookery_protocol::messages::alter_client_quotas::RequestEntryData;
+use rookery_protocol::messages::create_acls::AclCreation;
+use rookery_protocol::messages::create_topics::CreatableTopic;
+use rookery_protocol::messages::delete_acls::DeleteAclsFilter;
+use rookery_protocol::messages::{
+    AlterUserScramCredentialsRequest, DeleteTopicsRequest, ElectLeadersRequest, RequestKind,
+};
+use rookery_raft::ids::TopicId;
+use rookery_raft::image::config_def::{self, ConfigType};
+use rookery_raft::record::{
+    AclOperation, AclPermission, ConfigResourceType, PatternType, ResourceType, ScramMechanism,
+};
+use std::fmt::Debug;
+
+/// Empty if the request changes nothing, or only records, offsets and group membership.
+pub(super) fn items(handlers: &Handlers, request: &RequestKind) -> Vec<Item> {
+    use RequestKind::*;
+    match request {
+        CreateTopics(r) if !r.validate_only => each(&r.topics, new_topic),
+        DeleteTopics(r) => deleted_topics(handlers, r),
+        CreatePartitions(r) if !r.validate_only => {
+            each(&r.topics, |t| topic(&t.name, format!("partitions={}", t.count)))
+        }
+        DeleteRecords(r) => {
+            each(&r.topics, |t| topic(&t.name, list(&t.partitions, |p| format!("{}={}", p.partition_index, p.offset))))
+        }
+        AlterPartitionReassignments(r) => each(&r.topics, |t| {
+            let target = |replicas: Option<&Vec<i32>>| replicas.map_or("cancel".to_owned(), |ids| format!("{ids:?}"));
+            topic(&t.name, list(&t.partitions, |p| format!("{}={}", p.partition_index, target(p.replicas.as_ref()))))
+        }),
+        ElectLeaders(r) => elections(r),
+        AlterConfigs(r) if !r.validate_only => each(&r.resources, |of| {
+            configs(of.resource_type, &of.resource_name, list(&of.configs, |c| config(&c.name, 0, c.value.as_deref())))
+        }),
+        IncrementalAlterConfigs(r) if !r.validate_only => each(&r.resources, |of| {
+            let detail = list(&of.configs, |c| config(&c.name, c.config_operation, c.value.as_deref()));
+            configs(of.resource_type, &of.resource_name, detail)
+        }),
+        CreateAcls(r) => numbered(&r.creations, new_acl),
+        DeleteAcls(r) => numbered(&r.filters, acl_filter),
+        AlterClientQuotas(r) if !r.validate_only => numbered(&r.entries, quota),
+        AlterUserScramCredentials(r) => credentials(r),
+        CreateDelegationToken(r) => token(format!(
+            "owner={} renewers=[{}]",
+            r.owner_principal_name.as_deref().filter(|name| !name.is_empty()).unwrap_or("(caller)"),
+            list(&r.renewers, |renewer| renewer.principal_name.to_string())
+        )),
+        RenewDelegationToken(r) => token(format!("period_ms={}", r.renew_period_ms)),
+        ExpireDelegationToken(r) => token(format!("period_ms={}", r.expiry_time_period_ms)),
+        DeleteGroups(r) => each(&r.groups_names, |name| Item::new("Group", name, String::new())),
+        OffsetDelete(r) => offsets(&r.group_id, list(&r.topics, |t| t.name.to_string())),
+        AlterShareGroupOffsets(r) => offsets(&r.group_id, list(&r.topics, |t| t.topic_name.to_string())),
+        DeleteShareGroupOffsets(r) => offsets(&r.group_id, list(&r.topics, |t| t.topic_name.to_string())),
+        WriteTxnMarkers(r) => each(&r.markers, |marker| {
+            let topics = list(&marker.topics, |t| format!("{}={:?}", t.name, t.partition_indexes));
+            Item::new("Producer", &marker.producer_id.to_string(), topics)
+        }),
+        UpdateFeatures(r) if !r.validate_only => {
+            each(&r.feature_updates, |u| Item::new("Feature", &u.feature, format!("level={}", u.max_version_level)))
+        }
+        AddRaftVoter(r) => node(r.voter_id),
+        RemoveRaftVoter(r) => node(r.voter_id),
+        UnregisterBroker(r) => node(r.broker_id),
+        _ => Vec::new(),
+    }
+}
+
+fn each<T>(entries: &[T], item: impl Fn(&T) -> Item) -> Vec<Item> {
+    entries.iter().map(item).collect()
+}
+
+/// For a response that has its results in request order.
+fn numbered<T>(entries: &[T], item: impl Fn(&T) -> Item) -> Vec<Item> {
+    entries.iter().enumerate().map(|(index, entry)| item(entry).keyed(index)).collect()
+}
+
+fn list<T>(entries: &[T], text: impl Fn(&T) -> String) -> String {
+    entries.iter().map(text).collect::<Vec<_>>().join(" ")
+}
+
+fn topic(name: &str, detail: String) -> Item {
+    Item::new("Topic", name, detail)
+}
+
+fn node(id: i32) -> Vec<Item> {
+    vec![Item::new("Node", &id.to_string(), String::new())]
+}
+
+/// A request identifies its token only by the HMAC, which is its password.
+fn token(detail: String) -> Vec<Item> {
+    vec![Item { key: String::new(), resource: "DelegationToken".to_owned(), detail }]
+}
+
+fn offsets(group: &str, topics: String) -> Vec<Item> {
+    vec![Item::new("Group", group, format!("topics=[{topics}]")).keyed("")]
+}
+
+fn new_topic(new: &CreatableTopic) -> Item {
+    let configs = list(&new.configs, |c| config(&c.name, 0, c.value.as_deref()));
+    let detail = format!("partitions={} replicas={} {configs}", new.num_partitions, new.replication_factor);
+    topic(&new.name, detail.trim_end().to_owned())
+}
+
+fn deleted_topics(handlers: &Handlers, request: &DeleteTopicsRequest) -> Vec<Item> {
+    let image = handlers.broker.image();
+    let mut items = each(&request.topic_names, |name| topic(name, String::new()));
+    items.extend(request.topics.iter().map(|deleted| match &deleted.name {
+        Some(name) => topic(name, String::new()),
+        None => {
+            let id = TopicId(deleted.topic_id);
+            let name = image.topics.by_id(id).map(|known| known.name.to_string()).unwrap_or_default();
+            topic(&name, format!("id={id}")).keyed(deleted.topic_id)
+        }
+    }));
+    items
+}
+
+fn elections(request: &ElectLeadersRequest) -> Vec<Item> {
+    let kind = if request.election_type == 0 { "preferred" } else { "unclean" };
+    match &request.topic_partitions {
+        Some(topics) => each(topics, |t| topic(&t.topic, format!("{kind} {:?}", t.partitions))),
+        None => vec![topic("*", kind.to_owned()).keyed("")],
+    }
+}
+
+fn configs(resource_type: i8, name: &str, detail: String) -> Item {
+    let type_name = match resource_type {
+        2 => "Topic",
+        4 => "Broker",
+        8 => "BrokerLogger",
+        16 => "ClientMetrics",
+        32 => "Group",
+        _ => "Unknown",
+    };
+    Item::new(type_name, name, detail).keyed(format!("{resource_type}:{name}"))
+}
+
+/// Shows a value only if its config is known not to be a password.
+fn config(name: &str, operation: i8, value: Option<&str>) -> String {
+    let definition = [ConfigResourceType::Topic, ConfigResourceType::Broker, ConfigResourceType::Group]
+        .into_iter()
+        .find_map(|kind| config_def::definition(kind, name));
+    let is_public = definition.is_some_and(|definition| !matches!(definition.kind, ConfigType::Password));
+    let value = if is_public { value.unwrap_or_default().trim() } else { "[hidden]" };
+    match operation {
+        1 => format!("-{name}"),
+        2 => format!("{name}+={value}"),
+        3 => format!("{name}-={value}"),
+        _ => format!("{name}={value}"),
+    }
+}
+
+fn new_acl(acl: &AclCreation) -> Item {
+    acl_filter(&DeleteAclsFilter {
+        resource_type_filter: acl.resource_type,
+        resource_name_filter: Some(acl.resource_name.clone()),
+        pattern_type_filter: acl.resource_pattern_type,
+        principal_filter: Some(acl.principal.clone()),
+        host_filter: Some(acl.host.clone()),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    })
+}
+
+fn acl_filter(filter: &DeleteAclsFilter) -> Item {
+    let [name, principal, host] = [&filter.resource_name_filter, &filter.principal_filter, &filter.host_filter]
+        .map(|text| text.as_deref().unwrap_or("(any)"));
+    let detail = format!(
+        "permission={} operation={} pattern={} host={host} principal={principal}",
+        id_name(filter.permission_type, AclPermission::from_id),
+        id_name(filter.operation, AclOperation::from_id),
+        id_name(filter.pattern_type_filter, PatternType::from_id),
+    );
+    Item::new(&id_name(filter.resource_type_filter, ResourceType::from_id), name, detail)
+}
+
+fn id_name<T: Debug>(id: i8, from_id: fn(u8) -> Option<T>) -> String {
+    match (from_id(id.cast_unsigned()), id) {
+        (Some(value), _) => format!("{value:?}"),
+        (None, 1) => "Any".to_owned(),
+        (None, 2) => "Match".to_owned(),
+        (None, _) => "Unknown".to_owned(),
+    }
+}
+
+fn quota(entry: &RequestEntryData) -> Item {
+    let entity = list(&entry.entity, |part| {
+        format!("{}={}", part.entity_type, part.entity_name.as_deref().unwrap_or("(default)"))
+    });
+    let values =
+        list(&entry.ops, |op| if op.remove { format!("-{}", op.key) } else { format!("{}={}", op.key, op.value) });
+    Item::new("Quota", &entity, values)
+}
+
+fn credentials(request: &AlterUserScramCredentialsRequest) -> Vec<Item> {
+    let item = |user: &str, verb: &str, mechanism| {
+        Item::new("User", user, format!("{verb} {}", id_name(mechanism, ScramMechanism::from_id)))
+    };
+    let deleted = request.deletions.iter().map(|deletion| item(&deletion.name, "delete", deletion.mechanism));
+    deleted
+        .chain(request.upsertions.iter().map(|upsertion| item(&upsertion.name, "set", upsertion.mechanism)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_values_of_passwords_and_unknown_configs_are_hidden() {
+        for name in ["ssl.keystore.password", "sasl.jaas.config", "listener.name.a.ssl.key.password", "ssl.pasword"] {
+            assert_eq!(config(name, 0, Some("hunter2")), format!("{name}=[hidden]"));
+        }
+        assert_eq!(config("retention.ms", 0, Some("5")), "retention.ms=5");
+    }
+}

@@ -1,0 +1,96 @@
+//! Anchors the audit log and removes expired delegation tokens. Neither has a timer while idle.
+
+use super::NodeClock;
+use super::context::NodeContext;
+use super::error::StartError;
+use crate::broker::{ChannelError, ControllerChannel, Metadata, MetadataCell};
+use crate::replica::Clock;
+use crate::security::audit::AuditLog;
+use rookery_raft::controller::security_control::{DelegationToken, SecurityCommand, SecurityResponse};
+use rookery_raft::controller::{CommandResponse, ControllerCommand, ControllerError};
+use rookery_raft::ids::NodeId;
+use rookery_raft::record::{FeatureLevel, StateTable};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest time between two anchors of a node. Each is an entry in the metadata log.
+const ANCHOR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Sends the node's own security commands to the controller.
+pub struct SecurityChannel {
+    metadata: MetadataCell,
+    channel: ControllerChannel,
+}
+
+impl SecurityChannel {
+    pub fn new(node: &NodeContext) -> Self {
+        Self { metadata: node.metadata.clone(), channel: node.controller_channel() }
+    }
+
+    /// Waits until the cluster supports the command.
+    pub async fn send(&self, command: SecurityCommand) -> Result<SecurityResponse, ChannelError> {
+        let _ = self.metadata.images().wait_for(|image| image.features.is_finalized(FeatureLevel::METADATA_5)).await;
+        match self.channel.command(ControllerCommand::Security(command), COMMAND_TIMEOUT).await? {
+            CommandResponse::Security(response) => Ok(response),
+            _ => Err(ChannelError::Refused(ControllerError::Internal("unexpected response".to_owned()))),
+        }
+    }
+}
+
+/// Starts the audit log's writer. The node must hold its data directory.
+pub fn start_audit(node: &NodeContext) -> Result<(), StartError> {
+    let Some(log) = node.security.audit.log() else { return Ok(()) };
+    node.tasks.spawn(log.clone().follow_secret());
+    log.start().map_err(StartError::Directory)
+}
+
+/// Call this once the cluster has accepted the node: a second process with its id must not anchor.
+pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
+    if let Some(log) = node.security.audit.log() {
+        node.tasks.spawn(anchor_audit(SecurityChannel::new(node), node.config.node_id, log.clone()));
+    }
+    let interval = node.config.settings.node().number("delegation.token.expiry.check.interval.ms");
+    let interval = Duration::from_millis(interval.map_err(|error| StartError::Refused(error.to_string()))?);
+    node.tasks.spawn(remove_expired_tokens(SecurityChannel::new(node), node.clock, interval));
+    Ok(())
+}
+
+async fn anchor_audit(channel: SecurityChannel, node: NodeId, log: Arc<AuditLog>) {
+    let mut heads = log.heads();
+    // The stored anchor, once this process has written it or compared it with the files.
+    let mut expected = None;
+    loop {
+        let head = heads.wait_for(|head| head.is_some() && *head != expected).await.ok().and_then(|head| head.clone());
+        let Some(head) = head else { return };
+        let command = SecurityCommand::AnchorAudit { node, expected: expected.clone(), anchor: head.clone() };
+        match channel.send(command).await {
+            Ok(SecurityResponse::Anchor(stored)) if stored == head => expected = Some(stored),
+            Ok(SecurityResponse::Anchor(stored)) => match log.reconcile(&stored).await {
+                Ok(()) => {
+                    let is_after_start = expected.replace(stored).is_none();
+                    if is_after_start {
+                        continue;
+                    }
+                }
+                Err(error) => tracing::warn!(%error, "cannot compare the audit log with its anchor; retrying"),
+            },
+            response => tracing::debug!(?response, "cannot anchor the audit log; retrying"),
+        }
+        sleep(ANCHOR_INTERVAL).await;
+    }
+}
+
+async fn remove_expired_tokens(channel: SecurityChannel, clock: NodeClock, interval: Duration) {
+    let mut images = channel.metadata.images();
+    while images.wait_for(|image| !image.configs.table(StateTable::DelegationTokens).is_empty()).await.is_ok() {
+        sleep(interval).await;
+        let now = clock.wall_ms();
+        let has_expired = DelegationToken::all(&channel.metadata.image()).any(|token| token.is_expired(now));
+        if has_expired && let Err(error) = channel.send(SecurityCommand::RemoveExpiredTokens).await {
+            tracing::debug!(%error, "cannot remove the expired delegation tokens");
+        }
+    }
+}
