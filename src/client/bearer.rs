@@ -49,7 +49,10 @@ impl TokenSource {
         if url.starts_with("https://") {
             let property = |name: &str| option(name).or_else(|| get(&name.replacen("ssl.", "https.", 1)));
             agent = agent.tls_config(ClientTls::new(&property)?.for_http());
-        } else if !url.starts_with("http://") {
+        } else if url.starts_with("http://") {
+            // A proxy would see the client secret.
+            agent = agent.proxy(None);
+        } else {
             return Err(format!("{URL}: expected an https, http or file URL"));
         }
         let required = |name: &str, jaas_name: &str| {

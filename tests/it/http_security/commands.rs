@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// Runs a command with the password as its input, and checks its exit code and a part of its text.
 #[track_caller]
-fn expect(cluster: &Cluster, config: &Path, command: &str, code: i32, part: &str) -> String {
+pub fn expect(cluster: &Cluster, config: &Path, command: &str, code: i32, part: &str) -> String {
     let output = cluster.rookery_as(config, &command.split(' ').collect::<Vec<_>>(), &format!("{PASSWORD}\n"));
     let text = String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap();
     assert!(output.status.code() == Some(code) && text.contains(part), "{command}: {}\n{text}", output.status);
@@ -84,7 +84,7 @@ fn commands_use_each_mechanism_and_reauthenticate() {
     let bench = "bench end-to-end --rate 50 --duration 5s --warm-up 1ms --partitions 1 --output json";
     let report = expect(&cluster, &cluster.security_file("client.properties"), bench, 0, "");
     let report: Value = serde_json::from_str(&report).unwrap();
-    assert_eq!(report["errors"], json!({}), "{report}");
+    assert_eq!([&report["produced"]["errors"], &report["consumed"]["errors"]], [&json!({}); 2], "{report}");
 }
 
 #[test]
