@@ -65,7 +65,10 @@ pub fn withhold_unreadable(
 
 /// Returns a function that gives the error code for a topic that the caller may not read. It checks
 /// a run of partitions of one topic once.
-pub fn read_denials(context: &RequestContext, image: &MetadataImage) -> impl FnMut(&NamedTopic) -> Option<i16> {
+pub fn read_denials<'a>(
+    context: &'a RequestContext,
+    image: &'a MetadataImage,
+) -> impl FnMut(&NamedTopic) -> Option<i16> {
     let caller = Caller::new(context, image);
     let mut last_topic = None;
     let mut last_error = None;

@@ -85,6 +85,7 @@ impl Broker {
              delegation.token.secret.key=a key that only this test ever uses
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
              super.users=User:ANONYMOUS
+             http.authentication=optional
              auto.create.topics.enable=true
              offsets.topic.num.partitions=1
              offsets.topic.replication.factor=1
