@@ -72,7 +72,9 @@ pub fn init(rookery: &Path, run: &Path) -> Result<()> {
 
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join("ca.pem"))?)?;
-    let tls = Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
+    let builder = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let tls =
+        Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth());
     let password = fs::read_to_string(dir.join("admin.password"))?.trim().to_owned();
     let made = CREDENTIALS.get_or_init(|| Credentials { dir, password, tls });
     for (library, of_admin) in [(Library::Java, "client"), (Library::Librdkafka, "kcat")] {
