@@ -160,8 +160,9 @@ impl Confirmations {
     }
 }
 
-/// An image that stands still behind the controller's for this long is not only late.
-const STANDSTILL: Duration = Duration::from_secs(1);
+/// An image that stands still behind the controller's for this long is not only late. If an
+/// observer's voter is cut off from the controller, the observer's partitions stall meanwhile.
+const STANDSTILL: Duration = Duration::from_millis(500);
 
 /// Since when the image here has stood still, and where, while the controller's was further on.
 #[derive(Debug, Default)]
@@ -459,14 +460,14 @@ mod tests {
     #[test]
     fn an_image_stands_still_only_where_the_controllers_goes_on() {
         let (mut standstill, began) = (Standstill::default(), Instant::now());
-        let mut lasts = |tenths: u64, here, there| {
-            standstill.lasts(began + Duration::from_millis(100 * tenths), MetadataOffset(here), MetadataOffset(there))
+        let mut lasts = |step: u32, here, there| {
+            standstill.lasts(began + STANDSTILL / 10 * step, MetadataOffset(here), MetadataOffset(there))
         };
         assert!(!(0..50).any(|n| lasts(n, 7, 7)), "nothing new");
         assert!(!(50..60).any(|n| lasts(n, 7, 8)), "late");
         assert!(!(60..70).any(|n| lasts(n, 8, 9)), "late again, at the next entry");
         assert!(lasts(70, 8, 9));
-        assert!(!(71..80).any(|n| lasts(n, 8, 9)), "another voter has a second too");
+        assert!(!(71..80).any(|n| lasts(n, 8, 9)), "another voter gets as long");
         assert!(lasts(80, 8, 9));
         assert!(!lasts(81, 9, 9));
         assert!(!lasts(95, 9, 10), "it begins when the controller is seen to be ahead");
