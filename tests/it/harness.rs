@@ -200,8 +200,7 @@ impl Cluster {
         self.until(&format!("node {} is ready", i + 1), || {
             let ended = process.0.try_wait().unwrap();
             assert!(ended.is_none(), "node {} ended: {}", i + 1, tail(&log));
-            // The first admin is created just after the cluster has formed.
-            (self.not_ready(i).is_none() && (!self.is_secured || self.view(i).is_some())).then_some(())
+            self.not_ready(i).is_none().then_some(())
         });
         self.nodes[i].process = Some(process);
     }

@@ -1,8 +1,8 @@
 //! Makes the binary in `FIXTURE_BINARY` write a data fixture.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
-use super::{exactly_once, queues};
-use crate::harness::{Cluster, Role, ask, ask_on, run};
+use super::{exactly_once, queues, security};
+use crate::harness::{Cluster, Role, ask, ask_on, free_ports, run};
 use crate::released::{command, fixtures, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -18,15 +18,27 @@ use std::process::Command;
 #[ignore = "writes a fixture"]
 fn generate() {
     let mut cluster = form_cluster(&path_from("FIXTURE_BINARY"));
+    let has_security = metadata_version(&cluster, 0) >= security::METADATA_VERSION;
+    if has_security {
+        security::write_admin_password(&cluster);
+        restart_and_add_user(&mut cluster, security::USERS[0]);
+        // The changes that force the snapshot would fill the audit log.
+        restart(&mut cluster, &[]);
+    }
     command(&cluster, &format!("topic create {TOPIC} --partitions 1 --config retention.ms=-1 --bootstrap"));
     write_run(&cluster, 0);
     move_log_start(&cluster);
     force_metadata_snapshot(&cluster);
     for run in 1..RUNS {
-        assert!(cluster.terminate(0).success());
-        launch(&mut cluster, 0);
-        cluster.wait_ready(0);
+        if has_security && run == RUNS - 1 {
+            restart_and_add_user(&mut cluster, security::USERS[1]);
+        } else {
+            restart(&mut cluster, &[]);
+        }
         write_run(&cluster, run);
+    }
+    if has_security {
+        security::write_balancer_state(&cluster);
     }
     let fixture = contents::fixture_for(&cluster);
     // The last run stays in the journal and in the metadata log's write-ahead log.
@@ -34,9 +46,22 @@ fn generate() {
     archive(&cluster.data_dir(0), &fixture);
 }
 
+fn restart(cluster: &mut Cluster, more: &[String]) {
+    assert!(cluster.terminate(0).success());
+    launch(cluster, 0, more);
+    cluster.wait_ready(0);
+}
+
+fn restart_and_add_user(cluster: &mut Cluster, user: &str) {
+    let [port] = free_ports();
+    let arguments = security::arguments(cluster, port);
+    restart(cluster, &arguments);
+    security::write(cluster, port, user);
+}
+
 /// Launches a node under a neutral host name, because RocksDB writes that name into its tables.
 /// Its clock is a century ahead, so that the stored producers and offsets never expire in a test.
-fn launch(cluster: &mut Cluster, i: usize) {
+fn launch(cluster: &mut Cluster, i: usize, more: &[String]) {
     const CENTURY_NS: i64 = 100 * 365 * 86_400 * 1_000_000_000;
     let [shim, offset] = ["so", "clock"].map(|extension| cluster.log(i).with_extension(extension));
     let source = fixtures().join("../faults/clients/clock.c");
@@ -46,7 +71,8 @@ fn launch(cluster: &mut Cluster, i: usize) {
     command.env("LD_PRELOAD", shim).env("FAULTS_CLOCK", offset);
     command.args(["--map-root-user", "--uts", "sh", "-c", r#"hostname fixture && exec "$0" "$@""#]);
     command.arg(&cluster.binary);
-    cluster.launch_by(i, SETTINGS, command);
+    let arguments: Vec<&str> = more.iter().map(String::as_str).chain(SETTINGS.iter().copied()).collect();
+    cluster.launch_by(i, &arguments, command);
 }
 
 /// Forms a cluster of one node. If the binary can, it first rebuilds that node's metadata log from
@@ -56,13 +82,13 @@ fn form_cluster(binary: &Path) -> Cluster {
     let count = if rebuilds { 3 } else { 1 };
     let mut cluster = Cluster::planned(&[Role::Both, Role::Controller, Role::Controller][..count]);
     cluster.binary = binary.into();
-    (0..count).for_each(|i| launch(&mut cluster, i));
+    (0..count).for_each(|i| launch(&mut cluster, i, &[]));
     (0..count).for_each(|i| cluster.wait_ready(i));
     if rebuilds {
         assert!(cluster.terminate(0).success());
         let data = cluster.data_dir(0);
         let rebuilt = command(&cluster, &format!("quorum rebuild --voter-ids 1,2,3 --data-dir {}", data.display()));
-        launch(&mut cluster, 0);
+        launch(&mut cluster, 0, &[]);
         let voter = Value::from(format!("1@{}", rebuilt["directory_id"].as_str().unwrap()));
         cluster.until("node 1 votes again", || {
             cluster.view(0)?["quorum"]["voters"]

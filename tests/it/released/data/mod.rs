@@ -2,12 +2,13 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `contents`, `exactly_once` and `queues` define that data, and `generator` writes it.
+//! `contents`, `exactly_once`, `queues` and `security` define that data, and `generator` writes it.
 
 mod contents;
 mod exactly_once;
 mod generator;
 mod queues;
+mod security;
 
 use super::{command, committed_offset, fixtures, metadata_version};
 use crate::harness::{Cluster, Role, ask, expected};
@@ -20,11 +21,19 @@ use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsets
 use rookery_protocol::messages::offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use rookery_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn archives() -> Vec<PathBuf> {
     fs::read_dir(fixtures().join("data")).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+fn extract(archive: &Path) -> Cluster {
+    let cluster = Cluster::planned(&[Role::Both]);
+    let data = cluster.data_dir(0);
+    fs::create_dir(&data).unwrap();
+    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(data).status().unwrap().success());
+    cluster
 }
 
 #[test]
@@ -46,10 +55,7 @@ fn every_format_has_a_fixture() {
 fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
     for archive in archives() {
         eprintln!("opening {}", archive.display());
-        let mut cluster = Cluster::planned(&[Role::Both]);
-        let data = cluster.data_dir(0);
-        fs::create_dir(&data).unwrap();
-        assert!(Command::new("tar").arg("-xzf").arg(&archive).current_dir(data).status().unwrap().success());
+        let mut cluster = extract(&archive);
 
         let stored = RUNS * BATCHES_PER_RUN;
         let batches = start_and_check(&mut cluster, stored);
