@@ -46,11 +46,11 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         self.call(&group_id, access, move |shard, now, out| shard.streams_heartbeat(now, beat, out)).await?
     }
 
-    pub(crate) async fn describe_streams_group(&self, group_id: &SmolStr) -> Result<DescribedGroup, GroupError> {
+    pub(crate) async fn describe_streams_group(&self, group_id: &str) -> Result<DescribedGroup, GroupError> {
         if group_id.is_empty() {
             return Err(ErrorCode::InvalidGroupId.into());
         }
-        let id = group_id.clone();
+        let id = SmolStr::new(group_id);
         self.call(group_id, Access::Read, move |shard, _, _| shard.describe_streams_group(&id)).await?
     }
 }
