@@ -88,10 +88,6 @@ impl<'a> Scope<'a> {
         self.key(name) != name
     }
 
-    pub fn is_set(&self, name: &str) -> bool {
-        self.is_prefixed(name) || self.settings.is_set(name)
-    }
-
     /// Whether a name with this scope's prefix overrides a setting that begins with `start`.
     pub(super) fn overrides_any(&self, start: &str) -> bool {
         self.settings.scoped.iter().any(|(key, entry)| {
