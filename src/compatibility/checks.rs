@@ -76,6 +76,15 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
             &["java share-admin", "tools share-groups-offsets"]
         }
         ApiKey::DeleteShareGroupOffsets => &["java share-admin", "tools share-groups-delete"],
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => &["java scram-sha-512", "confluent oauthbearer"],
+        ApiKey::AlterUserScramCredentials | ApiKey::DescribeUserScramCredentials => &["tools scram-create"],
+        ApiKey::CreateAcls | ApiKey::DescribeAcls => &["tools acls-add"],
+        ApiKey::DeleteAcls => &["tools acls-remove"],
+        ApiKey::AlterClientQuotas | ApiKey::DescribeClientQuotas => &["tools quotas"],
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => &["tools delegation-tokens"],
         _ => &[],
     }
 }
@@ -159,12 +168,14 @@ pub fn of_config(name: &str) -> &'static [&'static str] {
 fn program(client: &str) -> String {
     let files: &[&str] = match client {
         "kcat" => &["kcat.sh"],
-        "tools" => &["tools.sh", "exactly_once/tool.py", "queues/tools.py"],
+        "tools" => &["tools.sh", "exactly_once/tool.py", "queues/tools.py", "security/tools.py"],
         "configs" => &["configs.sh"],
         "connect" => &["connect.sh"],
-        "confluent" => &["confluent.py", "consumer_groups.py", "racks.py", "exactly_once/transactions.py", "queues"],
+        "confluent" => {
+            &["confluent.py", "consumer_groups.py", "racks.py", "exactly_once/transactions.py", "queues", "security"]
+        }
         "effects" => &["effects.py", "exactly_once/settings.py"],
-        "java" => &["java/Checks.java", "java/4.4", "racks.py", "exactly_once/transactions.py", "queues"],
+        "java" => &["java/Checks.java", "java/4.4", "racks.py", "exactly_once/transactions.py", "queues", "security"],
         "streams" | "streams-groups" => &["java/4.4"],
         "java-2.1" => &["java/Checks.java", "java/2.1", "exactly_once/transactions.py"],
         "franz" => &["go/franz.go"],

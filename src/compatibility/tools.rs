@@ -26,7 +26,7 @@ pub const TOOLS: &[Tool] = &[
     ),
     tool("connect-plugin-path", "does not contact a broker", &[]),
     tool("connect-standalone", "works", &["connect standalone"]),
-    tool("kafka-acls", "does not work: there are no ACLs yet", &[]),
+    tool("kafka-acls", "works", &["tools acls-add", "tools acls-remove"]),
     tool("kafka-broker-api-versions", "works", &["configs api-versions"]),
     tool(
         "kafka-client-metrics",
@@ -40,16 +40,15 @@ pub const TOOLS: &[Tool] = &[
     ),
     tool(
         "kafka-configs",
-        "works for topics, brokers, [broker-loggers](#broker-loggers), groups and client-metrics; there are no \
-         users and no quotas yet",
-        &["configs topic-configs", "configs broker-cluster-wide", "configs group-configs", "configs broker-loggers"],
+        "works for topics, brokers, [broker-loggers](#broker-loggers), groups, client-metrics, users and quotas",
+        &["configs topic-configs", "configs broker-cluster-wide", "configs group-configs", "configs broker-loggers", "tools scram-create", "tools quotas"],
     ),
     tool("kafka-console-consumer", "works", &["tools console"]),
     tool("kafka-console-producer", "works", &["tools console"]),
     tool("kafka-console-share-consumer", "works", &["tools share-console"]),
     tool("kafka-consumer-groups", "works", &["tools groups-list", "tools groups-describe", "tools groups-reset-offsets", "tools groups-delete", "tools delete-offsets"]),
     tool("kafka-consumer-perf-test", "works", &["tools consumer-perf-test"]),
-    tool("kafka-delegation-tokens", "does not work: there is no authentication yet", &[]),
+    tool("kafka-delegation-tokens", "works", &["tools delegation-tokens"]),
     tool("kafka-delete-records", "works", &["tools delete-records"]),
     tool(
         "kafka-dump-log",

@@ -30,6 +30,10 @@ var (
 )
 
 func main() {
+	if len(os.Args) == 3 && os.Args[2] == "login" {
+		runLogins(os.Args[1])
+		return
+	}
 	if len(os.Args) == 4 {
 		runProgram(os.Args[1], os.Args[2], os.Args[3])
 	}
