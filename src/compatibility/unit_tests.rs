@@ -39,6 +39,10 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "delegation.token.expiry.time.ms" | "delegation.token.max.lifetime.ms" | "delegation.token.secret.key" => {
             "a_delegation_token_acts_as_its_owner_until_it_expires"
         }
+        "delegation.token.expiry.check.interval.ms" => "expired_delegation_tokens_are_removed",
+        "quota.window.size.seconds" | "controller.quota.window.num" | "controller.quota.window.size.seconds" => {
+            "the_window_settings_set_the_bursts"
+        }
         "sasl.jaas.config" => "plain_accepts_the_users_of_its_listeners_login_module",
         "sasl.server.max.receive.size" => "a_login_has_bounded_time_and_bytes",
         "sasl.oauthbearer.allow.unverified.audience" | "sasl.oauthbearer.allow.unverified.issuer" => {

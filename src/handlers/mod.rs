@@ -58,10 +58,6 @@
 //! | report what the caller may do (KIP-430) | `authorized_operations.rs` |
 //! | audit an administrative request | `auditing/requests.rs` |
 //! | charge a quota | `throttling/` |
-//!
-//! Audit and quotas do not belong in a handler, because a read-only one may run twice. A request
-//! whose connection ends early may take effect without reaching `finish`, so record attempts and
-//! request bytes in `dispatch`.
 
 mod acls;
 mod add_offsets_to_txn;

@@ -11,6 +11,8 @@ mod dispatch_tests;
 mod produce_tests;
 #[path = "produce_transaction_tests.rs"]
 mod produce_transaction_tests;
+#[path = "quota_tests.rs"]
+mod quota_tests;
 #[path = "share_delivery_tests.rs"]
 mod share_delivery_tests;
 #[path = "share_group_tests.rs"]
@@ -927,6 +929,14 @@ async fn data(f: &Fixture, key: ApiKey, version: i16) {
                 current_txn_start_offset: -1,
             };
             assert_eq!(answer.topics[2].partitions[0].active_producers, [expected]);
+        }
+        ApiKey::DescribeClientQuotas => {
+            let response = f.ask_both(version, &wire::DescribeClientQuotasRequest::default()).await;
+            assert_eq!(response.entries, Some(vec![]));
+        }
+        ApiKey::AlterClientQuotas => {
+            let request = wire::AlterClientQuotasRequest { entries: vec![Default::default()], validate_only: false };
+            assert_eq!(f.ask_both(version, &request).await.entries[0].error_code, ErrorCode::UnsupportedVersion.code());
         }
         ApiKey::DescribeAcls => {
             let response = f.ask_both(version, &wire::DescribeAclsRequest::default()).await;

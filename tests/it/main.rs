@@ -7,6 +7,7 @@
 //! | `bench` | the load tool: what it says is what is there |
 //! | `brokers` | brokers join, get their share, are emptied and leave, under load |
 //! | `cluster` | records survive kill -9 of any node and of all; a node alone is a cluster |
+//! | `audit`, `quotas` | the audit log and the first admin; throttled connections |
 //! | `http_security` | logins, ACLs and quotas in the HTTP API and the command line |
 //! | `http` | the HTTP API's resource model of the cluster, asked of a node that is not the controller |
 //! | `conflicts`, `bad_input` | on the same cluster: changes that contradict each other, and requests that cannot be meant |
@@ -45,6 +46,7 @@
 #![allow(clippy::unwrap_used)] // a test that cannot go on stops
 
 #[cfg(feature = "rocksdb")]
+mod audit;
 mod authentication;
 #[cfg(feature = "rocksdb")]
 mod authorization;
@@ -106,6 +108,7 @@ mod quorum;
 #[cfg(feature = "rocksdb")]
 mod quorum_rebuild;
 #[cfg(feature = "rocksdb")]
+mod quotas;
 mod raw_clients;
 #[cfg(feature = "rocksdb")]
 mod reassign_checks;

@@ -176,3 +176,6 @@ impl AuditLog {
         self.queue_changed.notify_one();
     }
 }
+
+#[cfg(test)]
+mod tests;

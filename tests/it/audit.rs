@@ -1,0 +1,114 @@
+//! The audit log, the first admin and token expiry on secured clusters.
+
+use crate::harness::{Cluster, Role, ask_on, rookery};
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::{CreateDelegationTokenRequest, RenewDelegationTokenRequest};
+use serde_json::Value;
+use std::fs;
+
+const PASSWORD: &str = "a-planted-password";
+
+fn run(cluster: &Cluster, command: &str) -> String {
+    String::from_utf8(cluster.rookery(&command.split(' ').collect::<Vec<_>>(), PASSWORD).stdout).unwrap()
+}
+
+/// Runs `rookery audit verify` through the first node, and checks its exit code.
+fn verify(cluster: &Cluster) -> Value {
+    let output = cluster.rookery_fallible(&["audit", "verify", "--output", "json", "--http", &cluster.url(0, "")], "");
+    let result: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    assert_eq!(result["intact"], output.status.success());
+    result
+}
+
+fn planned(roles: &[Role]) -> Cluster {
+    let mut cluster = Cluster::planned(roles);
+    cluster.secure();
+    cluster
+}
+
+#[test]
+fn any_node_lists_the_entries_and_detects_a_removed_tail() {
+    let mut cluster = planned(&[Role::Controller, Role::Broker]);
+    cluster.launch_all();
+    for command in ["user create alice", "topic create t --partitions 1", "quota set --user bob request_percentage=5"] {
+        run(&cluster, command);
+    }
+    run(&cluster, "acl allow alice describe --topic t");
+    for password in ["a-planted-mistake", PASSWORD] {
+        assert!(
+            !cluster.rookery_as(&cluster.client_config("alice", password), &["produce", "t"], "x").status.success()
+        );
+    }
+    let listed = run(&cluster, &format!("audit list --limit 500 --http {}", cluster.url(0, "")));
+    let words = listed.split_whitespace().collect::<Vec<_>>().join(" ");
+    for expected in [
+        "change success CreateFirstAdmin User:admin",
+        "2 change success User:admin 127.0.0.1 AlterUserScramCredentials User:alice set Sha512",
+        "2 change success User:admin 127.0.0.1 CreateTopics Topic:t partitions=1",
+        "AlterClientQuotas Quota:user=bob request_percentage=5",
+        "CreateAcls Topic:t permission=Allow operation=Describe pattern=Literal host=* principal=User:alice",
+        "2 login failure User:alice 127.0.0.1 SCRAM-SHA-512",
+        "2 login success User:alice 127.0.0.1 SCRAM-SHA-512",
+        "2 denial denied User:alice",
+    ] {
+        assert!(words.contains(expected), "{expected} is not in\n{listed}");
+    }
+    for query in ["limit=0", "limit=1001", "after=x", "kind=x", "x=1"] {
+        let response = cluster.agent().get(cluster.url(0, &format!("/admin/v1/audit?{query}"))).call();
+        assert!(matches!(response, Err(ureq::Error::StatusCode(400))), "{query}");
+    }
+
+    cluster.until("the log is anchored", || verify(&cluster)["logs"][1]["anchored_sequence"].as_u64());
+    cluster.kill(1);
+    assert_eq!(verify(&cluster)["unavailable"][0]["node"], 2);
+    let directory = cluster.data_dir(1).join("audit");
+    let [dir, secret] = [directory.clone(), cluster.security_file("cluster.secret")].map(|p| p.display().to_string());
+    let is_intact = || rookery(&["audit", "verify", "--dir", &dir, "--secret-file", &secret], "").status.success();
+    let file = directory.join("audit-0000000001.jsonl");
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(!text.contains("a-planted") && !text.contains(&cluster.admin_password()));
+    fs::write(&file, text.split_inclusive('\n').next().unwrap()).unwrap();
+    assert!(is_intact(), "only the anchor shows it");
+    cluster.launch(1);
+    cluster.wait_ready(1);
+    cluster.until("the node has recorded the loss", || (!is_intact()).then_some(()));
+    let logs =
+        cluster.until("both nodes respond", || Some(verify(&cluster)["logs"].take()).filter(|l| l[1] != Value::Null));
+    assert_eq!([0, 1].map(|i| logs[i]["problems"].to_string().contains("removed")), [false, true]);
+}
+
+#[test]
+fn the_first_admin_needs_its_password_file_exactly_once() {
+    let mut cluster = planned(&[Role::Both]);
+    let other = cluster.security_file("other.password");
+    let setting = format!("bootstrap.admin.password.file={}", other.display());
+    cluster.launch_with(0, &["--set", &setting]);
+    cluster
+        .until("the start fails", || cluster.tail(0).contains("rookery: bootstrap.admin.password.file").then_some(()));
+    cluster.kill(0);
+    cluster.launch_all();
+    // First the file is missing, then it has another password.
+    for _ in 0..2 {
+        cluster.kill(0);
+        cluster.launch_with(0, &["--set", &setting]);
+        cluster.wait_ready(0);
+        cluster.login(0, "admin", &cluster.admin_password());
+        fs::write(&other, PASSWORD).unwrap();
+    }
+    assert_eq!(verify(&cluster)["intact"], true, "crashes are not tampering");
+}
+
+#[test]
+fn expired_delegation_tokens_are_removed() {
+    let mut cluster = planned(&[Role::Both]);
+    cluster.launch_with(0, &["--set", "delegation.token.expiry.check.interval.ms=50"]);
+    cluster.wait_ready(0);
+    let mut admin = cluster.login(0, "admin", &cluster.admin_password());
+    let token = ask_on(&mut admin, 3, &CreateDelegationTokenRequest { max_lifetime_ms: 100, ..Default::default() });
+    assert_eq!(token.error_code, 0);
+    let renew = RenewDelegationTokenRequest { hmac: token.hmac, renew_period_ms: 100 };
+    cluster.until("the token is removed", || {
+        (ask_on(&mut admin, 2, &renew).error_code == ErrorCode::DelegationTokenNotFound.code()).then_some(())
+    });
+    assert!(run(&cluster, "audit list --kind change --outcome success").contains(token.token_id.as_str()));
+}
