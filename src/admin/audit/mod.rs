@@ -26,7 +26,7 @@ const LIMIT_MAX: usize = 1000;
 /// The entries that one request collects from all nodes together.
 const COLLECTED_MAX: usize = 5000;
 
-pub fn routes() -> OpenApiRouter<Api> {
+pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default().routes(routes!(list_audit_entries)).routes(routes!(verify_audit_logs))
 }
 
