@@ -10,10 +10,13 @@ macro_rules! planted {
     ($mistake:ident) => {
         $crate::planted::is($crate::planted::Mistake::$mistake)
     };
+    (Mutation::$mutation:ident) => {
+        $crate::planted::Mutation::$mutation.is_planted()
+    };
 }
 #[cfg(not(any(test, feature = "testing")))]
 macro_rules! planted {
-    ($mistake:ident) => {
+    ($mistake:path) => {
         false
     };
 }
@@ -27,19 +30,21 @@ mod switch {
     use std::cell::Cell;
 
     macro_rules! mistakes {
-        ($($(#[$doc:meta])* $mistake:ident,)*) => {
-            /// What the quorum or the controller can be made to do wrong.
+        ($(#[$attribute:meta])* $name:ident: $($(#[$doc:meta])* $mistake:ident,)*) => {
+            $(#[$attribute])*
             #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-            pub enum Mistake { $($(#[$doc])* $mistake,)* }
+            pub enum $name { $($(#[$doc])* $mistake,)* }
 
-            impl Mistake {
+            impl $name {
                 /// All of them.
-                pub const ALL: &[Mistake] = &[$(Mistake::$mistake,)*];
+                pub const ALL: &[$name] = &[$($name::$mistake,)*];
             }
         };
     }
 
     mistakes! {
+        /// What the quorum or the controller can be made to do wrong.
+        Mistake:
         /// An ISR change is taken whatever epochs it was proposed in.
         SkipEpochsOfIsrChange,
         /// An ISR change is taken whatever registration of the same leader epoch it was based on.
@@ -78,6 +83,16 @@ mod switch {
         MoveBeforeCaughtUp,
         /// A replica that leaves the assignment does not end the leader epoch: what it said counts if it is added again.
         RemovedReplicaIsBelieved,
+        /// An answer without records does not need the lease.
+        AnswerWithoutLease,
+        /// A voter answers a request that means another directory: a wiped voter votes.
+        WipedVoterVotes,
+    }
+
+    mistakes! {
+        /// Further mutations. [`Mistake`] was released as an exhaustive enum, so it cannot grow.
+        #[non_exhaustive]
+        Mutation:
         /// The balancer's move is accepted at any partition epoch.
         SkipPartitionEpochOfMove,
         /// An operator's reassignment leaves the balancer's mark unchanged.
@@ -86,13 +101,23 @@ mod switch {
         StopCheckIgnoresMaintenance,
         /// A broker in maintenance is elected like any other.
         MaintenanceKeepsLeaders,
-        /// An answer without records does not need the lease.
-        AnswerWithoutLease,
-        /// A voter answers a request that means another directory: a wiped voter votes.
-        WipedVoterVotes,
+    }
+
+    impl Mutation {
+        /// Enables the mutation on this thread until the guard is dropped.
+        #[must_use]
+        pub fn plant(self) -> Planted {
+            MUTATION.set(Some(self));
+            Planted(())
+        }
+
+        pub(crate) fn is_planted(self) -> bool {
+            MUTATION.get() == Some(self)
+        }
     }
 
     thread_local! {
+        static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
         static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
     }
 
@@ -114,6 +139,7 @@ mod switch {
     impl Drop for Planted {
         fn drop(&mut self) {
             PLANTED.set(None);
+            MUTATION.set(None);
         }
     }
 }

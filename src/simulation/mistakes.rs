@@ -28,18 +28,21 @@ const TRIES: u64 = 2_500;
 enum Mistake {
     Broker(planted::Mistake),
     Controller(raft::Mistake),
+    ControllerMutation(raft::Mutation),
 }
 
 impl Mistake {
     fn all() -> impl Iterator<Item = Mistake> {
         let broker = planted::Mistake::ALL.iter().copied().map(Mistake::Broker);
-        broker.chain(raft::Mistake::ALL.iter().copied().map(Mistake::Controller))
+        let controller = raft::Mistake::ALL.iter().copied().map(Mistake::Controller);
+        broker.chain(controller).chain(raft::Mutation::ALL.iter().copied().map(Mistake::ControllerMutation))
     }
 
     fn name(self) -> String {
         match self {
             Mistake::Broker(mistake) => format!("{mistake:?}"),
             Mistake::Controller(mistake) => format!("{mistake:?}"),
+            Mistake::ControllerMutation(mutation) => format!("{mutation:?}"),
         }
     }
 
@@ -47,6 +50,7 @@ impl Mistake {
         match self {
             Mistake::Broker(mistake) => (Some(planted::plant(mistake)), None),
             Mistake::Controller(mistake) => (None, Some(raft::plant(mistake))),
+            Mistake::ControllerMutation(mutation) => (None, Some(mutation.plant())),
         }
     }
 }

@@ -204,7 +204,7 @@ impl ClusterControl {
             // A leader whom nobody could replace stays: no leader at all would be no better.
             true if disk.stalled && !leads => Suitability::Unable,
             true if disk.is_out() => Suitability::ReadOnly,
-            true if maintenance_deadline(image, id).is_some() && !planted!(MaintenanceKeepsLeaders) => {
+            true if maintenance_deadline(image, id).is_some() && !planted!(Mutation::MaintenanceKeepsLeaders) => {
                 Suitability::LastResort
             }
             true if disk == DiskCondition::default() => Suitability::Good,

@@ -1,6 +1,7 @@
 //! Decisions one by one, and random histories that must keep the invariants.
 
 mod balancer_configs;
+mod balancer_formats;
 mod events;
 mod histories;
 mod internal_growth;

@@ -58,7 +58,7 @@ impl StopCheck {
         let voters = image.cluster.voters();
         let is_voter = voters.iter().any(|voter| voter.id.node_id == broker);
         image.cluster.broker(broker).ok_or(ControllerError::BrokerIdNotRegistered(broker))?;
-        let others = brokers_in_maintenance(image).filter(|_| !planted!(StopCheckIgnoresMaintenance));
+        let others = brokers_in_maintenance(image).filter(|_| !planted!(Mutation::StopCheckIgnoresMaintenance));
         let stopping: BTreeSet<NodeId> = others.chain([broker]).collect();
 
         let remains = |id: &NodeId| {

@@ -123,7 +123,7 @@ pub(in crate::controller) fn overrides<'r>(
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     let mut cancels_plan = false;
-    for reassignment in accepted.filter(|_| !planted!(OperatorDoesNotOverride)) {
+    for reassignment in accepted.filter(|_| !planted!(Mutation::OperatorDoesNotOverride)) {
         let Some(topic_id) = image.topics.id_of(&reassignment.partition.topic) else { continue };
         let id = TopicIdPartition { topic_id, partition: reassignment.partition.partition };
         if let Some(mark) = running_move(image, id) {

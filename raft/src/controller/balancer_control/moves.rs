@@ -63,7 +63,7 @@ impl PartitionControl<'_> {
     ) -> Result<MoveMark, ControllerError> {
         let id = proposed.partition;
         let (topic, partition) = find(image, id)?;
-        if partition.partition_epoch != proposed.partition_epoch && !planted!(SkipPartitionEpochOfMove) {
+        if partition.partition_epoch != proposed.partition_epoch && !planted!(Mutation::SkipPartitionEpochOfMove) {
             return Err(conflict(topic, id, "has changed since the plan was made"));
         }
         let to = ReplicaList::from_slice(&proposed.target);
