@@ -155,10 +155,11 @@ fn the_broker_creates_and_writes_topics_only_for_a_client_that_may() {
     alice.ask(5, &delete);
     assert!(!broker.has_topic("auto") && broker.has_topic("t"));
 
+    // The name is checked as it is stored: trimmed.
     let mut set_dead_letter_topic = || {
         let config = message!(incremental_alter_configs::AlterableConfig {
             name: "errors.deadletterqueue.topic.name".into(),
-            value: Some("dlq.g".into())
+            value: Some("\u{1} dlq.g".into())
         });
         let resource = incremental_alter_configs::AlterConfigsResource {
             resource_type: GROUP_CONFIGS,
@@ -177,6 +178,23 @@ fn the_broker_creates_and_writes_topics_only_for_a_client_that_may() {
     alice.stream.write_all(&request_frame(&unacknowledged, 9, 1, None).unwrap().into_bytes()).unwrap();
     assert_eq!(alice.stream.read(&mut [0]).unwrap(), 0, "a denied write with acks=0 closes the connection");
     assert_eq!(broker.ask(16, &requests::fetch(&[alice.topic("t")], 0)).responses[0].partitions[0].high_watermark, 1);
+}
+
+#[test]
+fn an_allowed_name_gives_no_access_to_the_topic_id_beside_it() {
+    let broker = Broker::rookery();
+    broker.create_acls(ALICE, &["All Topic t"]);
+    let mut alice = broker.login(ALICE);
+    let topic_id = broker.topic_ids["hidden"];
+    for name in [Some("t".into()), Some("".into()), None] {
+        let topics = Some(vec![metadata::MetadataRequestTopic { name: name.clone(), topic_id }]);
+        let described = alice.ask(12, &message!(MetadataRequest { topics })).topics.remove(0);
+        assert!(described.error_code == DENIED || described.topic_id == broker.topic_ids["t"], "{described:?}");
+        let topics = vec![delete_topics::DeleteTopicState { name, topic_id }];
+        let deleted = alice.ask(6, &message!(DeleteTopicsRequest { topics, timeout_ms: 30_000 }));
+        assert!(!format!("{described:?} {deleted:?}").contains("hidden"));
+    }
+    assert!(broker.has_topic("t") && broker.has_topic("hidden"));
 }
 
 #[test]
