@@ -99,7 +99,7 @@ impl Copies {
             for broker in &running.behind {
                 let base = rate(config, self.eighths.get(broker));
                 let total = polls.entry(*broker).or_default().bytes_per_second.get_or_insert(base);
-                *total = total.saturating_add(load.of(*id).bytes_in);
+                *total = total.saturating_add(load.produce_rate(*id));
             }
         }
         polls

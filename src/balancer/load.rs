@@ -11,8 +11,15 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct LoadTracker {
     pub cluster: ClusterLoad,
-    /// The seconds that each average covers, up to the window.
-    covered: HashMap<TopicIdPartition, f32>,
+    samples: HashMap<TopicIdPartition, Samples>,
+}
+
+#[derive(Default)]
+struct Samples {
+    /// The seconds that the average covers, up to the window.
+    covered: f32,
+    /// Bytes produced per second in the last report.
+    last_bytes_in: f32,
 }
 
 impl LoadTracker {
@@ -27,9 +34,9 @@ impl LoadTracker {
             }
             // A plain mean until the window is full, then an exponential one.
             let seconds = sample.millis as f64 / 1000.0;
-            let covered = self.covered.entry(sample.partition).or_default();
-            let span = (f64::from(*covered) + seconds).min(window.as_secs_f64()).max(seconds);
-            *covered = span as f32;
+            let samples = self.samples.entry(sample.partition).or_default();
+            let span = (f64::from(samples.covered) + seconds).min(window.as_secs_f64()).max(seconds);
+            *samples = Samples { covered: span as f32, last_bytes_in: (sample.bytes_in as f64 / seconds) as f32 };
             let blend = |rate: u64, bytes: u64| ((rate as f64 * (span - seconds) + bytes as f64) / span) as u64;
             load.bytes_in = blend(load.bytes_in, sample.bytes_in);
             load.bytes_out = blend(load.bytes_out, sample.bytes_out);
@@ -38,9 +45,14 @@ impl LoadTracker {
             image.topics.iter().map(|topic| (topic.id, topic.partitions.len() as i32)).collect();
         let exists = |id: &TopicIdPartition| counts.get(&id.topic_id).is_some_and(|n| (0..*n).contains(&id.partition));
         self.cluster.partitions.retain(|id, _| exists(id));
-        if self.covered.len() != self.cluster.partitions.len() {
-            self.covered.retain(|id, _| exists(id));
+        if self.samples.len() != self.cluster.partitions.len() {
+            self.samples.retain(|id, _| exists(id));
         }
+    }
+
+    /// The rate that a copy must exceed to catch up. It follows a rise in traffic at once.
+    pub fn produce_rate(&self, id: TopicIdPartition) -> u64 {
+        self.of(id).bytes_in.max(self.samples.get(&id).map_or(0, |samples| samples.last_bytes_in as u64))
     }
 
     pub fn of(&self, id: TopicIdPartition) -> PartitionLoad {

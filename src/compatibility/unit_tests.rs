@@ -16,9 +16,8 @@ pub fn of_config(name: &str) -> Option<&'static str> {
         "balancer.heal.delay.ms" | "balancer.copies.per.broker" => {
             "a_dead_broker_is_replaced_after_the_delay_within_the_copy_limit"
         }
-        "balancer.bytes.per.second" | "balancer.load.window.ms" => {
-            "the_copy_rate_halves_while_producers_suffer_and_then_recovers"
-        }
+        "balancer.load.window.ms" => "a_burst_that_is_short_for_the_load_window_moves_nothing",
+        "balancer.bytes.per.second" => "the_copy_rate_halves_while_producers_suffer_and_then_recovers",
         "balancer.bytes.per.hour" => "the_hourly_budget_limits_balancing_but_not_repair",
         "balancer.cooldown.ms" => "an_operators_layout_is_not_balanced_until_the_cooldown_ends",
         "balancer.disk.max.percent" => "a_disk_is_relieved_above_the_configured_limit",

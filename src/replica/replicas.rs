@@ -14,6 +14,9 @@ use rookery_raft::record::StateTable;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A generous time for one fetch and its write.
+const FETCH_TIME: Duration = Duration::from_millis(20);
+
 /// Where the replicas of this broker are found.
 pub trait Replicas: Send + Sync {
     /// The replica of a partition, if this broker has one.
@@ -53,7 +56,7 @@ impl LocalReplicas {
             broker_configs,
             memory_bytes,
             throttle: Throttle::default(),
-            balancer_throttle: Throttle::default(),
+            balancer_throttle: Throttle::with_credit(FETCH_TIME),
         }
     }
 

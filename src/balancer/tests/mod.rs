@@ -97,7 +97,6 @@ fn the_copy_rate_halves_while_producers_suffer_and_then_recovers() {
     }
     cluster.strained.clear();
     cluster.traffic.fill(MIB);
-    cluster.set("load.window.ms", 1);
     cluster.run(8);
     assert_eq!(cluster.rates[&NodeId(4)], Some(RATE + 2 * MIB), "new records are not throttled");
 }
@@ -200,6 +199,19 @@ fn each_threshold_and_delay_holds_back_balancing_until_it_is_lowered() {
         cluster.set(name, low);
         cluster.run(6);
         assert!(cluster.started > 0, "{name}");
+    }
+}
+
+#[test]
+fn a_burst_that_is_short_for_the_load_window_moves_nothing() {
+    for (window, moves) in [(300_000, false), (2_000, true)] {
+        let mut cluster = Cluster::new(3, 12);
+        cluster.set("mode", "full");
+        cluster.set("load.window.ms", window);
+        cluster.run(100);
+        cluster.traffic.fill(MIB);
+        cluster.run(6);
+        assert_eq!(cluster.started > 0, moves);
     }
 }
 

@@ -20,15 +20,22 @@ pub struct Throttle {
     bytes_per_s: AtomicU64,
     /// Until when everything is paid for that was copied.
     paid_until: Mutex<Duration>,
+    /// Idle time that counts towards the next pause.
+    credit: Duration,
 }
 
 impl Default for Throttle {
     fn default() -> Self {
-        Self { bytes_per_s: AtomicU64::new(UNLIMITED), paid_until: Mutex::default() }
+        Self { bytes_per_s: AtomicU64::new(UNLIMITED), paid_until: Mutex::default(), credit: Duration::ZERO }
     }
 }
 
 impl Throttle {
+    /// Without a credit, the time of each fetch adds to its pause, and the rate is not reached.
+    pub fn with_credit(credit: Duration) -> Self {
+        Self { credit, ..Self::default() }
+    }
+
     /// Another rate from now on. What was copied under the last one is forgotten.
     pub fn set_rate(&self, bytes_per_s: u64) {
         if self.bytes_per_s.swap(bytes_per_s, Ordering::Relaxed) != bytes_per_s {
@@ -54,14 +61,23 @@ impl Throttle {
         }
         let price = Duration::try_from_secs_f64(bytes as f64 / rate as f64).unwrap_or(FOR_EVER);
         let mut paid_until = self.paid_until.lock();
-        *paid_until = (*paid_until).max(now).saturating_add(price.min(FOR_EVER));
-        *paid_until - now
+        *paid_until = (*paid_until).max(now.saturating_sub(self.credit)).saturating_add(price.min(FOR_EVER));
+        paid_until.saturating_sub(now)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_credit_makes_up_for_the_time_of_each_fetch() {
+        let fetch = Duration::from_millis(5);
+        let throttle = Throttle::with_credit(fetch);
+        throttle.set_rate(1000);
+        let end = (0..100).fold(Duration::ZERO, |now, _| now + fetch + throttle.pause_after(10, now + fetch));
+        assert_eq!(end, Duration::from_secs(1));
+    }
 
     #[test]
     fn what_is_copied_is_paid_for_with_time_by_all_together() {

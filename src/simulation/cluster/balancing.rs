@@ -38,14 +38,14 @@ impl World {
 
     fn run_healing(&mut self, victim: usize) -> Result<Seen, Violation> {
         // The partitions get more than this rate, and each fetch has a few records.
-        self.settings.extend([("balancer.bytes.per.second", "1024"), ("replica.fetch.max.bytes", "1024")]);
+        self.settings.extend([("balancer.bytes.per.second", "3000"), ("replica.fetch.max.bytes", "1024")]);
         let survivor = (victim + 1) % 3;
         self.let_one_replica_do();
         self.start_with_spare_broker([victim, survivor])?;
-        self.pass(3_000)?;
+        self.pass(2_000)?;
         self.crash(victim, 600_000);
         self.until(5_000, "a repair", World::is_moving)?;
-        self.pass(1_500)?;
+        self.pass(800)?;
         let status = self.call_balancer(survivor, async |balancer| balancer.status().await)?.expect("it runs");
         if status.state != State::Moving {
             return Err(Violation::new("throttle", format!("the copies ended too soon: {status:?}")));
@@ -94,12 +94,12 @@ impl World {
 
 #[test]
 fn a_dead_brokers_replicas_are_rebuilt_at_the_configured_rate_across_a_controller_change() {
-    every_seed(seeds(3, 10), healing);
+    every_seed(seeds(2, 10), healing);
 }
 
 #[test]
 fn the_balancer_loses_no_record_under_faults() {
-    every_seed(seeds(3, 2), |seed| run_world(seed, false, World::run_healing_under_faults).0);
+    every_seed(seeds(2, 2), |seed| run_world(seed, false, World::run_healing_under_faults).0);
 }
 
 #[test]

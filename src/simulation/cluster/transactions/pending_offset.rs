@@ -17,6 +17,7 @@ const OFFSET: i64 = 5;
 async fn resume_during_commit(processor: Client, successor: Client) -> Result<i64, Stop> {
     let member = Member::join(&processor, "group").await?;
     let mut producer = Producer::start(&processor, "copy", TransactionVersion::V2).await?;
+    producer.send(INPUTS[1], &[None]).await?;
     producer.send_offset(&member, INPUTS[0], OFFSET).await?;
     let mut consumer = Consumer::new(&successor, INPUTS[0]);
     let commit = processor.sleep(200..300).then(|()| producer.end(true));
