@@ -57,7 +57,7 @@ impl AuditLog {
         self.head.subscribe()
     }
 
-    /// Adds an entry whenever the signing key changes, so that the log verifies without the old key.
+    /// Adds an entry whenever the signing key changes, so the log verifies without the old key.
     pub fn follow_secret(self: Arc<Self>) -> impl Future<Output = ()> {
         let mut tag = self.config.secret.sign(Purpose::Audit, &[]);
         async move {
@@ -69,7 +69,7 @@ impl AuditLog {
         }
     }
 
-    /// Looks for the anchored entry, and durably records its absence. Then `anchor` may be replaced.
+    /// Looks for the anchored entry, and durably records its absence. Then it may be replaced.
     pub async fn reconcile(self: &Arc<Self>, anchor: &AuditAnchor) -> io::Result<()> {
         let AuditAnchor { file, sequence, hash } = anchor.clone();
         let is_intact = self.read(move |log| {
