@@ -37,17 +37,17 @@ class Cluster:
         """The command and its environment."""
         raise NotImplementedError
 
-    def run(self, verb, *args):
+    def run(self, verb, *args, **environment):
         command, more = self.command(verb, *args)
-        done = subprocess.run(command, env={**os.environ, **more}, stdout=subprocess.PIPE, text=True)
+        done = subprocess.run(command, env={**os.environ, **more, **environment}, stdout=subprocess.PIPE, text=True)
         if done.returncode != 0:
             raise SystemExit(f"bench: {' '.join(command)} failed")
         return done.stdout
 
-    def start(self):
+    def start(self, **environment):
         """Seconds until all three are ready."""
         begin = time.monotonic()
-        out = self.run("start")
+        out = self.run("start", **environment)
         took = time.monotonic() - begin
         told = re.search(r"^bootstrap: (.*)$", out, re.M)
         self.bootstrap = told[1] if told else out.strip().splitlines()[-1]

@@ -6,6 +6,7 @@ import balancing
 import compaction
 import exactly_once
 import queues
+import security
 from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
 from retention import LIVE_MAX, MIXED
 
@@ -91,7 +92,10 @@ def goals(sizes, partitions, codecs):
     yield f"{exactly_once.TRANSFORM}, p99", "peer", AT_MOST, 0.5
     yield exactly_once.FAILOVER, None, AT_MOST, 1.0
     yield exactly_once.JOIN, "peer", AT_MOST, 0.5
-    for figure, limit in balancing.LIMITS.items():
+    for kind, figure in security.THROUGHPUT.items():
+        yield figure, "peer", AT_LEAST, 1.5
+        yield security.CPU[kind], "peer", AT_MOST, 0.4
+    for figure, limit in (balancing.LIMITS | security.LIMITS).items():
         yield figure, None, AT_MOST, limit
     yield compaction.P99, None, AT_MOST, 1.5
     yield f"{compaction.DISK}, maximum", None, AT_MOST, 2.0

@@ -20,12 +20,16 @@ from confluent_kafka import (
     TopicCollection,
     TopicPartition,
 )
+from confluent_kafka.admin import AclBinding, AclBindingFilter
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewPartitions, NewTopic, OffsetSpec
 
 from checks import BOOTSTRAP, CODECS, LARGEST_VALUE, check, check_others, command, compare, expect, kill_leader, records, wait_for
 from consumer_groups import check_consumer_groups
 
 BASE = {"bootstrap.servers": BOOTSTRAP, "log_level": 0}
+if os.environ.get("LIBRDKAFKA_CONFIG"):  # a file with the login for a secured cluster
+    with open(os.environ["LIBRDKAFKA_CONFIG"]) as properties:
+        BASE.update(line.strip().split("=", 1) for line in properties if "=" in line)
 admin = AdminClient(BASE)
 
 
@@ -528,6 +532,25 @@ def topics(count, partitions):
     print(f"{answered:.3f} {time.monotonic() - begin:.3f}", flush=True)
 
 
+def acls(verb: str, count: int, user: str) -> None:
+    """For scripts/bench: creates or deletes ACLs on unused topics. Half are prefixed, and a third are `user`'s."""
+    for request, first in enumerate(range(0, count, 2000)):
+        host = f"2001:db8::{request + 1:x}"  # selects the ACLs of one request
+        numbers = range(first, min(first + 2000, count))
+        if verb == "delete":
+            (deleted,) = admin.delete_acls([AclBindingFilter("ANY", None, "ANY", None, host, "ANY", "ANY")]).values()
+            expect(len(deleted.result(60)) == len(numbers), "ACLs are missing")
+            continue
+        bindings = [
+            AclBinding(
+                "TOPIC", f"bench-{n}", "PREFIXED" if n % 2 else "LITERAL", f"User:{n if n % 3 else user}", host, "ALL", "ALLOW"
+            )
+            for n in numbers
+        ]
+        for created in admin.create_acls(bindings).values():
+            created.result(60)
+
+
 def check_delete():
     admin.delete_topics(["confluent-times"])["confluent-times"].result(30)
     wait_for(15, "topic gone", lambda: error_of(lambda: describe("confluent-times")) == "UNKNOWN_TOPIC_OR_PART")
@@ -560,5 +583,7 @@ if __name__ == "__main__":
         gaps(int(sys.argv[2]))
     elif sys.argv[1:2] == ["topics"]:
         topics(int(sys.argv[2]), int(sys.argv[3]))
+    elif sys.argv[1:2] == ["acls"]:
+        acls(sys.argv[2], int(sys.argv[3]), sys.argv[4])
     else:
         main()
