@@ -8,6 +8,7 @@
 //! A code change may reorder the events of a seed. If the recorded seed misses, the test searches
 //! the first [`TRIES`] seeds and fails only if all miss. `ROOKERY_FIX_DOCS=1` records the seeds
 //! that it found. `ROOKERY_SIM_SEARCH=n` searches `n` seeds, also for rows without a seed.
+//! `ROOKERY_SIM_ONLY=a,b` runs only the rows of these simulations.
 
 use super::invariants::Violation;
 use super::{cluster, every_seed, number};
@@ -162,8 +163,15 @@ impl Row {
         broken.err().map(|violation| violation.invariant)
     }
 
+    fn is_selected(&self) -> bool {
+        std::env::var("ROOKERY_SIM_ONLY").map_or(true, |only| only.split(',').any(|name| name == self.simulation))
+    }
+
     /// A seed that shows it, and what breaks: that of the table if it still does.
     fn shown(&self, search: Option<u64>) -> Option<(u64, &'static str)> {
+        if !self.is_selected() {
+            return None;
+        }
         let tries = search.or(self.seed.map(|_| TRIES)).unwrap_or(0);
         let tries = if self.simulation == "replicas" { tries } else { tries.div_ceil(10) };
         self.seed.into_iter().chain(0..tries).find_map(|seed| Some((seed, self.breaks(seed)?)))
@@ -197,7 +205,8 @@ fn planted_mistakes_are_noticed() {
         );
         std::io::stderr().write_all(line.as_bytes()).expect("the terminal is there");
     }
-    let unnoticed = rows.iter().zip(0..).filter(|(row, at)| row.seed.is_some() && !shown.contains_key(at));
+    let unnoticed =
+        rows.iter().zip(0..).filter(|(row, at)| row.is_selected() && row.seed.is_some() && !shown.contains_key(at));
     let unnoticed: Vec<&Row> = unnoticed.map(|(row, _)| row).collect();
     assert!(unnoticed.is_empty(), "nothing notices {unnoticed:?}");
 }

@@ -4,9 +4,11 @@
 use super::{ProducerState, Seen, Violation, World, run_world};
 use crate::simulation::{every_seed, seeds};
 
-/// A replica moves to a broker that is down. The old replicas must keep the partition writable.
+/// A replica moves to a broker that is down. Both old replicas must stay in sync meanwhile.
 pub(crate) fn move_to_dead_broker(seed: u64) -> Result<Seen, Violation> {
     directed(seed, |world| {
+        // Otherwise the check against `min.insync.replicas` would mask a move that ends early.
+        world.let_one_replica_do();
         world.reassign(0, &[0, 1]);
         world.until(2_000, "two replicas", |world| !world.all_partitions(|p| p.replicas.len() == 3))?;
         world.crash(2, 600_000);
@@ -15,7 +17,9 @@ pub(crate) fn move_to_dead_broker(seed: u64) -> Result<Seen, Violation> {
         world.reassign(0, &[0, 2]);
         world.until(2_000, "the move", |world| world.all_partitions(|p| p.replicas.contains(&dead)))?;
         let target = world.producers[0].acks + 5;
-        world.until(5_000, "acknowledgements during the move", |world| world.producers[0].acks >= target)
+        world.until(2_000, "writes to two replicas", |world| {
+            world.producers[0].acks >= target && world.all_partitions(|p| p.isr.len() == 2)
+        })
     })
 }
 
@@ -86,7 +90,7 @@ impl World {
 }
 
 #[test]
-fn a_move_to_a_dead_broker_leaves_the_partition_writable() {
+fn a_move_to_a_dead_broker_keeps_the_old_replicas() {
     every_seed(seeds(1, 20), move_to_dead_broker);
 }
 
