@@ -7,7 +7,7 @@ use crate::security::acl::DEAD_LETTER_TOPIC_CONFIG;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResult;
 use rookery_protocol::messages::*;
-use rookery_raft::image::config_def::definition;
+use rookery_raft::image::config_def::normalize;
 use rookery_raft::record::AclOperation::{self, AlterConfigs, DescribeConfigs, Write};
 use rookery_raft::record::ConfigResourceType;
 
@@ -93,9 +93,8 @@ fn change_denial<'a>(
             && (caller.image.topics.by_name(topic).is_some() || caller.may_create_topic(topic))
     };
     let topics = values.filter_map(|(config, value)| value.filter(|_| config == DEAD_LETTER_TOPIC_CONFIG));
-    let config = definition(ConfigResourceType::Group, DEAD_LETTER_TOPIC_CONFIG).expect("a group config");
-    let mut stored = topics.map(|topic| config.normalize(topic));
-    let is_allowed = stored.all(|topic| topic.trim().is_empty() || may_use(topic.trim()));
+    let mut stored = topics.map(|topic| normalize(ConfigResourceType::Group, DEAD_LETTER_TOPIC_CONFIG, topic));
+    let is_allowed = stored.all(|topic| topic.is_empty() || may_use(&topic));
     let reason = "setting a dead-letter topic needs Write on it, and Create if it does not exist";
     (!is_allowed).then(|| (TOPIC_DENIED, Some(SmolStr::new_static(reason))))
 }

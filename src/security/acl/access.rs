@@ -90,11 +90,6 @@ impl Access {
         self.authorizer.policy.allows_any(acls, &self.principal, self.address, operation, resource_type)
     }
 
-    /// Like [`allows_silently`](Self::allows_silently), for at least one resource of a type.
-    pub fn allows_any(&self, acls: &AclsImage, operation: AclOperation, resource_type: ResourceType) -> bool {
-        !self.authorizer.is_enforcing || self.is_granted_on_any(acls, operation, resource_type)
-    }
-
     /// The operations that pass on a resource, one bit for each operation id (KIP-430).
     pub fn operations(&self, acls: &AclsImage, resource_type: ResourceType, name: &str) -> u16 {
         if self.authorizer.is_enforcing { self.granted_operations(acls, resource_type, name) } else { u16::MAX }

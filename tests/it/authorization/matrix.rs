@@ -12,6 +12,7 @@ use crate::raw_clients::{Producer, join_consumer_group, send};
 use rookery_protocol::messages::{ApiKey, ApiVersionsRequest, Request};
 use rookery_protocol::versions::{self, APIS};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::ops::RangeBounds;
 
 /// Relative to the package, where tests run. Each line is `CASE | ACLS | VERSIONS | SUMMARY`.
@@ -31,12 +32,12 @@ pub struct Matrix<'a> {
 
 impl Matrix<'_> {
     /// Runs a case in all versions.
-    pub fn case<R: Request>(&mut self, needs: &[&str], request: impl Fn(&mut Client) -> R) {
+    pub fn case<R: Request<Response: Debug>>(&mut self, needs: &[&str], request: impl Fn(&mut Client) -> R) {
         self.variant("", .., needs, request);
     }
 
     /// Runs one of several cases of an API.
-    pub fn variant<R: Request>(
+    pub fn variant<R: Request<Response: Debug>>(
         &mut self,
         label: &str,
         range: impl RangeBounds<i16>,
