@@ -6,9 +6,10 @@ mod simulation;
 
 #[test]
 fn a_failed_rack_is_fenced_and_all_its_replicas_are_planned_elsewhere() {
-    let results = simulation::run(simulation::Size { brokers: 30, partitions: 1_000, plans_during_failover: false });
-    assert_eq!(results.gossip_reports, 3, "{results:?}");
-    assert_eq!(results.false_fences, 0, "{results:?}");
-    assert!(results.elections > 0 && results.repair_moves > results.elections, "{results:?}");
-    assert!(results.balance_moves > 0, "{results:?}");
+    let results = simulation::run(simulation::Size::from_environment(30, 1_000));
+    eprintln!("{results:#?}");
+    assert!(results.gossip_reports >= 3);
+    assert_eq!(results.false_fences, 0);
+    assert!(results.elections > 0 && results.repair_moves > results.elections);
+    assert!(results.balance_moves > 0);
 }

@@ -47,7 +47,7 @@ impl World {
         self.until(5_000, "a repair", World::is_moving)?;
         self.pass(800)?;
         let status = self.call_balancer(survivor, async |balancer| balancer.status().await)?.expect("it runs");
-        if status.state != State::Moving {
+        if status.state != State::Moving || status.completed > 0 {
             return Err(Violation::new("throttle", format!("the copies ended too soon: {status:?}")));
         }
         self.crash(status.controller.0 as usize - 1, 10);

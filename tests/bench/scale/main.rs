@@ -10,10 +10,8 @@ use simulation::{Results, Size};
 use std::time::Duration;
 
 fn main() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a size is a number"));
-    let brokers = number("SCALE_BROKERS", 1_000);
-    let partitions = number("SCALE_PARTITIONS", 1_000_000);
-    let full = Size { brokers, partitions, plans_during_failover: false };
+    let full = Size::from_environment(1_000, 1_000_000);
+    let Size { brokers, partitions, .. } = full;
     let results = simulation::run(full);
     print(full, &results);
     // Later runs reuse memory that the allocator has kept.

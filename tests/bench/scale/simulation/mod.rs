@@ -29,6 +29,18 @@ pub struct Size {
     pub plans_during_failover: bool,
 }
 
+impl Size {
+    /// `SCALE_BROKERS` and `SCALE_PARTITIONS` override these defaults.
+    pub fn from_environment(brokers: i32, partitions: i32) -> Self {
+        let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
+        Self {
+            brokers: number("SCALE_BROKERS", brokers),
+            partitions: number("SCALE_PARTITIONS", partitions),
+            plans_during_failover: false,
+        }
+    }
+}
+
 /// Times of the failover count from the loss of power.
 #[derive(Debug, Default)]
 pub struct Results {
