@@ -46,14 +46,6 @@ pub async fn fetch(
         };
         let response = leader.ask(&request, NAMED_TOPICS_VERSION_MAX).await?;
         check(response.error_code, None)?;
-        // A throttled response is empty, which must not look like the end of the log.
-        let has_records =
-            |partition: &PartitionData| partition.records.as_ref().is_some_and(|records| !records.is_empty());
-        if response.throttle_time_ms > 0
-            && !response.responses.iter().flat_map(|topic| &topic.partitions).any(has_records)
-        {
-            return Err(super::kafka::refused(ErrorCode::ThrottlingQuotaExceeded));
-        }
         let found = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
         check(found.error_code, None)?;

@@ -14,13 +14,13 @@ use rookery_protocol::codec::Segments;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
-/// Requests in flight to one broker.
-const IN_FLIGHT_MAX: usize = 64;
+/// Requests in flight from one principal to one broker.
+const IN_FLIGHT_MAX: usize = 16;
 /// A request that would be throttled for longer is refused.
 const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Callers have shorter timeouts.
@@ -40,7 +40,21 @@ struct Destination {
     id: NodeId,
     epoch: BrokerEpoch,
     offered: OnceLock<Offered>,
-    in_flight: Semaphore,
+    /// By principal, because a broker holds back the requests of one that it throttles.
+    in_flight: Mutex<BTreeMap<Principal, Weak<Semaphore>>>,
+}
+
+impl Destination {
+    fn permits_of(&self, principal: &Principal) -> Arc<Semaphore> {
+        let mut all = self.in_flight.lock();
+        if let Some(permits) = all.get(principal).and_then(Weak::upgrade) {
+            return permits;
+        }
+        all.retain(|_, permits| permits.strong_count() > 0);
+        let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        all.insert(principal.clone(), Arc::downgrade(&permits));
+        permits
+    }
 }
 
 struct EnvelopeRelay {
@@ -67,8 +81,7 @@ impl EnvelopeSender {
 
     /// The transport for the requests of `origin` to one broker.
     pub fn relay(self: &Arc<Self>, origin: Origin, id: NodeId, epoch: BrokerEpoch) -> Box<dyn Relay> {
-        let new =
-            || Arc::new(Destination { id, epoch, offered: OnceLock::new(), in_flight: Semaphore::new(IN_FLIGHT_MAX) });
+        let new = || Arc::new(Destination { id, epoch, offered: OnceLock::new(), in_flight: Mutex::default() });
         let mut brokers = self.brokers.lock();
         let destination = brokers.entry(id).or_insert_with(new);
         if destination.epoch != epoch {
@@ -121,7 +134,8 @@ impl Relay for EnvelopeRelay {
             let Self { sender, origin, destination } = self;
             let broker = destination.id;
             sender.await_quota(broker, &origin.principal).await?;
-            let _permit = destination.in_flight.acquire().await.expect("the semaphore is never closed");
+            let _permit =
+                destination.permits_of(&origin.principal).acquire_owned().await.expect("the semaphore is never closed");
             let response = sender.call(broker, seal(&RequestHeader::from(origin), &frame).into()).await;
             let (ResponseHeader { throttle }, response) =
                 response.and_then(unseal).map_err(|error| client_error(broker, &error))?;

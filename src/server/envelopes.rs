@@ -2,6 +2,7 @@
 
 use crate::envelope::{Dispatched, Dispatcher, HTTP_LISTENER, Origin};
 use crate::handlers::Handlers;
+use crate::memory::track_holdings;
 use crate::net::{ConnectionInfo, Handled, LoginKind, Reply, RequestBudget, RequestHandler, Session};
 use crate::peer::{PeerError, message};
 use bytes::Bytes;
@@ -18,7 +19,7 @@ const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a waiting request may still take once the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-/// Listeners count their connections from zero.
+/// Listeners count their connections upwards from one.
 const CONNECTION_ID: u64 = u64::MAX;
 
 #[derive(Clone)]
@@ -33,7 +34,8 @@ pub struct EnvelopeDispatcher {
 
 impl Dispatcher for EnvelopeDispatcher {
     fn dispatch(&self, origin: Origin, frame: Bytes) -> BoxFuture<'static, Result<Dispatched, PeerError>> {
-        let task = self.tracker.spawn(self.clone().run(origin, frame));
+        // A throttled request then stops waiting when others need its memory.
+        let task = self.tracker.spawn(track_holdings(self.clone().run(origin, frame)));
         Box::pin(async { task.await.map_err(|_| message::invalid("the request handler failed"))? })
     }
 }
@@ -52,9 +54,9 @@ impl EnvelopeDispatcher {
         });
         // The login kind matters only for delegation tokens, which envelopes cannot obtain.
         let mut session = Arc::new(Session::new(origin.principal, LoginKind::Anonymous));
-        let handled = handlers.handle_in_session(&connection, &mut session, frame, held).await;
+        let reply = async { reply_of(handlers.handle_in_session(&connection, &mut session, frame, held).await).await };
         let Reply { frame, held } = tokio::select! {
-            reply = reply_of(handled) => reply?,
+            reply = reply => reply?,
             () = self.abandoned() => return Err(message::invalid("the request did not complete in time")),
         };
         Ok(Dispatched { response: frame, held, throttle: session.read_pause.remaining() })
