@@ -36,7 +36,8 @@ pub struct BenchmarkRound {
 impl BenchmarkBalancer {
     /// Starts without load data.
     pub fn new(image: Arc<MetadataImage>) -> Self {
-        let configs = BrokerConfigs::new(NodeId::NONE, [("balancer.mode", "full".to_owned())]);
+        let settings = [("balancer.mode", "full".to_owned()), ("balancer.imbalance.duration.ms", "0".to_owned())];
+        let configs = BrokerConfigs::new(NodeId::NONE, settings);
         Self { engine: Engine::new(Arc::new(configs), image, Duration::ZERO), now: Duration::ZERO }
     }
 
