@@ -134,6 +134,22 @@ fn read_fixture() -> Results {
     results
 }
 
+/// What Rookery responds where Kafka responds with `summary`.
+fn with_known_differences(case: &str, summary: &str) -> String {
+    if case.starts_with("AlterShareGroupOffsets") {
+        // Kafka reveals the id, and so the existence, of a denied topic.
+        summary.replace(" topic_id=hidden", "").replace(" topic_id=t {error_code", " {error_code")
+    } else if case.starts_with("CreateTopics") {
+        // Kafka makes up an id for a topic that it only validates.
+        summary.replace(" topic_id=other", "")
+    } else if case == "ShareFetch | Read Group sharers, Read Topic t" {
+        // Kafka may leave out an allowed partition that has no records.
+        summary.replace("{error_code=29}}}", "{error_code=29}} {topic_id=t}}")
+    } else {
+        summary.to_owned()
+    }
+}
+
 #[test]
 #[ignore = "starts Kafka, and rewrites the fixture"]
 fn record_kafka() {
@@ -164,6 +180,7 @@ fn every_version_of_every_api_is_authorized_as_in_kafka() {
         for (version, actual) in summaries {
             // A version that is newer than the recorded Kafka must at least have the same errors.
             let (recorded, expected) = kafka[case].range(..=*version).next_back().unwrap();
+            let expected = &with_known_differences(case, expected);
             let agrees = if recorded == version { actual == expected } else { denials(actual) == denials(expected) };
             if !agrees {
                 differences.push(format!("{case} | {version}\n  Kafka   {expected}\n  Rookery {actual}"));
