@@ -348,3 +348,23 @@ async fn a_full_answer_went_on_to_read_a_batch_of_every_partition() {
         assert_eq!(have_records, expected, "behind a {first} batch");
     }
 }
+
+#[tokio::test]
+async fn a_load_poll_reports_each_produced_and_consumed_byte_once() {
+    let store = store();
+    let mut log = Log::new();
+    let manager = start(&store);
+    log.register(&manager, 1);
+    log.tell(&manager, &alone("t", TOPIC));
+    append(&manager, P, 0).unwrap();
+    store.commit();
+    for _ in 0..2 {
+        manager.consumer_fetch(&once(&[("t", 0)]), within(Duration::ZERO)).await;
+    }
+    let size = manager.take_load(false).live_bytes;
+    assert!(size > 0);
+    for traffic in [[size, 2 * size], [0, 0]] {
+        let load = manager.take_load(true).leaders[0];
+        assert_eq!((load.size_bytes, [load.bytes_in, load.bytes_out]), (size, traffic));
+    }
+}
