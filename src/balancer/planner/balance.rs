@@ -66,6 +66,8 @@ struct Balance<'m, 'a> {
     imbalances: Imbalances,
     /// The imbalances to reduce until they are within the tolerance.
     due: BTreeSet<Imbalance>,
+    /// Those of them that get no step in this plan.
+    deferred: BTreeSet<Imbalance>,
 }
 
 #[derive(Clone, Copy)]
@@ -94,7 +96,15 @@ impl<'m, 'a> Balance<'m, 'a> {
             (model.brokers[broker].usage[Metric::Replicas] as f64) < shares.of(broker, Metric::Replicas).fair / 2.0
         };
         let is_new = (0..model.brokers.len()).map(is_new).collect();
-        let mut this = Self { model, shares, is_idle, is_new, imbalances: Imbalances::default(), due: BTreeSet::new() };
+        let mut this = Self {
+            model,
+            shares,
+            is_idle,
+            is_new,
+            imbalances: Imbalances::default(),
+            due: BTreeSet::new(),
+            deferred: BTreeSet::new(),
+        };
         for broker in this.model.receivers() {
             for metric in Metric::ALL {
                 let imbalance = this.imbalance(broker, metric);
@@ -105,6 +115,9 @@ impl<'m, 'a> Balance<'m, 'a> {
                     this.due.insert(imbalance);
                 }
             }
+        }
+        if let Some(triggers) = this.model.input.triggers {
+            this.deferred = triggers.deferred(&this.imbalances.found);
         }
         this
     }
@@ -124,8 +137,10 @@ impl<'m, 'a> Balance<'m, 'a> {
     }
 
     fn needs_steps(&self, broker: usize, metric: Metric) -> bool {
+        let imbalance = self.imbalance(broker, metric);
         self.excess(broker, metric).abs() > self.shares.of(broker, metric).tolerance()
-            && self.due.contains(&self.imbalance(broker, metric))
+            && self.due.contains(&imbalance)
+            && !self.deferred.contains(&imbalance)
     }
 
     fn even_out(&mut self, metric: Metric) {
@@ -156,8 +171,14 @@ impl<'m, 'a> Balance<'m, 'a> {
 
     /// For each broker above its share, the partitions that it may give away: the heaviest first,
     /// and among equals the smallest.
+    ///
+    /// If a later metric is uneven too, all but the heaviest come in a scattered order. A typical
+    /// sample evens out every metric at once, whereas a broker that is filled with only heavy
+    /// partitions has no tolerance left for the light ones.
     fn movable(&self, metric: Metric) -> Vec<Vec<usize>> {
         let model = &*self.model;
+        let is_uneven = |later| later > metric && model.receivers().any(|broker| self.is_beyond_start(broker, later));
+        let samples = metric < Metric::Replicas && Metric::ALL.into_iter().any(is_uneven);
         let mut lists = vec![Vec::new(); model.brokers.len()];
         for (index, partition) in model.partitions.iter().enumerate() {
             if !partition.is_settled {
@@ -170,7 +191,9 @@ impl<'m, 'a> Balance<'m, 'a> {
                 let weight = partition.replica(slot == 0)[metric];
                 let is_heavy = weight as f64 * usage[Metric::Replicas] as f64 > WEIGHT_MIN * usage[metric] as f64;
                 if is_heavy && self.excess(broker, metric) > 0.0 {
-                    lists[broker].push((-weight, partition.size, scatter, index));
+                    let is_sampled = samples && weight as f64 <= self.shares.of(broker, metric).tolerance();
+                    let priority = if is_sampled { (0, 0) } else { (-weight, partition.size) };
+                    lists[broker].push((priority, scatter, index));
                 }
             }
         }
@@ -281,7 +304,7 @@ impl<'m, 'a> Balance<'m, 'a> {
     fn obstacle(&self, metric: Metric) -> Option<Obstacle> {
         let mut uneven = self.model.receivers().filter(|broker| self.is_beyond_start(*broker, metric)).peekable();
         let share = self.shares.of(*uneven.peek()?, metric);
-        if !uneven.any(|broker| self.needs_steps(broker, metric)) {
+        if !uneven.any(|broker| self.due.contains(&self.imbalance(broker, metric))) {
             return Some(Obstacle::Waiting(metric));
         }
         if metric == Metric::LeaderTraffic

@@ -5,7 +5,9 @@
 //! | absent | waiting | a plan finds it beyond the start threshold |
 //! | waiting | absent | a plan finds it within the start threshold |
 //! | waiting | due | it has lasted for [`Settings::imbalance_delay`] |
-//! | due | absent | it is within the start threshold, and a plan has no move for it |
+//! | due | stuck | a plan has no move for it |
+//! | stuck | due | a plan has a move for it, while no imbalance that may be a spike is waiting |
+//! | due, stuck | absent | it is within the start threshold, and a plan has no move for it |
 
 use super::{Metric, Plan, Settings};
 use crate::planted::planted;
@@ -40,6 +42,7 @@ pub(super) struct Imbalances {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Triggers {
     due_at: BTreeMap<Imbalance, Duration>,
+    stuck: BTreeSet<Imbalance>,
     now: Duration,
 }
 
@@ -49,12 +52,21 @@ impl Triggers {
         let Imbalances { found, pursued } = &plan.imbalances;
         let delay = if planted!(BalanceWithoutDelay) { Duration::ZERO } else { settings.imbalance_delay };
         let latest = now.saturating_add(delay);
+        self.stuck = found.difference(pursued).copied().filter(|imbalance| self.is_due(*imbalance)).collect();
         self.now = now;
         self.due_at.retain(|imbalance, _| found.contains(imbalance));
         for imbalance in found {
             self.due_at.entry(*imbalance).and_modify(|at| *at = latest.min(*at)).or_insert(latest);
         }
         self.due_at.extend(pursued.iter().map(|imbalance| (*imbalance, now)));
+    }
+
+    /// The stuck imbalances to leave alone, because one of `found` in the same or an earlier metric
+    /// is still waiting. A spike distorts the shares, which would permit useless moves.
+    pub(super) fn deferred(&self, found: &BTreeSet<Imbalance>) -> BTreeSet<Imbalance> {
+        let waiting = found.iter().filter(|imbalance| !self.is_due(**imbalance));
+        let first = waiting.map(|imbalance| imbalance.metric).min();
+        self.stuck.iter().copied().filter(|stuck| first.is_some_and(|metric| metric <= stuck.metric)).collect()
     }
 
     pub(super) fn is_due(&self, imbalance: Imbalance) -> bool {

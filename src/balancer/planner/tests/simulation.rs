@@ -175,7 +175,7 @@ fn converges(rng: &mut StdRng) -> Checked {
     let moved = run.rounds(40, 0.1, rng)?;
     ensure(moved * 10 <= run.world.partitions.len(), "noise", moved)?;
 
-    let mut run = Run::new(run.world);
+    run.rounds(10, 0.0, rng)?;
     let steady = run.world.load.clone();
     for _ in 0..2 {
         run.world.load.partitions.get_mut(&id(0)).unwrap().bytes_out = 40 * MIB;
