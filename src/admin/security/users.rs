@@ -82,8 +82,9 @@ pub async fn delete_user(caller: Caller, name: Result<Path<String>, PathRejectio
     alter(caller, users::delete(&name, &credentials)).await
 }
 
-/// The parser's message could quote the password.
+/// The message for a wrong type or field could quote the password.
 fn without_values(error: JsonRejection) -> Problem {
+    let JsonRejection::JsonDataError(error) = error else { return error.into() };
     let detail = match error.body_text().contains(" iterations: ") {
         true => "invalid body: iterations: expected a whole number",
         false => "invalid body: password: expected a string, and no other field than iterations",

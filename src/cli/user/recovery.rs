@@ -27,6 +27,8 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+/// The peer handshake needs a node id that is not negative and differs from the broker's.
+const OPERATOR: NodeId = NodeId(i32::MAX);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -84,7 +86,7 @@ async fn connect(peer: &str, secret_file: &Path) -> Result<Connections> {
         .map_err(|error| ClientError::Unreachable(format!("cannot connect to {peer}: {error}")))?;
     let identity = LocalIdentity::new(PeerIdentity {
         cluster_id: None,
-        node_id: NodeId::NONE,
+        node_id: OPERATOR,
         directory_id: DirectoryId::random(),
         incarnation: IncarnationId::random(),
         broker_epoch: BrokerEpoch::UNKNOWN,
@@ -103,7 +105,7 @@ async fn connect(peer: &str, secret_file: &Path) -> Result<Connections> {
     };
     pool.book().set(node.node_id, peer, None);
     let origin = Origin { principal: Principal::node(), address: local.ip() };
-    let relay = EnvelopeSender::new(NodeId::NONE, Arc::default(), &pool).relay(origin, node.node_id, node.broker_epoch);
+    let relay = EnvelopeSender::new(OPERATOR, Arc::default(), &pool).relay(origin, node.node_id, node.broker_epoch);
     let config = ClientConfig { client_id: CLIENT_ID, answer_max: REQUEST_TIMEOUT, connections_max: 1, silence: None };
     Ok(Connections::relayed(config, relay))
 }
