@@ -50,7 +50,7 @@ class User(Loads):
         super().__init__(binary, cluster, name, [])
         self.files = files
         self.config = files / f"{name}.properties"
-        # Kafka's admin is a static PLAIN user, because no SCRAM user exists before it has logged in.
+        # Kafka's admin is a static PLAIN user, because no SCRAM user exists before it logs in.
         module, mechanism = ("plain.Plain", "PLAIN") if name == "admin" else ("scram.Scram", "SCRAM-SHA-512")
         self.config.write_text(
             f"security.protocol=SASL_SSL\nssl.truststore.location={files}/ca.pem\nsasl.mechanism={mechanism}\n"

@@ -16,6 +16,12 @@ const PAGE_MAX: usize = 1000;
 
 /// List logins, denials and administrative changes, and check their log for tampering
 #[derive(Args)]
+#[command(after_help = "\
+A node keeps an audit log if it has a cluster secret.
+
+  rookery audit list --kind change --resource Topic:orders
+  rookery audit list --outcome failure --principal User:alice
+  rookery audit verify")]
 pub struct AuditArguments {
     #[command(subcommand)]
     command: AuditCommand,

@@ -102,7 +102,8 @@ async fn run(caller: Caller, mut request: Request, next: Next) -> Result<Respons
     let change = change.transpose().map_err(|error| Problem::unavailable(error.to_string()))?;
     request.extensions_mut().insert(caller);
     let response = next.run(request).await;
-    if let Some(change) = change {
+    // After a server error, such as a timeout, the outcome stays unknown.
+    if let Some(change) = change.filter(|_| !response.status().is_server_error()) {
         change.finish((!response.status().is_success()).then(|| response.status().to_string()).as_deref());
     }
     Ok(response)
