@@ -198,7 +198,7 @@ async fn every_request_reaches_the_exit_once_however_it_ends() {
         (header(3, 9), "Metadata", "Metadata version 9: "),
         (header(3, 99), "Metadata", "Metadata version 99 is not supported"),
         (header(18, 99), "ApiVersions", "a response"),
-        (header(38, 1), "CreateDelegationToken", "CreateDelegationToken version 1 is not supported"),
+        (header(72, 0), "PushTelemetry", "PushTelemetry version 0 is not supported"),
         (header(255, 0), "", "invalid request header"),
         (Bytes::new(), "", "invalid request header"),
     ] {
