@@ -103,7 +103,7 @@ fn stored_security_and_balancer_state_still_applies() {
 #[test]
 fn a_stored_anchor_reveals_a_missing_audit_log() {
     for (cluster, _) in opened(|cluster| fs::remove_dir_all(cluster.data_dir(0).join("audit")).unwrap()) {
-        let report = cluster.get(0, "/admin/v1/audit/verify").unwrap().to_string();
-        assert!(report.contains("\"problems\":[\""), "{report}");
+        let error = try_command(&cluster, "audit verify --http").unwrap_err();
+        assert!(error.contains("tampered with"), "{error}");
     }
 }
