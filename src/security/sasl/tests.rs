@@ -247,7 +247,6 @@ fn kerberos_plugins_and_unsigned_tokens_are_refused_at_start() {
     let unterminated = format!("{PLAIN_MODULE} user_a=\"hunter2");
     for (name, value, part) in [
         ("sasl.enabled.mechanisms", "PLAIN,GSSAPI", "Kerberos"),
-        ("sasl.enabled.mechanisms", "OAUTHBEARER", "only signed tokens"),
         ("plain.sasl.server.callback.handler.class", "example.Ldap", "plugins"),
         ("plain.sasl.jaas.config", "example.Ldap required password=hunter2;", "plugins"),
         ("plain.sasl.jaas.config", &unterminated, "one login module"),
@@ -256,6 +255,8 @@ fn kerberos_plugins_and_unsigned_tokens_are_refused_at_start() {
         let error = Fixture::new(&[(&format!("listener.name.a.{name}"), value)]).err().unwrap().to_string();
         assert!(error.contains(name) && error.contains(part) && !error.contains("hunter2"), "{error}");
     }
+    let error = Fixture::new(&[("listener.name.a.sasl.enabled.mechanisms", "OAUTHBEARER")]).err().unwrap().to_string();
+    assert!(error.contains("jwks.endpoint.url") && error.contains("only signed tokens"), "{error}");
 }
 
 #[tokio::test]

@@ -107,13 +107,14 @@ class Fixture:
             "listener.name.reauth.connections.max.reauth.ms": "2000",
             "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
             "delegation.token.secret.key": self.new_secret(),
+            "log.level": "info,rookery=trace",
             "group.initial.rebalance.delay.ms": "0",
         }
         command = [ROOKERY, "server", "--config", self.keys / "server.properties", "--data-dir", self.folder / "data"]
         command += ["--peer", self.address("peer"), "--http", self.address("http")]
         command += [f"--set={name}={value}" for name, value in settings.items()]
         with (self.folder / "log").open("w") as log:
-            node = self.spawn(command, stdout=log, stderr=log, env=os.environ | {"RUST_LOG": "info,rookery=trace"})
+            node = self.spawn(command, stdout=log, stderr=log)
 
         def is_ready() -> bool:
             expect(node.poll() is None, self.log()[-500:])
