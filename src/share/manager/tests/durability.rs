@@ -200,6 +200,7 @@ async fn no_record_is_skipped_if_the_new_leader_never_saw_the_stored_epoch() {
     let unclean = Leader::with(old.backend.clone(), usize::MAX);
     unclean.produce("a");
     unclean.produce("xy");
+    unclean.apply(testing::change_of(1, rookery_raft::ids::NodeId::NONE));
     unclean.apply(testing::change_of(2, ME));
     assert_eq!(unclean.consume("m").await, [0, 1, 2]);
 }
