@@ -13,7 +13,6 @@
 //! | [`session`] | the share sessions of Kafka clients |
 //! | [`rpc`] | requests between nodes: to the coordinator, and to a partition's leader |
 //! | [`dead_letter`] | builds the records of a dead-letter topic |
-#![cfg_attr(not(feature = "rocksdb"), allow(dead_code, unused_imports, reason = "`server` is not fully built"))]
 
 pub(crate) mod dead_letter;
 pub(crate) mod manager;
