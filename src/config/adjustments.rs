@@ -3,8 +3,8 @@
 //! A tuning value outside the usable range is replaced by the nearest usable one, with a warning.
 //! Nothing that decides durability, retention or placement is adjusted.
 
-use super::{ConfigError, Settings, Source, host};
-use rookery_raft::image::config_def::{MESSAGE_BYTES_MAX, address_counts};
+use super::{ConfigError, Settings, Source, definitions, host, security};
+use rookery_raft::image::config_def::{ConfigType, Effect, MESSAGE_BYTES_MAX, address_counts};
 use std::ops::RangeInclusive;
 
 const MIN_LAG: &str = "log.cleaner.min.compaction.lag.ms";
@@ -39,10 +39,30 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     }
     resolve_connection_overrides(s)?;
     super::group_protocols::adjust(s)?;
+    reset_invalid_security_numbers(s);
     check_compaction_lags(s);
     // A session must survive two lost heartbeats.
     let session: i64 = s.number("broker.session.timeout.ms")?;
     clamp(s, "broker.heartbeat.interval.ms", &(10..=session / 3))
+}
+
+/// Release 0.1.0 ignored these settings and could not secure clients, so such a node must still
+/// start with any value. A secured node refuses an invalid one.
+fn reset_invalid_security_numbers(s: &mut Settings) {
+    if s.secures_clients() {
+        return;
+    }
+    for def in definitions::all() {
+        let name = def.name;
+        if (security::is_conditional(name) || name.contains("quota.window."))
+            && matches!(def.effect, Effect::Does(_))
+            && matches!(def.kind, ConfigType::Int(..) | ConfigType::Long(..))
+            && s.number::<i64>(name).is_err()
+        {
+            s.reset(name);
+            s.warn(format!("{name} has an invalid value; this node uses {}", def.default));
+        }
+    }
 }
 
 /// Only warns, because release 0.1.0 started with such values. Neither is replaced, because a topic
@@ -85,6 +105,17 @@ fn clamp(s: &mut Settings, name: &str, range: &RangeInclusive<i64>) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalid_quota_or_token_number_is_reset_only_on_an_unsecured_node() {
+        for name in ["quota.window.size.seconds", "delegation.token.expiry.check.interval.ms"] {
+            for (authorizer, is_reset) in [("", true), ("standard", false)] {
+                let mut settings = Settings::of(&[(name, "0"), ("authorizer.class.name", authorizer)]);
+                apply(&mut settings).unwrap();
+                assert_eq!(settings.number::<i64>(name).is_ok(), is_reset, "{name}");
+            }
+        }
+    }
 
     #[test]
     fn a_minimum_compaction_lag_above_the_maximum_is_kept_with_a_warning() {
