@@ -12,7 +12,7 @@
 //! | retire | `NEW` | new | new |
 
 use super::reload::{self, ReloadStatus};
-use crate::config::Secret;
+use crate::config::{Secret, text};
 use aws_lc_rs::{constant_time, hkdf, hmac};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -56,7 +56,7 @@ impl SecretFile {
     /// Errors never quote the file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let content = reload::read(path)?;
-        let text = String::from_utf8_lossy(&content);
+        let text = Zeroizing::new(text::decode(&content));
         let (current, rotation) = match text.split_whitespace().collect::<Vec<_>>()[..] {
             [key] => (key, None),
             [key, "next", next] => (key, Some(Rotation::Next(next.into()))),
@@ -225,7 +225,7 @@ mod tests {
             assert!(verifies_with(broken));
             assert!(!secret.status.warning().unwrap().contains("hunter"));
         }
-        assert!(verifies_with(&format!("{}\r\nprevious {}", key(2), key(1))));
+        assert!(verifies_with(&format!("\u{feff}{}\r\nprevious {}", key(2), key(1))));
         assert_eq!(secret.status.warning(), None);
         assert!(!verifies_with(&key(2)));
     }

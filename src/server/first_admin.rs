@@ -7,14 +7,13 @@ use super::context::NodeContext;
 use super::error::StartError;
 use super::security_tasks::{RETRY_INTERVAL, SecurityChannel};
 use crate::broker::{ChannelError, Metadata};
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, read_text};
 use crate::security::audit::Audit;
 use crate::security::sasl::scram::new_credential;
 use rookery_raft::controller::ControllerError;
 use rookery_raft::controller::security_control::{SCRAM_ITERATIONS, SecurityCommand, SecurityResponse, first_admin};
 use rookery_raft::record::{FeatureLevel, ScramMechanism, UserScramCredential};
-use std::fs::File;
-use std::io::Read;
+use std::path::Path;
 use zeroize::Zeroizing;
 
 const USER: &str = "bootstrap.admin.user";
@@ -81,14 +80,25 @@ async fn create(
 
 /// Errors omit the path, in case the setting holds the password itself.
 fn read_credentials(user: &str, path: &str) -> Result<Vec<UserScramCredential>, String> {
-    let limit = 2 * PASSWORD_BYTES_MAX;
-    let mut text = Zeroizing::new(String::with_capacity(limit));
-    let read = File::open(path).and_then(|file| file.take(limit as u64).read_to_string(&mut text));
-    read.map_err(|error| format!("the file cannot be read: {error}"))?;
-    let password = text.trim_end_matches(['\r', '\n']);
+    let text = Zeroizing::new(read_text(Path::new(path)).map_err(|why| format!("the file cannot be read: {why}"))?);
+    let password = text.trim_end_matches('\n');
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\n') {
         return Err(format!("the file must have one line of 1 to {PASSWORD_BYTES_MAX} bytes"));
     }
     let mechanisms = [ScramMechanism::Sha256, ScramMechanism::Sha512];
     Ok(mechanisms.map(|mechanism| new_credential(user, mechanism, password, *SCRAM_ITERATIONS.start())).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_and_a_line_end_are_not_part_of_the_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (length, is_valid) in [(0, false), (PASSWORD_BYTES_MAX, true), (PASSWORD_BYTES_MAX + 1, false)] {
+            std::fs::write(&file, format!("\u{feff}{}\r\n", "x".repeat(length))).unwrap();
+            assert_eq!(read_credentials("admin", file.path().to_str().unwrap()).is_ok(), is_valid, "{length}");
+        }
+    }
 }

@@ -4,7 +4,7 @@
 //! PKCS12 since Java 9, also into files named `.jks`.
 
 use super::subject::distinguished_name;
-use crate::config::Secret;
+use crate::config::{Secret, text};
 use crate::security::reload::{self, Content};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -96,7 +96,7 @@ impl Store {
                 }
                 // A long ASN.1 sequence, which no text begins with.
                 [0x30, 0x80..=0x84, ..] => entries.add_pkcs12(content, self.password.as_ref())?,
-                _ => entries.add_pem(&String::from_utf8_lossy(content), self.key_password.as_ref())?,
+                _ => entries.add_pem(&text::decode(content), self.key_password.as_ref())?,
             }
         }
         Ok(entries)

@@ -259,3 +259,11 @@ fn damaged_pem_and_subjects_never_panic() {
     }
     assert!(names.len() > 20);
 }
+
+#[test]
+fn a_pem_file_in_utf16_is_read() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let pem = format!("\u{feff}{}", pki().server.replace('\n', "\r\n"));
+    std::fs::write(&file, pem.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
+    assert_eq!(listener(&[(KEYSTORE, file.path().to_str().unwrap())]).err(), None);
+}
