@@ -108,7 +108,8 @@ impl ReplicaSession {
         for asked in &request.changed {
             let told = self.known.get(&asked.id).filter(|known| known.asked.leader_epoch == asked.leader_epoch);
             // A follower that has not advanced may have truncated, or dropped the last response.
-            let told = told.filter(|known| asked.wanted > known.asked.wanted || asked.synced > known.asked.synced);
+            let progress = |position: &FetchPartition| (position.wanted, position.synced, position.log_start);
+            let told = told.filter(|known| progress(asked) > progress(&known.asked));
             let told = told.and_then(|known| known.told);
             let known = Known {
                 asked: *asked,
