@@ -76,9 +76,11 @@ impl TokenSource {
     /// Blocks.
     pub(super) fn token(&self) -> Result<Secret, ClientError> {
         match self {
-            Self::File(path) => std::fs::read_to_string(path).map(|text| text.trim().into()).map_err(|error| {
-                ClientError::Unsayable(format!("cannot read the token file {}: {error}", path.display()))
-            }),
+            Self::File(path) => {
+                std::fs::read_to_string(path).map(|text| text.trim_start_matches('\u{feff}').trim().into()).map_err(
+                    |error| ClientError::Unsayable(format!("cannot read the token file {}: {error}", path.display())),
+                )
+            }
             Self::Endpoint(endpoint) => endpoint.token(),
         }
     }

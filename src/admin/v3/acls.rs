@@ -136,7 +136,10 @@ fn shown(scope: &Scope, acl: Acl) -> AclData {
     get,
     path = "/v3/clusters/{cluster_id}/acls",
     params(AclQuery, Page),
-    responses((status = 200, body = List<AclData>))
+    responses(
+        (status = 200, body = List<AclData>),
+        (status = 400, description = "Invalid, or SECURITY_DISABLED")
+    )
 )]
 async fn list_acls(
     scope: Scope,
@@ -158,7 +161,10 @@ async fn list_acls(
     post,
     path = "/v3/clusters/{cluster_id}/acls",
     request_body = AclBinding,
-    responses((status = 201, description = "The ACL exists"))
+    responses(
+        (status = 201, description = "The ACL exists"),
+        (status = 400, description = "Invalid, or SECURITY_DISABLED")
+    )
 )]
 async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>) -> Result<Response, Problem> {
     let acl = Acl::from(body?.0);
@@ -173,7 +179,10 @@ async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>)
     post,
     path = "/v3/clusters/{cluster_id}/acls:batch",
     request_body = CreateAclRequestDataList,
-    responses((status = 204, description = "The ACLs exist"))
+    responses(
+        (status = 204, description = "The ACLs exist"),
+        (status = 400, description = "Invalid, or SECURITY_DISABLED")
+    )
 )]
 async fn create_acls(
     scope: Scope,
@@ -195,7 +204,10 @@ async fn create(scope: &Scope, new: &[Acl]) -> Result<(), Problem> {
     delete,
     path = "/v3/clusters/{cluster_id}/acls",
     params(AclQuery),
-    responses((status = 200, body = DeletedAcls))
+    responses(
+        (status = 200, body = DeletedAcls),
+        (status = 400, description = "Invalid, or SECURITY_DISABLED")
+    )
 )]
 async fn delete_acls(
     scope: Scope,
