@@ -352,8 +352,6 @@ fn difference(key: ApiKey) -> &'static str {
 /// Why a request is not answered yet.
 fn missing(key: ApiKey) -> &'static str {
     match key as i16 {
-        17 | 29..=31 | 36 | 38..=41 | 50 | 51 => "no authentication and no ACLs yet",
-        48 | 49 => "no quotas yet",
         71 | 72 => "no client metrics yet; Kafka also offers it only with a metrics plugin",
         83..=87 => "not needed: brokers exchange the state of share groups on the peer listener",
         93 => "no topology description plugins",

@@ -8,7 +8,7 @@
 //! # Modules
 //!
 //! A module never imports one from a higher layer. `scripts/check-layers` checks the imports, and
-//! that openraft, RocksDB, foca and axum are each used by one module only.
+//! that openraft, RocksDB, foca, rustls and axum are each used by one module only.
 //!
 //! | layer | module | job |
 //! |---|---|---|
@@ -57,7 +57,7 @@
 //!
 //! # The path of a Produce request
 //!
-//! 1. `net/connection.rs` reads the frame, and `handlers/dispatch.rs` decodes it.
+//! 1. `net/connection.rs` reads the frame, and `handlers/dispatch.rs` decodes and authorizes it.
 //! 2. `handlers/produce.rs` validates the batches against the topic's configs.
 //! 3. `replica/partition/leader_ops.rs` appends them under the current leader epoch, and
 //!    `storage/partition_log/append.rs` assigns offsets and queues the write.

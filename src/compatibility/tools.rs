@@ -21,7 +21,7 @@ pub const TOOLS: &[Tool] = &[
     tool("connect-internal-topics", "works", &["connect internal-topics"]),
     tool(
         "connect-mirror-maker",
-        "works, without ACL sync because there are no ACLs yet; its exactly-once mode is not tested",
+        "works; its ACL sync and its exactly-once mode are not tested",
         &["connect mirror-maker"],
     ),
     tool("connect-plugin-path", "does not contact a broker", &[]),
