@@ -42,5 +42,7 @@ mod task;
 pub(crate) mod tests;
 
 pub(crate) use config::Mode;
-pub(crate) use handle::{Balancer, BalancerError, KINDS};
+#[cfg(any(feature = "rocksdb", test))]
+pub(crate) use handle::KINDS;
+pub(crate) use handle::{Balancer, BalancerError};
 pub(crate) use status::{RunningMove, State, Status};

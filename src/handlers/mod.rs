@@ -202,6 +202,7 @@ impl Handlers {
     }
 
     /// Without it, the handlers apply no ACLs and no quotas, and audit nothing.
+    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
         Self { security: Some(security), ..self }
     }

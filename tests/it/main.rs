@@ -47,6 +47,7 @@
 
 #[cfg(feature = "rocksdb")]
 mod audit;
+#[cfg(feature = "rocksdb")]
 mod authentication;
 #[cfg(feature = "rocksdb")]
 mod authorization;
@@ -56,6 +57,7 @@ mod bad_frames;
 mod bad_input;
 #[cfg(feature = "rocksdb")]
 mod balancing;
+#[cfg(feature = "rocksdb")]
 mod bench;
 #[cfg(feature = "rocksdb")]
 mod bootstrap;
@@ -109,6 +111,7 @@ mod quorum;
 mod quorum_rebuild;
 #[cfg(feature = "rocksdb")]
 mod quotas;
+#[cfg(feature = "rocksdb")]
 mod raw_clients;
 #[cfg(feature = "rocksdb")]
 mod reassign_checks;

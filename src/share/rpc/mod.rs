@@ -32,8 +32,10 @@ mod state;
 mod watch;
 
 pub(crate) use acknowledge::Disposition;
+#[cfg(any(feature = "rocksdb", test))]
+pub(crate) use call::KINDS;
+pub(crate) use call::kind;
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};
-pub(crate) use call::{KINDS, kind};
 pub(crate) use error::RpcError;
 pub(crate) use receipt::Receipt;
 pub(crate) use receive::{OwnedRecord, Receive, Received};
