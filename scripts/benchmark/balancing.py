@@ -26,7 +26,7 @@ SETTINGS = {
     "imbalance.duration.ms": 2000,
     "settle.ms": 0,
     "imbalance.min.bytes": 1_000_000,
-    "imbalance.min.bytes.per.second": 10_000,
+    "imbalance.min.bytes.per.second": 1000,
 }
 METRICS = {
     "leader_bytes_per_second": "balancer: highest leader traffic against the mean",
