@@ -3,7 +3,7 @@
 
 use super::ClientError;
 use super::security::{Lookup, basic_authorization};
-use crate::config::Secret;
+use crate::secret::Secret;
 use crate::security::tls::ClientTls;
 use parking_lot::Mutex;
 use serde::Deserialize;

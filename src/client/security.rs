@@ -4,7 +4,7 @@
 
 use super::ClientError;
 use super::bearer::TokenSource;
-use crate::config::Secret;
+use crate::secret::Secret;
 use crate::security::sasl::client::ClientCredentials;
 use crate::security::sasl::{Mechanism, jaas};
 use crate::security::tls::ClientTls;

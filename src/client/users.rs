@@ -5,7 +5,7 @@
 //! can be repeated after a failure between the two.
 
 use super::{ClientError, check};
-use crate::config::Secret;
+use crate::secret::Secret;
 use crate::security::sasl::scram::{ITERATIONS_MIN, random_salt, salted_password};
 use rookery_protocol::messages::alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion};
 use rookery_protocol::messages::{

@@ -13,7 +13,7 @@
 //! - [`listeners`]: `listeners` and `advertised.listeners`
 //! - `quorum`, `host`: the peer port and the voters; this machine's name and addresses
 //! - `security`: each listener's protocol; protections that cannot be enforced stop the start
-//! - `scope`, `secret`: settings by listener and SASL mechanism; passwords, which never print
+//! - `scope`: settings by listener and SASL mechanism
 //! - `adjustments`: values that Kafka accepts and that this node replaces, with a warning
 //! - [`server`]: the typed result, with the checks that need more than one setting
 //!
@@ -32,7 +32,6 @@ pub mod properties;
 mod providers;
 mod quorum;
 mod scope;
-mod secret;
 mod security;
 pub mod server;
 pub mod size;
@@ -41,12 +40,12 @@ pub mod sources;
 mod tests;
 pub mod text;
 
+pub(crate) use crate::secret::Secret;
 #[cfg(feature = "rocksdb")]
 pub(crate) use file::read_text;
 pub use listeners::Listener;
 pub(crate) use rookery_raft::record::SecurityProtocol;
 pub(crate) use scope::Scope;
-pub(crate) use secret::Secret;
 pub(crate) use security::PeerMode;
 pub use server::{ServerConfig, Voter};
 pub use sources::{Settings, Source};
