@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const NAME: &str = "rookery_session";
+const NAME: &str = "rookery-session";
 
 /// Changes with a user's password. It is secret.
 pub type Fingerprint = [u8; 32];
