@@ -104,6 +104,8 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
     let (records, batch) = ("/topics/orders/records", "/topics/orders/records:batch");
     // One byte too many, so that all of it is read before the refusal.
     let long = format!("{{{}", " ".repeat(2 << 20));
+    let acl = r#"{"resource_type":"TOPIC","resource_name":"t","pattern_type":"LITERAL","principal":"User:a",
+                  "host":"*","operation":"READ","permission":"ALLOW"}"#;
     for (request, status, error_code, part) in [
         (get_of("/v3/clusters/other"), 404, 404, "cluster_id"),
         (get("/topics/nothing"), 404, 40403, "there is no topic `nothing`"),
@@ -117,6 +119,7 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
         (get("/topics/-/configs?page_token=orders"), 400, 400, "page_token"),
         (get("/brokers/-/configs?page_token=x:log.dirs"), 400, 400, "page_token"),
         (get("/acls"), 400, 40002, "SECURITY_DISABLED"),
+        (post("/acls", acl), 400, 40002, "SECURITY_DISABLED"),
         (post("/acls", "{}"), 422, 422, "resource_type"),
         (post("/acls:batch", "{\"data\":[]}"), 400, 40002, "SECURITY_DISABLED"),
         (get("/brokers/3"), 404, 404, "broker 3 is not in service"),
