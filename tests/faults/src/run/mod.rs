@@ -234,7 +234,8 @@ impl Run {
                         exactly_once::options(&arguments.workloads, *library),
                         crate::queue::options(&arguments.workloads),
                         slowdown(share),
-                        vec!["--rack".to_owned(), rack(n)],
+                        // The consumers of a second library read from leaders.
+                        if n == 1 { vec!["--rack".to_owned(), rack(n)] } else { Vec::new() },
                     ]
                     .concat(),
                 };
