@@ -44,8 +44,10 @@ class Racks(Own):
         return Row(0, sent.offset, key, value)
 
     def served(self, topic: str, node: int) -> int:
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.ports['HTTP_PORT'] + node - 1}/metrics") as metrics:
-            found = re.search(rf'rookery_topic_sent_records_total\{{topic="{topic}".*\}} (\d+)', metrics.read().decode())
+        port = self.ports["HTTP_PORT"] + node - 1
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics?partitions=true") as response:
+            metrics = response.read().decode()
+        found = re.search(rf'rookery_topic_sent_records_total\{{topic="{topic}".*\}} (\d+)', metrics)
         return int(found[1]) if found else 0
 
     def expect_served_by(self, topic: str, node: int) -> None:
