@@ -1,7 +1,9 @@
 """The `login` program of the Python libraries and kcat; see security/login.py. Usage: login_program.py LIBRARY"""
 
 import asyncio
+import io
 import json
+import logging
 import ssl
 import subprocess
 import sys
@@ -64,7 +66,14 @@ def with_kafka_python(login: Login, topic: str) -> bytes:
             return login["password"]
 
     config = keyword_config(login, GivenToken())
-    with closing(kafka.KafkaProducer(**config)) as producer:
+    # The library reports a failed login only in its log, and retries until the timeout.
+    log = io.StringIO()
+    logging.getLogger("kafka").handlers = [logging.StreamHandler(log)]
+    try:
+        producer = kafka.KafkaProducer(bootstrap_timeout_ms=5000, **config)
+    except kafka.errors.KafkaTimeoutError as error:
+        raise RuntimeError(log.getvalue()) from error
+    with closing(producer):
         for _ in range(int(login["records"])):
             producer.send(topic, topic.encode()).get(30)
             time.sleep(0.1)

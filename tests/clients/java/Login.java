@@ -6,9 +6,11 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Properties;
 import java.util.Scanner;
 import java.util.Set;
+import java.util.stream.Stream;
 import javax.security.auth.callback.Callback;
 import javax.security.auth.callback.UnsupportedCallbackException;
 import javax.security.auth.login.AppConfigurationEntry;
@@ -35,7 +37,7 @@ public final class Login {
             try {
                 System.out.println("read " + roundTrip(login));
             } catch (Exception e) {
-                System.out.println("error " + e + ", caused by " + e.getCause());
+                System.out.println("error " + Stream.iterate(e, Objects::nonNull, Throwable::getCause).toList());
             }
         }
     }

@@ -54,6 +54,8 @@ class Login:
             options += " tokenauth=true"
         if self.token_url:
             options = f'clientId="{self.user}" clientSecret="{self.password}"'
+            # The default class needs jose4j, on which kafka-clients does not depend.
+            config["sasl.oauthbearer.jwt.validator.class"] = f"{KAFKA_SECURITY}.oauthbearer.ClientJwtValidator"
         if self.mechanism == "OAUTHBEARER":
             own = f"{KAFKA_SECURITY}.oauthbearer.OAuthBearerLoginCallbackHandler"
             config["sasl.login.callback.handler.class"] = own if self.token_url else "Login$GivenToken"

@@ -55,7 +55,8 @@ def delegation_tokens(f: Fixture) -> None:
     f.secrets.append(hmac)
     holder = f.login("SCRAM-SHA-256", token_id, hmac, variant="delegation")
     expect(access(f, holder) == "visible", "the token lacks the rights of its owner")
-    tool(f, "delegation-tokens --describe", f"{token_id} .* User:{USER} +User:admin")
+    # Without an owner the tool sends an empty list, which selects no token in Kafka either.
+    tool(f, f"delegation-tokens --describe --owner-principal User:{USER}", f"{token_id} .* User:{USER} +User:admin")
     tool(f, f"delegation-tokens --renew --renew-time-period 600000 --hmac {hmac}", "New expiry date")
     tool(f, f"delegation-tokens --expire --expiry-time-period -1 --hmac {hmac}")
     expect(access(f, holder) == "refused", "the expired token still works")
