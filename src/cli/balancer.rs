@@ -92,7 +92,7 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
             let if_dies: Vec<String> = if_dies.iter().map(ToString::to_string).collect();
             let mut parameters = vec![("if_joins", if_joins.join(",")), ("if_dies", if_dies.join(","))];
             parameters.retain(|(_, list)| !list.is_empty());
-            let plan = http.get_with(&format!("{PATH}/plan"), &parameters)?;
+            let plan = http.get_within(&format!("{PATH}/plan"), &parameters, CHANGE_MAX)?;
             if let Some(file) = save {
                 std::fs::write(file, format!("{plan:#}\n"))
                     .with_context(|| format!("cannot write {}", file.display()))?;

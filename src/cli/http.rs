@@ -207,8 +207,13 @@ impl HttpAddress {
 
     /// `GET` of a path with parameters.
     pub fn get_with(&self, path: &str, parameters: &[(&str, String)]) -> Result<Value> {
+        self.get_within(path, parameters, ANSWER_MAX)
+    }
+
+    /// [`Self::get_with`], for a response that may take up to `timeout`.
+    pub fn get_within(&self, path: &str, parameters: &[(&str, String)], timeout: Duration) -> Result<Value> {
         let pairs = parameters.iter().map(|(name, value)| (*name, value.as_str()));
-        self.ask(|agent| agent.get(format!("{self}{path}")).query_pairs(pairs).call(), ANSWER_MAX)
+        self.ask(|agent| agent.get(format!("{self}{path}")).query_pairs(pairs).call(), timeout)
     }
 
     /// The elements of a list below `/admin/v1` over all its pages, and the last page with what else it says.
