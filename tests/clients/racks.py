@@ -13,6 +13,7 @@ from checks import check, expect, wait_for
 from confluent_kafka import Producer
 from effects import Own
 from exactly_once.program import PATIENCE, Program, Row
+from kafka.errors import KafkaConnectionError, NodeNotReadyError
 from kafka.protocol.consumer import FetchRequest
 from kafka.record import MemoryRecords
 
@@ -97,10 +98,17 @@ class Racks(Own):
             self.script("signal", FOLLOWER, "KILL")
             consumer.expect_rows([self.write("failover", "after", "2")])
 
+    def has_full_isr(self, topic: str) -> bool:
+        try:
+            return len(self.partitions(topic)[0].isr_nodes) == 2
+        except (KafkaConnectionError, NodeNotReadyError):
+            # The admin client is still backing off from both restarted nodes.
+            return False
+
     def leader_only(self) -> None:
         self.restart(LEADER, {**FAR, "replica.selector.class": "leader"})
         self.script("up", FOLLOWER, settings=NEAR)
-        wait_for(PATIENCE, "a full ISR", lambda: len(self.partitions("failover")[0].isr_nodes) == 2)
+        wait_for(PATIENCE, "a full ISR", lambda: self.has_full_isr("failover"))
         with self.read("failover") as consumer:
             consumer.expect_rows([Row(0, 0, "before", "1")])
         self.expect_served_by("failover", LEADER)
