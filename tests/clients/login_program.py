@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 import aiokafka.abc
+import aiokafka.errors
 import confluent_kafka
 import kafka.net.sasl.oauth
 
@@ -87,8 +88,14 @@ async def with_aiokafka(login: Login, topic: str) -> bytes:
             return login["password"]
 
     config = keyword_config(login, GivenToken())
-    async with aiokafka.AIOKafkaProducer(**config) as producer:
-        await producer.send_and_wait(topic, topic.encode())
+    # The cause of a failed bootstrap is only in the library's log.
+    log = io.StringIO()
+    logging.getLogger("aiokafka").handlers = [logging.StreamHandler(log)]
+    try:
+        async with aiokafka.AIOKafkaProducer(**config) as producer:
+            await producer.send_and_wait(topic, topic.encode())
+    except aiokafka.errors.KafkaConnectionError as error:
+        raise RuntimeError(log.getvalue()) from error
     async with aiokafka.AIOKafkaConsumer(topic, auto_offset_reset="earliest", **config) as consumer:
         return (await consumer.getone()).value
 
