@@ -95,8 +95,11 @@ async fn consume(client: &Client) {
 /// Fetches and processes once, sometimes for longer than the locks last.
 async fn work(client: &Client, session: &mut Session<'_>) -> Option<()> {
     session.fetch().await?;
-    let is_slow = session.holds_records() && client.misbehaves(3);
-    client.sleep(if is_slow { LOCK_MS / 2..2 * LOCK_MS } else { 1..15 }).await;
+    if session.holds_records() && client.misbehaves(3) {
+        outlast_lock(client).await;
+    } else {
+        client.sleep(1..15).await;
+    }
     if session.holds_records() && client.random(0..2) == 0 {
         session.acknowledge().await?;
     }
@@ -157,4 +160,18 @@ async fn monitor(client: &Client) -> Result<(), Stop> {
         }
     }
     Ok(())
+}
+
+/// Waits until the last delivered record is delivered again, so that the late acknowledgement meets
+/// another consumer's lock. Gives up after twice the lock duration.
+async fn outlast_lock(client: &Client) {
+    let last = client.shared().queue.deliveries.len() - 1;
+    let deadline = client.shared().now + 2 * LOCK_MS;
+    let is_over = |shared: &Shared| {
+        let since = &shared.queue.deliveries[last..];
+        shared.now >= deadline || since[1..].iter().any(|later| later.offset == since[0].offset)
+    };
+    while !is_over(&client.shared()) {
+        client.sleep(1..2).await;
+    }
 }
