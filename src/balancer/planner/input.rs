@@ -86,7 +86,7 @@ impl Default for Settings {
 /// Facts that depend on the caller's clock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conditions {
-    /// Brokers that have been down for so long that their replicas are to be replaced.
+    /// Brokers that have been down for `balancer.heal.delay.ms`. Their replicas are replaced.
     pub dead: BTreeSet<NodeId>,
     /// Brokers in maintenance. They keep their replicas, even if they are in `dead`.
     pub maintenance: BTreeSet<NodeId>,
