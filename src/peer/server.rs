@@ -131,15 +131,16 @@ impl Drop for PeerServer {
 }
 
 async fn accept(listener: TcpListener, shared: Arc<ServerShared>) {
+    // An evicted handshake keeps its descriptor until its task runs. One more socket than
+    // handshakes lets a new connection evict an old one; further ones wait in the backlog.
+    let sockets = Arc::new(Semaphore::new(shared.config.handshakes_max.saturating_add(1).min(Semaphore::MAX_PERMITS)));
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = shared.stopping.cancelled() => return,
-        };
+        let next = async { (sockets.clone().acquire_owned().await, listener.accept().await) };
+        let Some((Ok(socket), accepted)) = shared.stopping.run_until_cancelled(next).await else { return };
         match accepted {
             Ok((stream, remote)) => {
                 let pending = shared.handshakes.admit(remote.ip());
-                shared.tracker.spawn(Handshake { shared: shared.clone(), remote, pending }.run(stream));
+                shared.tracker.spawn(Handshake { shared: shared.clone(), remote, pending, socket }.run(stream));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer connection");
@@ -154,6 +155,7 @@ struct Handshake {
     shared: Arc<ServerShared>,
     remote: SocketAddr,
     pending: PendingLogin,
+    socket: OwnedSemaphorePermit,
 }
 
 /// A connection whose hello was accepted.
@@ -250,8 +252,8 @@ impl Handshake {
     }
 
     async fn serve(self, stream: PeerStream, admitted: Admitted) {
-        let Self { shared, remote, pending } = self;
-        drop(pending);
+        let Self { shared, remote, pending, socket } = self;
+        drop((pending, socket));
         let Admitted { peer, lane, .. } = admitted;
         let direction = Direction::Inbound;
         tracing::debug!(%remote, node = peer.node_id.0, %lane, "peer connected");

@@ -98,6 +98,20 @@ async fn a_proxy_that_terminates_tls_invalidates_the_proof() {
 }
 
 #[tokio::test]
+async fn a_burst_of_connections_waits_until_evicted_handshakes_have_closed() {
+    let (server, _) = serve(Require, &ClusterSecret::of(&[1]));
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    let idle = tasks();
+    // Blocking calls, so that all connections are in the backlog when the server first runs.
+    let burst: Vec<_> = (0..100).map(|_| std::net::TcpStream::connect(server.local_addr()).unwrap()).collect();
+    burst[90].set_nonblocking(true).unwrap();
+    while burst[90].peek(&mut [0]).is_err() {
+        assert!(tasks() <= idle + 5, "{} handshakes hold a socket", tasks() - idle);
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
 async fn stalled_handshakes_do_not_lock_out_a_node() {
     let secret = ClusterSecret::of(&[1]);
     let (server, _) = serve(Require, &secret);
