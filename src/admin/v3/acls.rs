@@ -1,4 +1,4 @@
-//! ACLs. Without an authorizer every valid request gets SECURITY_DISABLED, as from Kafka.
+//! ACLs. Without an authorizer every request gets SECURITY_DISABLED, as from Kafka.
 
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
@@ -167,6 +167,7 @@ async fn list_acls(
     )
 )]
 async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>) -> Result<Response, Problem> {
+    scope.caller.authorizer()?;
     let acl = Acl::from(body?.0);
     create(&scope, std::slice::from_ref(&acl)).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, shown(&scope, acl).metadata.this)]).into_response())
@@ -188,12 +189,12 @@ async fn create_acls(
     scope: Scope,
     body: Result<Json<CreateAclRequestDataList>, JsonRejection>,
 ) -> Result<StatusCode, Problem> {
+    scope.caller.authorizer()?;
     let new: Vec<Acl> = body?.0.data.into_iter().map(Acl::from).collect();
     create(&scope, &new).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 async fn create(scope: &Scope, new: &[Acl]) -> Result<(), Problem> {
-    scope.caller.authorizer()?;
     Ok(acls::created(&scope.caller.kafka().ask_any(&acls::create(new)?).await?)?)
 }
 
