@@ -1,5 +1,4 @@
-//! The rule of every API. An API that is not listed is a compile error, and so is a handler for an
-//! API that is listed as unsupported.
+//! The rule of every API. An API with a handler that is not listed here is a compile error.
 
 use super::caller::Caller;
 use super::{Ruling, cluster, configs, group_admin, groups, offsets, partitions, topics, transactions};
@@ -11,9 +10,15 @@ macro_rules! rules {
         checked { $($api:ident => $rule:path,)* }
         in_handler { $($in_handler:ident,)* }
         open { $($open:ident,)* }
-        unsupported { $($unsupported:ident,)* }
     ) => {
-        $(const _: () = assert!(apis::order(ApiKey::$unsupported).is_none(), "an API with a handler needs a rule");)*
+        const _: () = {
+            let mut keys = ApiKey::ALL;
+            while let [key, rest @ ..] = keys {
+                let has_rule = matches!(key, $(| ApiKey::$api)* $(| ApiKey::$in_handler)* $(| ApiKey::$open)*);
+                assert!(has_rule == apis::order(*key).is_some(), "exactly the APIs with a handler have a rule");
+                keys = rest;
+            }
+        };
 
         pub(super) fn apply(caller: &Caller<'_>, request: &mut RequestKind) -> Ruling<ResponseKind> {
             match request {
@@ -26,9 +31,7 @@ macro_rules! rules {
                         }
                     }),
                 },)*
-                $(| RequestKind::$in_handler(_))*
-                $(| RequestKind::$open(_))*
-                $(| RequestKind::$unsupported(_))* => Ruling::Proceed,
+                _ => Ruling::Proceed,
             }
         }
     };
@@ -112,16 +115,5 @@ rules! {
         RenewDelegationToken,
         SaslAuthenticate,
         SaslHandshake,
-    }
-    unsupported {
-        DeleteShareGroupState,
-        GetTelemetrySubscriptions,
-        InitializeShareGroupState,
-        PushTelemetry,
-        ReadShareGroupState,
-        ReadShareGroupStateSummary,
-        StreamsGroupTopologyDescriptionUpdate,
-        UnregisterController,
-        WriteShareGroupState,
     }
 }
