@@ -1,10 +1,10 @@
 //! Values that Kafka accepts and that this node cannot use as they are.
 //!
 //! A tuning value outside the usable range is replaced by the nearest usable one, with a warning.
-//! Nothing that decides durability, retention or placement is adjusted.
+//! No valid value that decides durability, retention or placement is adjusted.
 
-use super::{ConfigError, Settings, Source, definitions, host, security};
-use rookery_raft::image::config_def::{ConfigType, Effect, MESSAGE_BYTES_MAX, address_counts};
+use super::{ConfigError, Settings, Source, host};
+use rookery_raft::image::config_def::{MESSAGE_BYTES_MAX, address_counts};
 use std::ops::RangeInclusive;
 
 const MIN_LAG: &str = "log.cleaner.min.compaction.lag.ms";
@@ -38,31 +38,12 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
         clamp(s, "connections.max.idle.ms", &(1_000..=i64::MAX))?;
     }
     resolve_connection_overrides(s)?;
+    super::formerly_ignored::reset_invalid(s);
     super::group_protocols::adjust(s)?;
-    reset_invalid_security_numbers(s);
     check_compaction_lags(s);
     // A session must survive two lost heartbeats.
     let session: i64 = s.number("broker.session.timeout.ms")?;
     clamp(s, "broker.heartbeat.interval.ms", &(10..=session / 3))
-}
-
-/// Release 0.1.0 ignored these settings and could not secure clients, so such a node must still
-/// start with any value. A secured node refuses an invalid one.
-fn reset_invalid_security_numbers(s: &mut Settings) {
-    if s.secures_clients() {
-        return;
-    }
-    for def in definitions::all() {
-        let name = def.name;
-        if (security::is_conditional(name) || name.contains("quota.window."))
-            && matches!(def.effect, Effect::Does(_))
-            && matches!(def.kind, ConfigType::Int(..) | ConfigType::Long(..))
-            && s.number::<i64>(name).is_err()
-        {
-            s.reset(name);
-            s.warn(format!("{name} has an invalid value; this node uses {}", def.default));
-        }
-    }
 }
 
 /// Only warns, because release 0.1.0 started with such values. Neither is replaced, because a topic

@@ -3,19 +3,11 @@
 //! An unusable value is replaced, with a warning. Earlier releases ignored these settings, and a
 //! node that started with them must still start.
 
-use super::{ConfigError, Settings, Source, definitions};
-use rookery_raft::image::config_def::Effect;
+use super::{ConfigError, Settings};
 
 const ASSIGNORS: &str = "group.consumer.assignors";
-const POLICY: &str = "group.consumer.migration.policy";
-const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 
 pub(super) fn adjust(s: &mut Settings) -> Result<(), ConfigError> {
-    let invalid = s.iter().filter(|(name, value, source)| **source != Source::Default && is_invalid(name, value));
-    for name in invalid.map(|(name, ..)| name).collect::<Vec<_>>() {
-        s.reset(name);
-        s.warn(format!("{name} has an invalid value; this node uses {}", s.text(name)));
-    }
     adjust_assignors(s);
     for group_type in ["consumer", "share", "streams"] {
         let heartbeat = format!("group.{group_type}.heartbeat.interval.ms");
@@ -27,18 +19,6 @@ pub(super) fn adjust(s: &mut Settings) -> Result<(), ConfigError> {
         }
     }
     Ok(())
-}
-
-fn is_invalid(name: &str, value: &str) -> bool {
-    // Kafka ignores the case of these names.
-    let value = value.to_ascii_lowercase();
-    if name == POLICY {
-        return !["bidirectional", "upgrade", "downgrade", "disabled"].contains(&value.as_str());
-    }
-    let prefixes = ["group.consumer.", "group.share.", "group.streams.", "errors.deadletterqueue."];
-    (name == PROTOCOLS || prefixes.iter().any(|prefix| name.starts_with(prefix)))
-        && definitions::find(name)
-            .is_some_and(|def| matches!(def.effect, Effect::Does(_)) && def.kind.check(&value).is_err())
 }
 
 /// Replaces the class names of Kafka's assignors by their short names, and drops other classes.
@@ -58,6 +38,9 @@ fn adjust_assignors(s: &mut Settings) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Source, adjustments};
+
+    const POLICY: &str = "group.consumer.migration.policy";
 
     #[test]
     fn unusable_group_settings_are_replaced_with_a_warning() {
@@ -73,7 +56,7 @@ mod tests {
         ] {
             let mut settings = Settings::default();
             settings.set(name, given, Source::Flag("--set".to_owned())).unwrap();
-            adjust(&mut settings).unwrap();
+            adjustments::apply(&mut settings).unwrap();
             assert_eq!((settings.text(name), settings.warnings().len()), (used, warnings), "{name}={given}");
         }
     }

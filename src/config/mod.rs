@@ -24,6 +24,7 @@ mod adjustments;
 pub mod definitions;
 mod environment;
 mod file;
+mod formerly_ignored;
 mod group_protocols;
 mod host;
 pub mod listeners;

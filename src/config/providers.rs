@@ -1,9 +1,10 @@
 //! Kafka's config providers (KIP-421): `${provider:key}` and `${provider:path:key}` in a value.
 //!
 //! The three providers that ship with Kafka are built in. Kafka keeps a reference that it cannot
-//! resolve as literal text; here that is an error, unless the setting has no effect.
+//! resolve as literal text; here that is an error, unless the setting has no effect or had none in
+//! release 0.1.0 (`formerly_ignored`).
 
-use super::{ConfigError, Settings, definitions, file, properties, security};
+use super::{ConfigError, Settings, definitions, file, formerly_ignored, properties, security};
 use rookery_raft::image::config_def::{Effect, topic_config_of_broker_config};
 use std::path::{Component, Path};
 
@@ -23,9 +24,13 @@ pub(super) fn resolve(s: &mut Settings, skipped: &[&str]) -> Result<(), ConfigEr
 
 fn resolve_named(s: &mut Settings, names: &[&str]) -> Result<(), ConfigError> {
     for name in names {
-        let resolved = substitute(s, s.text(name), security::is_conditional(name));
-        let resolved = resolved.map_err(|why| s.invalid(name, format!("a reference that resolves, but {why}")))?;
-        s.replace(name, &resolved);
+        match substitute(s, s.text(name), security::is_conditional(name)) {
+            Ok(resolved) => s.replace(name, &resolved),
+            Err(why) if formerly_ignored::falls_back(s, name) => {
+                formerly_ignored::use_default(s, name, &format!("a reference that does not resolve ({why})"));
+            }
+            Err(why) => return Err(s.invalid(name, format!("a reference that resolves, but {why}"))),
+        }
     }
     Ok(())
 }
