@@ -70,7 +70,6 @@
 pub mod admin;
 mod balancer;
 pub mod broker;
-#[cfg(feature = "rocksdb")]
 pub mod cli;
 pub mod client;
 #[cfg(test)]
@@ -93,7 +92,6 @@ pub mod replica;
 mod scenario;
 mod secret;
 mod security;
-#[cfg(any(feature = "rocksdb", test))]
 pub mod server;
 mod share;
 #[cfg(test)]

@@ -71,18 +71,13 @@ pub use cluster::{
     QuorumSummary, TopicTrouble, VoterSummary, VoterToAdd, VoterToRemove,
 };
 pub use guard::HostNames;
-#[cfg(feature = "rocksdb")]
 pub(crate) use health::compaction::warnings as compaction_warnings;
-#[cfg(feature = "rocksdb")]
 pub(crate) use health::queues::warning as queue_warning;
-#[cfg(feature = "rocksdb")]
 pub(crate) use health::{ClusterHealth, HealthCheck, HealthStatus};
-#[cfg(feature = "rocksdb")]
 pub(crate) use moves::PartitionToMove;
 pub use problem::Problem;
 pub use segment::segment;
 pub use time::parse_rfc3339;
-#[cfg(feature = "rocksdb")]
 pub(crate) use upgrade::{UpgradeState, UpgradeStatus};
 
 use crate::balancer::Balancer;

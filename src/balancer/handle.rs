@@ -32,7 +32,6 @@ const KIND_POLL: u16 = 0x300;
 const KIND_STATUS: u16 = 0x301;
 const KIND_DRY_RUN: u16 = 0x302;
 /// The balancer's request kinds on [`Lane::Replication`].
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) const KINDS: RangeInclusive<u16> = KIND_POLL..=KIND_DRY_RUN;
 
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -88,7 +87,6 @@ struct Shared {
 }
 
 impl Balancer {
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn new(node: NodeId, metadata: Arc<dyn Metadata>, pool: &PeerPool) -> Self {
         Self(Arc::new(Shared {
             node,
@@ -102,7 +100,6 @@ impl Balancer {
     }
 
     /// Starts to respond to load polls.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn report_on(&self, replicas: Arc<ReplicaManager>, space: watch::Receiver<SpaceReading>) {
         self.0.reporter.get_or_init(|| Reporter::new(replicas, space));
     }

@@ -42,7 +42,6 @@ mod task;
 pub(crate) mod tests;
 
 pub(crate) use config::Mode;
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use handle::KINDS;
 pub(crate) use handle::{Balancer, BalancerError};
 pub(crate) use status::{RunningMove, State, Status};

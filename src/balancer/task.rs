@@ -40,7 +40,6 @@ pub(super) struct Active {
 
 impl Balancer {
     /// Runs the balancer whenever this voter is the active controller.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) async fn run(self, quorum: MetadataQuorum, configs: Arc<BrokerConfigs>) {
         let mut leadership = quorum.leadership();
         let mut images = quorum.images();

@@ -18,7 +18,6 @@ mod channel;
 mod connectivity;
 mod departures;
 mod failure_watch;
-#[cfg(any(feature = "rocksdb", test))]
 mod internal_growth;
 mod lifecycle;
 pub(crate) mod links;

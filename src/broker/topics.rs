@@ -44,7 +44,6 @@ impl InternalTopic {
     }
 
     /// `__transaction_state`.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn transaction_state(settings: &Settings) -> Result<Self, ConfigError> {
         const MIN_ISR: &str = "transaction.state.log.min.isr";
         Ok(Self {

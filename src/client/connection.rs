@@ -77,7 +77,6 @@ impl Connection<Stream> {
     }
 
     /// For a caller of [`Self::into_parts`], which must then re-authenticate by itself.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`cli` is not built"))]
     pub(crate) fn take_sasl(&mut self) -> Option<SaslSession> {
         self.sasl.take()
     }

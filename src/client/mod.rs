@@ -21,7 +21,6 @@
 //! The client never prints and never retries; the caller decides both.
 
 pub(crate) mod acls;
-#[cfg(feature = "rocksdb")]
 mod assignor;
 mod bearer;
 mod cluster;
@@ -44,7 +43,6 @@ pub(crate) mod share_groups;
 mod stream;
 pub(crate) mod users;
 
-#[cfg(feature = "rocksdb")]
 pub(crate) use assignor::Assignor;
 pub use cluster::{Bootstrap, Cluster};
 pub use connection::{Connection, FRAME_BYTES_MAX, Offered};

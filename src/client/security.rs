@@ -31,7 +31,6 @@ pub(crate) enum Login {
 }
 
 impl ClientSecurity {
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`cli` is not built"))]
     pub fn new(get: Lookup<'_>) -> Result<Self, String> {
         let (has_tls, has_sasl) = match get("security.protocol").map(|name| name.to_ascii_uppercase()).as_deref() {
             None | Some("PLAINTEXT") => (false, false),
@@ -86,7 +85,6 @@ impl Login {
     }
 
     /// The value of an `Authorization` header. Blocks while it fetches a bearer token.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`cli` is not built"))]
     pub fn http_authorization(&self) -> Result<Secret, ClientError> {
         match self {
             Self::Password { user, .. } if user.contains(':') => Err(ClientError::Unsayable(

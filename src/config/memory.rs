@@ -94,7 +94,6 @@ impl MemoryShares {
 
     /// Bytes for the log cleaner's key maps and buffers. They come from the part of the budget that
     /// the default state limits leave.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn cleaner(&self) -> usize {
         usize::try_from(self.budget.saturating_sub(OWN) / 16).unwrap_or(usize::MAX)
     }

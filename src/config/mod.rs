@@ -42,7 +42,6 @@ mod tests;
 pub mod text;
 
 pub(crate) use crate::secret::Secret;
-#[cfg(feature = "rocksdb")]
 pub(crate) use file::read_text;
 pub use listeners::Listener;
 pub(crate) use rookery_raft::record::SecurityProtocol;

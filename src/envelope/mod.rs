@@ -133,7 +133,6 @@ impl AsRef<[u8]> for Reserved {
 }
 
 impl EnvelopeService {
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn open(&self, dispatcher: impl Dispatcher + 'static) {
         self.0.get_or_init(|| Box::new(dispatcher));
     }

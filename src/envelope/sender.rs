@@ -64,7 +64,6 @@ struct EnvelopeRelay {
 }
 
 impl EnvelopeSender {
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn new(node: NodeId, local: Arc<EnvelopeService>, pool: &PeerPool) -> Arc<Self> {
         Arc::new(Self {
             node,

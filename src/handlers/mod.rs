@@ -202,7 +202,6 @@ impl Handlers {
     }
 
     /// Without it, the handlers apply no ACLs and no quotas, and audit nothing.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
         Self { security: Some(security), ..self }
     }
@@ -217,7 +216,6 @@ impl Handlers {
     }
 
     /// Without a coordinator, the handlers refuse transactions.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn with_transactions(self, coordinator: Arc<TransactionCoordinator>) -> Self {
         Self { transactions: Some(coordinator), ..self }
     }

@@ -40,7 +40,6 @@ pub(super) struct Acknowledgements {
 
 impl Handlers {
     /// Without a manager, the handlers refuse ShareFetch and ShareAcknowledge.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn with_share_groups(self, manager: Arc<ShareManager>, router: Arc<ShareRouter>) -> Self {
         let config = &self.broker.config;
         let sessions_max =

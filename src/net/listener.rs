@@ -62,7 +62,6 @@ impl BoundListener {
     }
 
     /// Applies the node's connection quotas, and its TLS and SASL settings for this listener.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub(crate) fn secured(self, security: Arc<Security>) -> Self {
         Self { security: Some(security), ..self }
     }

@@ -63,7 +63,6 @@ pub use admission::{Admission, ConnectionBounds};
 pub use backlog::Backlog;
 pub use budget::RequestBudget;
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
-#[cfg(feature = "rocksdb")] // for the command line
 pub(crate) use outgoing::Outgoing;
 pub(crate) use read_pause::ReadPause;
 pub(crate) use session::LoginKind;

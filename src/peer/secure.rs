@@ -46,7 +46,6 @@ pub(crate) struct PeerSecurity {
 }
 
 impl PeerSecurity {
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(secret: Arc<ClusterSecret>, mode: PeerMode) -> io::Result<Self> {
         let tls =
             UnverifiedTls::new().map_err(|error| io::Error::other(format!("cannot set up TLS for peers: {error}")))?;
@@ -54,7 +53,6 @@ impl PeerSecurity {
     }
 
     /// Records refused connections in `audit`.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn audited(self, audit: Audit) -> Self {
         Self { audit, ..self }
     }

@@ -61,7 +61,6 @@ pub(crate) struct Security {
 
 impl Security {
     /// Reads the files that the settings name. Starts no task.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(config: &ServerConfig) -> Result<Arc<Self>, ConfigError> {
         const SECRET_FILE: &str = "cluster.secret.file";
         let settings = &config.settings;
@@ -85,7 +84,6 @@ impl Security {
 
     /// Reloads the certificates and the secret periodically and whenever `requests` is notified.
     /// Returns at once if the node has neither.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub async fn keep_reloading(self: Arc<Self>, requests: Arc<Notify>) {
         while self.secret.is_some() || self.tls.iter().next().is_some() {
             let security = self.clone();
@@ -99,7 +97,6 @@ impl Security {
     }
 
     /// What needs the operator's attention, for health checks.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn warnings(&self) -> Vec<String> {
         let remedy = match self.peer_mode {
             PeerMode::Off => self.secures_clients.then_some("set cluster.secret.file"),

@@ -71,7 +71,6 @@ impl SecretFile {
         Ok(file)
     }
 
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`cli` is not built"))]
     pub fn text(&self) -> Secret {
         let current = self.current.expose();
         Secret::from(match &self.rotation {

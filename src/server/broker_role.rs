@@ -49,7 +49,6 @@ pub struct BrokerParts {
 }
 
 /// The running broker role.
-#[cfg_attr(not(feature = "rocksdb"), expect(dead_code, reason = "the simulation has no listeners or HTTP API"))]
 pub struct BrokerRole {
     pub replicas: Arc<ReplicaManager>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,

@@ -3,7 +3,6 @@
 //! A voter also runs the controller, the failure watch and the balancer. This file is shared with
 //! the cluster simulation; `startup` opens the role from a data directory.
 
-#[cfg(feature = "rocksdb")]
 mod startup;
 
 use super::context::NodeContext;
@@ -111,7 +110,6 @@ impl MetadataRole {
     }
 
     /// Closes the metadata log.
-    #[cfg(feature = "rocksdb")]
     pub async fn stop(&self) {
         match self.metadata.get() {
             Some(LocalMetadata::Voter { quorum, .. }) => {

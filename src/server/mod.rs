@@ -75,42 +75,25 @@ mod store_keeper;
 mod tasks;
 mod vital;
 
-#[cfg(feature = "rocksdb")]
 mod controller_watch;
-#[cfg(feature = "rocksdb")]
 mod discovery;
-#[cfg(feature = "rocksdb")]
 mod disk;
-#[cfg(feature = "rocksdb")]
 mod endpoints;
-#[cfg(feature = "rocksdb")]
 mod envelopes;
-#[cfg(feature = "rocksdb")]
 mod first_admin;
-#[cfg(feature = "rocksdb")]
 mod identity_check;
-#[cfg(feature = "rocksdb")]
 mod isr_rejoin;
-#[cfg(feature = "rocksdb")]
 mod node;
-#[cfg(feature = "rocksdb")]
 mod node_metrics;
-#[cfg(feature = "rocksdb")]
 mod quorum_keeper;
-#[cfg(feature = "rocksdb")]
 mod quorum_membership;
-#[cfg(feature = "rocksdb")]
 mod security_tasks;
-#[cfg(feature = "rocksdb")]
 mod sockets;
-#[cfg(feature = "rocksdb")]
 mod space_watch;
-#[cfg(feature = "rocksdb")]
 mod view;
 
 pub use clock::NodeClock;
 pub use error::StartError;
-#[cfg(feature = "rocksdb")]
 pub use node::Node;
 pub use publishers::LatePublishers;
 

@@ -74,14 +74,19 @@ mod partition_meta;
 pub mod producer_state;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
+mod store_config;
 pub mod tail_cache;
 pub mod time_index;
 mod verification;
+#[cfg(not(feature = "rocksdb"))]
+mod without_rocksdb;
 
 #[cfg(feature = "rocksdb")]
-pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbConfig, RocksDbStore, SyncedCommit};
+pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbStore, SyncedCommit};
 #[cfg(feature = "rocksdb")]
 pub(crate) use self::rocksdb::{exit_process, quorum_rebuild};
+#[cfg(not(feature = "rocksdb"))]
+pub(crate) use self::without_rocksdb::*;
 pub use aborted_index::AbortedTransaction;
 pub(crate) use blocking::blocking;
 #[cfg(test)]
@@ -101,4 +106,5 @@ pub use partition_log::{
 };
 pub(crate) use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub(crate) use partition_log::{PeerBatch, Repaired};
+pub use store_config::RocksDbConfig;
 pub(crate) use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

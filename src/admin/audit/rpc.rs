@@ -65,7 +65,6 @@ async fn serve(audit: &Audit, request: Request) -> Bytes {
 }
 
 /// Serves this node's audit log to the other nodes.
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) struct AuditService(pub Audit);
 
 impl PeerService for AuditService {

@@ -7,7 +7,6 @@ use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image: &MetadataImage) -> Vec<String> {
     let mut held_back: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut uncleanable = Vec::new();

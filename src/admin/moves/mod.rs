@@ -28,7 +28,6 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "rocksdb")]
 pub(crate) use requests::PartitionToMove;
 pub(super) use requests::refuse_query;
 

@@ -60,7 +60,6 @@ impl NodeSecurity {
 }
 
 /// Reports this node's state to the others.
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) struct SecurityStatusService(pub Arc<Security>);
 
 impl PeerService for SecurityStatusService {

@@ -51,7 +51,6 @@ pub(crate) struct LinkMonitor {
 }
 
 impl LinkMonitor {
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(broker: Arc<Broker>, replicas: ReplicaLinks, pool: PeerPool) -> Self {
         Self {
             suspect_after: broker.config.timing.broker_heartbeat.max(TICK) * 3,
@@ -63,7 +62,6 @@ impl LinkMonitor {
         }
     }
 
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub async fn run(self, stop: CancellationToken) {
         stop.run_until_cancelled(self.watch()).await;
     }

@@ -28,7 +28,6 @@ struct FencingStatus {
 }
 
 /// Serves probes from this node's metadata.
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) struct FencingStatusService(pub MetadataCell);
 
 impl PeerService for FencingStatusService {

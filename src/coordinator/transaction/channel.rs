@@ -49,7 +49,6 @@ pub(crate) struct TransactionService {
 }
 
 impl TransactionService {
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(memory_bytes: usize) -> Self {
         Self {
             coordinator: OnceLock::new(),
@@ -59,7 +58,6 @@ impl TransactionService {
         }
     }
 
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn open(&self, coordinator: Arc<TransactionCoordinator>) {
         assert!(self.coordinator.set(coordinator).is_ok(), "a node starts its broker role once");
     }

@@ -13,7 +13,6 @@ pub(crate) struct TransactionConfig {
 }
 
 impl TransactionConfig {
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(config: &ServerConfig) -> Result<Self, ConfigError> {
         let settings = &config.settings;
         Ok(Self {

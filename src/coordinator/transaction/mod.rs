@@ -71,11 +71,8 @@ mod transitions;
 mod types;
 mod verification;
 
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use channel::{KIND_MARKER, KIND_VERIFY, TransactionService};
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use config::TransactionConfig;
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use marker_writer::MarkerWriter;
 pub(crate) use transaction_coordinator::TransactionCoordinator;
 pub(crate) use types::{Marker, Producer, Refusal, TransactionMetadata, TransactionState, TransactionVersion};

@@ -38,7 +38,6 @@ pub(crate) struct TransactionCoordinator {
 }
 
 impl TransactionCoordinator {
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(config: TransactionConfig, markers: MarkerWriter, pool: &PeerPool, budget: StateBudget) -> Self {
         let broker = markers.broker.clone();
         let markers = Arc::new(markers);

@@ -22,7 +22,6 @@ pub(crate) struct ReplicaLinks {
 }
 
 impl ReplicaManager {
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn links(&self) -> ReplicaLinks {
         ReplicaLinks {
             context: self.context.clone(),

@@ -469,13 +469,11 @@ impl ReplicaManager {
     }
 
     /// Lets [`run`](Self::run) compact logs, with `memory_bytes` for key maps and buffers.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub(crate) fn enable_cleaner(&self, memory_bytes: usize) {
         self.maintenance.cleaner.enable(memory_bytes);
     }
 
     /// The compacted logs that keep records that they should have removed.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "the simulation has no HTTP API"))]
     pub(crate) fn compaction_problems(&self) -> Vec<(TopicIdPartition, CompactionProblem)> {
         self.maintenance.cleaner.problems()
     }

@@ -35,7 +35,6 @@ pub(crate) use change::{AuditUnavailable, Change};
 pub(crate) use entry::{AuditEntry, AuditEvent, AuditKind, AuditOutcome};
 pub(crate) use search::{AuditQuery, SearchResult};
 pub(crate) use verify::AuditReport;
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use verify::verify_directory;
 
 use super::secret::ClusterSecret;
@@ -142,7 +141,6 @@ impl Audit {
     }
 
     /// Records a change that the node made because of its settings.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn node_change(&self, action: &str, resource: &str) {
         let Some(log) = &self.0 else { return };
         let event = AuditEvent { kind: AuditKind::Change, ..AuditEvent::of_log(action, AuditOutcome::Success) };
@@ -150,7 +148,6 @@ impl Audit {
     }
 
     /// For health checks.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn warning(&self) -> Option<String> {
         let error = self.0.as_ref()?.write_error.lock().clone()?;
         Some(format!("cannot write the audit log: {error}; administrative changes are refused once its queue is full"))

@@ -21,7 +21,6 @@ struct Batch {
 
 impl AuditLog {
     /// Opens the directory, which blocks, and starts the writer.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn start(self: &Arc<Self>) -> Result<(), String> {
         let failed = |error| format!("cannot open the audit log in {}: {error}", self.config.directory.display());
         let chain = Chain::open(self.config.clone()).map_err(failed)?;
@@ -32,7 +31,6 @@ impl AuditLog {
     }
 
     /// Writes the remaining entries and ends the writer. Never returns while the disk fails.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub async fn stop(&self) {
         let (done, written) = oneshot::channel();
         self.update(|queue| {
@@ -55,13 +53,11 @@ impl AuditLog {
     }
 
     /// The last entry on disk, once this process has written one.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn heads(&self) -> watch::Receiver<Option<AuditAnchor>> {
         self.head.subscribe()
     }
 
     /// Adds an entry whenever the signing key changes, so the log verifies without the old key.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn follow_secret(self: Arc<Self>) -> impl Future<Output = ()> {
         let mut tag = self.config.secret.sign(Purpose::Audit, &[]);
         async move {
@@ -74,7 +70,6 @@ impl AuditLog {
     }
 
     /// Looks for the anchored entry, and durably records its absence. Then it may be replaced.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub async fn reconcile(self: &Arc<Self>, anchor: &AuditAnchor) -> io::Result<()> {
         let AuditAnchor { file, sequence, hash } = anchor.clone();
         let is_intact = self.read(move |log| {

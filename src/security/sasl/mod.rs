@@ -156,7 +156,6 @@ impl Sasl {
     }
 
     /// Keeps the keys of the OAuth providers current. Returns at once if there are none.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let refreshing: Vec<_> = self.verifiers().into_iter().map(|verifier| verifier.keys.refresh()).collect();
         stop.run_until_cancelled(join_all(refreshing)).await;

@@ -62,7 +62,6 @@ pub(crate) fn salted_password(
 }
 
 /// What a server stores for a password, with a random salt.
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) fn new_credential(
     user: &str,
     mechanism: ScramMechanism,

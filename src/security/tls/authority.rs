@@ -17,7 +17,6 @@ pub(crate) struct Authority {
 }
 
 impl Authority {
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`cli` is not built"))]
     pub fn create(expires: SystemTime) -> Result<Self, Error> {
         // A unique name, so that one truststore can hold the CAs of several clusters.
         let mut params = params(&format!("Rookery CA {:08x}", rand::random::<u32>()), &[], expires)?;
@@ -29,7 +28,6 @@ impl Authority {
 
     /// A PEM keystore with the subject `CN=name`: for a server at `hosts`, or without hosts for a
     /// client. Neither kind can be used as the other.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`cli` is not built"))]
     pub fn issue(&self, name: &str, hosts: &[String], expires: SystemTime) -> Result<Secret, Error> {
         let mut params = params(name, hosts, expires)?;
         let usage =

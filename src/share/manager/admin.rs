@@ -120,14 +120,12 @@ impl ShareManager {
     }
 
     /// The unfinished records of each loaded share-partition, by the label of their state.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn record_counts(&self) -> Vec<(SharePartitionKey, [(&'static str, usize); 6])> {
         let counts = |slot: Arc<Slot>| slot.with(|active| (slot.key.clone(), labelled(active.records.counts()))).ok();
         self.table.all().into_iter().filter_map(counts).collect()
     }
 
     /// Brings the gauges and counters up to date.
-    #[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "`Node` is not built"))]
     pub fn export_metrics(&self) {
         let mut totals = labelled(Counts::default());
         let mut stalled = 0;

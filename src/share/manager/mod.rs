@@ -65,7 +65,6 @@ pub(crate) use acknowledge::Claimant;
 pub(crate) use admin::{PartitionReport, RecordQuery, Revival, Stalled};
 pub(crate) use context::{Arrival, ShareManagerParts};
 pub(crate) use fetch::{Acquired, Fetched, ShareFetch};
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use recovery::resume_dead_letters;
 
 use crate::share::policy::SharePolicy;
@@ -81,7 +80,6 @@ pub(crate) struct ShareManager {
 
 impl ShareManager {
     /// Starts no task until a share-partition is used.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(parts: ShareManagerParts) -> Arc<Self> {
         let context = Arc::new(Context::new(parts));
         Arc::new(Self { table: Arc::new(Table::new(context.clone())), context })

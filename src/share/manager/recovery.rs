@@ -18,7 +18,6 @@ const DELAY: Duration = Duration::from_secs(2);
 const CONCURRENT_LOADS: usize = 16;
 
 /// Runs on every broker. It sleeps while the metadata is unchanged and no record is Archiving.
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) async fn resume_dead_letters(
     groups: Arc<GroupCoordinator<ReplicaLog>>,
     router: Arc<ShareRouter>,

@@ -15,7 +15,6 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
 /// The request kinds of share groups on the replication lane.
-#[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
 pub(crate) const KINDS: RangeInclusive<u16> = 0x200..=0x2ff;
 
 pub(crate) mod kind {

@@ -32,7 +32,6 @@ mod state;
 mod watch;
 
 pub(crate) use acknowledge::Disposition;
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) use call::KINDS;
 pub(crate) use call::kind;
 pub(super) use call::{Blob, Call, LocalBroker, Traffic};

@@ -92,7 +92,6 @@ pub(crate) struct ShareRouter {
 
 impl ShareRouter {
     /// Uses three quarters of `memory_bytes`, and leaves the rest to the share sessions.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn new(
         node_id: NodeId,
         metadata: Arc<dyn Metadata>,
@@ -115,7 +114,6 @@ impl ShareRouter {
     }
 
     /// Starts to serve calls. A node without the broker role only sends them.
-    #[cfg_attr(not(any(feature = "rocksdb", test)), allow(dead_code, reason = "`server` is not built"))]
     pub fn open(
         &self,
         manager: &Arc<ShareManager>,

@@ -91,7 +91,8 @@ mod witness;
 mod write_batch;
 mod writer;
 
+pub use super::RocksDbConfig;
 pub use data_directory::{DataDirectory, DirectoryError};
 pub(crate) use ffi::exit::exit_process;
 pub use quorum_log::{QuorumLog, SyncedCommit};
-pub use store::{OpenError, RocksDbConfig, RocksDbStore};
+pub use store::{OpenError, RocksDbStore};

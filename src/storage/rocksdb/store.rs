@@ -35,6 +35,7 @@ use super::sync_mark::SyncMarkWriter;
 use super::witness::{Evidence, Witnessed};
 use super::writer::{self, Engine, Writer};
 use super::{inspection, options, properties};
+use crate::storage::RocksDbConfig;
 use crate::storage::fs::{io_error, sync_parent, write_durably};
 use crate::storage::journal::{Location, Segments};
 use ::rocksdb::{
@@ -52,24 +53,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-
-/// What an operator may tune.
-#[derive(Clone, Copy, Debug)]
-pub struct RocksDbConfig {
-    /// Bytes that may wait for a commit.
-    pub queued_bytes_max: usize,
-    /// Bytes of all memtables together.
-    pub write_buffer_bytes: usize,
-    /// How often the mark file follows the commits.
-    pub mark_interval: Duration,
-}
-
-impl Default for RocksDbConfig {
-    fn default() -> Self {
-        let (queued_bytes_max, write_buffer_bytes) = (128 << 20, 256 << 20);
-        Self { queued_bytes_max, write_buffer_bytes, mark_interval: Duration::from_secs(1) }
-    }
-}
 
 /// Why a store does not open. One line each.
 #[derive(Debug, thiserror::Error)]
