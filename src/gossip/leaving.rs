@@ -29,6 +29,10 @@ impl LeavingBook {
         self.0.lock().get(&identity.node_id).is_some_and(|mark| mark.incarnation == identity.incarnation)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     pub fn forget(&self, node_id: NodeId) {
         self.0.lock().remove(&node_id);
     }

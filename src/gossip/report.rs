@@ -7,7 +7,7 @@
 use super::health::LocalHealth;
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MemberStatus, MembershipView};
 use rookery_raft::ids::NodeId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 /// See the module.
@@ -16,6 +16,8 @@ pub(super) struct Reporter {
     changed: bool,
     events: VecDeque<GossipEvent>,
     held: BTreeMap<NodeId, Held>,
+    // Only these members and the held ones can differ from the view.
+    marked: BTreeSet<NodeId>,
     heard: BTreeMap<NodeId, Instant>,
     last_heard: Instant,
     // A suspicion is noticed this long after its probe was repeated through others.
@@ -36,6 +38,7 @@ impl Reporter {
             changed: true,
             events: VecDeque::new(),
             held: BTreeMap::new(),
+            marked: BTreeSet::new(),
             heard: BTreeMap::new(),
             last_heard: now,
             witness_window: profile.probe_period.saturating_sub(profile.probe_rtt),
@@ -49,15 +52,23 @@ impl Reporter {
         self.last_heard = now;
     }
 
-    /// Compares SWIM's opinion of all members, in the order of their ids, with what is published.
+    /// SWIM's state of this member may have changed.
+    pub fn mark_changed(&mut self, node_id: NodeId) {
+        self.marked.insert(node_id);
+    }
+
+    /// Compares SWIM's state of the marked and held members with the view, in the order of ids.
     pub fn observe(&mut self, seen: &BTreeMap<NodeId, (GossipIdentity, Liveness)>, health: LocalHealth, now: Instant) {
         let lonely = !seen.is_empty() && now.saturating_duration_since(self.last_heard) > self.lonely_after;
         if (self.view.lonely, self.view.distrust) != (lonely, health.score()) {
             (self.view.lonely, self.view.distrust) = (lonely, health.score());
             self.changed = true;
         }
-        for (node_id, (identity, liveness)) in seen {
-            self.compare(*node_id, identity, *liveness, health, now);
+        self.marked.extend(self.held.keys());
+        for node_id in std::mem::take(&mut self.marked) {
+            if let Some((identity, liveness)) = seen.get(&node_id) {
+                self.compare(node_id, identity, *liveness, health, now);
+            }
         }
         if self.view.members.len() > seen.len() || self.heard.len() > seen.len() {
             self.changed = true;

@@ -50,6 +50,9 @@ pub struct Swim {
     leaving: LeavingBook,
     // SWIM's members as of the last input, with what we think of them.
     seen: BTreeMap<NodeId, (GossipIdentity, Liveness)>,
+    // The same members in the library's order, and whether each is leaving. The library does not
+    // report all changes, and comparing two lists is much cheaper than a lookup per member.
+    examined: Vec<(Member<GossipIdentity>, bool)>,
     accused: BTreeMap<NodeId, Accusation>,
     accusations: u64,
     health: LocalHealth,
@@ -105,6 +108,7 @@ impl Swim {
             seeds: BTreeMap::new(),
             leaving,
             seen: BTreeMap::new(),
+            examined: Vec::new(),
             accused: BTreeMap::new(),
             accusations: 0,
             health: LocalHealth::default(),
@@ -412,13 +416,21 @@ impl Swim {
         let ours = self.node_id();
         let mut suspects = Vec::new();
         let mut count = 0;
+        let any_leaves = !self.leaving.is_empty();
         // The library also keeps earlier identities of our own node id, as down.
         for member in self.foca.iter_membership_state().filter(|member| member.id().node_id != ours) {
             count += 1;
+            let is_leaving = any_leaves && self.leaving.contains(member.id());
+            match self.examined.get_mut(count - 1) {
+                Some((known, was_leaving)) if known == member && *was_leaving == is_leaving => continue,
+                Some(entry) => *entry = (member.clone(), is_leaving),
+                None => self.examined.push((member.clone(), is_leaving)),
+            }
             let id = *member.id();
+            self.reporter.mark_changed(id.node_id);
             let liveness = match member.state() {
                 State::Down => Liveness::Down,
-                _ if self.leaving.contains(&id) => Liveness::Leaving,
+                _ if is_leaving => Liveness::Leaving,
                 State::Suspect => Liveness::Suspect,
                 State::Alive => Liveness::Alive,
             };
@@ -428,6 +440,7 @@ impl Swim {
             }
             self.seen.insert(id.node_id, (id, liveness));
         }
+        self.examined.truncate(count);
         if count < self.seen.len() {
             self.forget_strangers();
         }
