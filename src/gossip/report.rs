@@ -164,12 +164,14 @@ mod tests {
             for node in [1, 2] {
                 bench.seen.insert(NodeId(node), (identity(node, 1), Liveness::Alive));
                 bench.reporter.hear(NodeId(node), now);
+                bench.reporter.mark_changed(NodeId(node));
             }
             assert_eq!(bench.observe(), [(1, Liveness::Alive), (2, Liveness::Alive)]);
             bench
         }
         fn think(&mut self, node: i32, liveness: Liveness) -> Vec<(i32, Liveness)> {
             self.seen.get_mut(&NodeId(node)).expect("known").1 = liveness;
+            self.reporter.mark_changed(NodeId(node));
             self.observe()
         }
         fn observe(&mut self) -> Vec<(i32, Liveness)> {
@@ -221,6 +223,7 @@ mod tests {
         let mut bench = Bench::new();
         bench.later(1000);
         bench.seen.insert(NodeId(1), (identity(1, 2), Liveness::Alive));
+        bench.reporter.mark_changed(NodeId(1));
         assert_eq!(bench.observe(), [(1, Liveness::Down), (1, Liveness::Alive)]);
     }
 }
