@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::ResourceType;
+use rookery_raft::record::{AclOperation, ResourceType};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -106,6 +106,14 @@ impl Caller {
     pub fn may(&self, action: Action<'_>) -> bool {
         self.identity.is_admitted
             && self.access.as_ref().is_none_or(|access| access.allows_silently(&self.image().acls, action))
+    }
+
+    /// Like [`may`](Self::may), for at least one resource of a type, which need not exist.
+    pub fn may_on_any(&self, operation: AclOperation, resource_type: ResourceType) -> bool {
+        let is_enforcing = self.node.authorizer().is_some_and(|authorizer| authorizer.is_enforcing());
+        let access = self.access.as_ref().filter(|_| is_enforcing);
+        self.identity.is_admitted
+            && access.is_none_or(|access| access.is_granted_on_any(&self.image().acls, operation, resource_type))
     }
 
     /// Fails if the credential has expired or was revoked since the request began.

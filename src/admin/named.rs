@@ -6,7 +6,7 @@ use rookery_raft::image::{MetadataImage, PartitionRegistration, TopicImage};
 use std::sync::Arc;
 
 /// Things in one answer, if nothing is said.
-const LIMIT: usize = 1_000;
+pub const LIMIT: usize = 1_000;
 const LIMIT_MAX: usize = 10_000;
 
 /// A number that stands in a path.

@@ -7,6 +7,7 @@
 //! | `client` | the client's connection and address, also behind a proxy |
 //! | `login` | checks passwords, bearer tokens, certificates and cookies |
 //! | `cookie` | signs and revokes session cookies |
+//! | `operations` | what the caller may do with a resource |
 //! | `session` | the routes `login`, `logout` and `whoami` |
 //!
 //! # Invariants
@@ -21,6 +22,7 @@
 mod client;
 mod cookie;
 mod login;
+mod operations;
 pub mod session;
 mod table;
 #[cfg(test)]
@@ -28,6 +30,7 @@ mod tests;
 
 pub use client::ClientConnection;
 pub use login::{Authenticator, Identity};
+pub use operations::{authorized_operations, operations_on};
 
 use super::Problem;
 use super::caller::{Caller, Callers};

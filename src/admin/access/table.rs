@@ -68,7 +68,7 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("GET", "transactions") => FILTERED,
         ("GET", "transactions/{transactional_id}") => AsCaller(&[Transaction(Describe)]),
         ("POST", "transactions/{transactional_id}/abort") => AsCaller(&[Transaction(Write)]),
-        ("GET", "users" | "acls/check") => AsCaller(&[Cluster(Describe)]),
+        ("GET", "users" | "acls/check" | "acls/effective") => AsCaller(&[Cluster(Describe)]),
         ("PUT" | "DELETE", "users/{user}") => AsCaller(&[Cluster(Alter)]),
         ("GET", "quotas") => AsCaller(&[Cluster(DescribeConfigs)]),
         ("POST", "quotas") => AsCaller(&[Cluster(AlterConfigs)]),

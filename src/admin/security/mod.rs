@@ -5,9 +5,11 @@
 //! | `users` | `users` |
 //! | `quotas` | `quotas` |
 //! | `acls/check` | `acl_check` |
+//! | `acls/effective` | `effective` |
 //! | `security` | `status` |
 
 mod acl_check;
+mod effective;
 mod quotas;
 pub(crate) mod status;
 mod users;
@@ -22,5 +24,6 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
         .routes(routes!(users::set_user, users::delete_user))
         .routes(routes!(quotas::list_quotas, quotas::alter_quotas))
         .routes(routes!(acl_check::check_access))
+        .routes(routes!(effective::effective_access))
         .routes(routes!(status::security_status))
 }

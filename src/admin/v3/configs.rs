@@ -44,6 +44,8 @@ struct ConfigData {
     source: &'static str,
     /// The values from all sources, in order of precedence.
     synonyms: Vec<ConfigSynonymData>,
+    /// A Rookery extension: what the config does. Starts with `No effect` if it is only accepted.
+    documentation: Option<String>,
 }
 
 /// The value of a config from one source.
@@ -185,6 +187,7 @@ impl Owner {
             is_sensitive: config.is_sensitive,
             source,
             synonyms: config.synonyms.into_iter().map(synonym).collect(),
+            documentation: config.documentation.map(Into::into),
         }
     }
 }
