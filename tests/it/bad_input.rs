@@ -236,6 +236,8 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     for (entity, limit) in [(json!({}), 1), (json!({ "team": "a" }), 1), (json!({ "user": "u" }), -1)] {
         all.push(("POST", "/admin/v1/quotas", json!({ "entity": entity, "limits": { "producer_byte_rate": limit } })));
     }
+    let quota = json!({ "entity": { "user": "u" }, "limits": { "producer_byte_rate": 1 } });
+    all.push(("POST", "/admin/v1/quotas?validate_only=true", quota));
     all.push(("POST", "/admin/v1/audit/verify?node=x", json!({})));
     for path in ["/admin/v1/quorum/add", "/admin/v1/quorum/remove"] {
         all.push(("POST", path, json!({ "node_id": -1 })));

@@ -1,11 +1,12 @@
 //! Client quotas.
 
+use crate::admin::moves::refuse_query;
 use crate::admin::pages::PageQuery;
 use crate::admin::{Caller, Problem};
 use crate::client::quotas;
 use axum::Json;
-use axum::extract::Query;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, RawQuery};
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,8 +64,10 @@ pub async fn list_quotas(
 )]
 pub async fn alter_quotas(
     caller: Caller,
+    query: RawQuery,
     body: Result<Json<QuotaChanges>, JsonRejection>,
 ) -> Result<StatusCode, Problem> {
+    refuse_query(query)?;
     let Json(QuotaChanges { entity, limits, validate_only }) = body?;
     if limits.is_empty() {
         return Err(Problem::bad_request("limits: expected at least one quota"));
