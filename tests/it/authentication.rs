@@ -191,8 +191,12 @@ fn a_thousand_stalled_and_failing_logins_neither_lock_out_a_client_nor_cause_a_f
     let port = cluster.nodes[target].kafka;
     assert_eq!(alter(port, vec![upsertion("a"), upsertion("b")], &[]), [0, 0]);
     let mut established = plain(port, "admin");
-    let events = || cluster.get(target, "/admin/v1/events").unwrap()["events"].as_array().unwrap().clone();
-    let before = events();
+    // Other events, such as a late heartbeat, depend on the load of the machine.
+    let failovers = || {
+        let fences = cluster.get(target, "/admin/v1/events?kind=broker_fenced").unwrap()["events"].take();
+        (fences, cluster.view(target).unwrap()["quorum"]["term"].as_u64().unwrap())
+    };
+    let before = failovers();
 
     let begin = request_frame(&SaslHandshakeRequest { mechanism: "PLAIN".into() }, 0, 1, None).unwrap().into_bytes();
     let wrong = [&begin[..], b"\0\0\0\x0a\0a\0hunter2"].concat();
@@ -210,7 +214,7 @@ fn a_thousand_stalled_and_failing_logins_neither_lock_out_a_client_nor_cause_a_f
 
     cluster.until("every login of the flood has ended", || (failures() >= FLOOD).then_some(()));
     assert_eq!(ask_on(&mut established, 12, &MetadataRequest::default()).brokers.len(), 3);
-    assert_eq!(events(), before);
+    assert_eq!(failovers(), before);
     assert_eq!(log().matches("listener=PLAINTEXT").count(), FLOOD);
     assert!(!log().contains("hunter2") && !log().contains(PASSWORD));
 }

@@ -25,12 +25,12 @@ fn cluster(running: usize, brokers: usize) -> Cluster {
     cluster
 }
 
-/// Repeats a command until it has this outcome and prints `text`.
-fn until_says(cluster: &Cluster, command: &str, succeeds: bool, text: &str) {
+/// Repeats a command until it has this outcome and prints `text`. Returns its output.
+fn until_says(cluster: &Cluster, command: &str, succeeds: bool, text: &str) -> String {
     cluster.until(&format!("`rookery {command}` prints `{text}`"), || {
         let (succeeded, output) = cluster.admin(&command.split(' ').collect::<Vec<_>>());
-        (succeeded == succeeds && output.contains(text)).then_some(())
-    });
+        (succeeded == succeeds && output.contains(text)).then_some(output)
+    })
 }
 
 /// One field of every broker.
@@ -52,7 +52,7 @@ fn a_saved_plan_runs_once_and_mode_full_fills_a_new_broker() {
     until_says(&cluster, "balancer plan --if-joins 2", true, "6 -> 3");
     until_says(&cluster, "balancer plan --if-joins 1", false, "already in use");
     until_says(&cluster, "balancer plan --if-dies 9", false, "not registered");
-    let what_if = cluster.admin_well(&["balancer", "plan", "--if-joins", "2", "--output", "json"]);
+    let what_if = until_says(&cluster, "balancer plan --if-joins 2 --output json", true, "partition_epoch");
     std::fs::write(path, what_if).unwrap();
     until_says(&cluster, &format!("balancer apply {path}"), false, "a what-if plan cannot be applied");
 
@@ -70,7 +70,7 @@ fn a_saved_plan_runs_once_and_mode_full_fills_a_new_broker() {
     wait_for_replicas(&cluster, &[2, 2, 2]);
     cluster.admin_well(&["broker", "drain", "2"]);
     until_says(&cluster, "why balancer", true, "idle in mode full: no move is needed");
-    assert!(cluster.admin_well(&["balancer", "plan"]).contains("nothing to move"));
+    until_says(&cluster, "balancer plan", true, "nothing to move");
     assert_eq!(brokers(&cluster, "replicas"), json!([3, 0, 3]));
     assert_eq!(cluster.consume("t"), expected(300));
 }
@@ -92,7 +92,9 @@ fn healing_waits_for_the_end_of_maintenance_and_stalls_until_a_broker_joins() {
     cluster.kill(2);
     cluster.produce("t", 300..400);
     until_says(&cluster, "why broker 3", true, "in maintenance until");
-    assert!(cluster.admin_well(&["balancer", "status"]).starts_with("idle"));
+    // Without maintenance the balancer would count down to the rebuild, and then stall.
+    let status = until_says(&cluster, "balancer status", true, "in mode heal");
+    assert!(status.starts_with("idle") && !status.contains("rebuilt"), "{status}");
     cluster.admin_well(&["broker", "maintenance", "3", "--end"]);
     until_says(&cluster, "why balancer", true, "add a broker");
     until_says(&cluster, "health --cluster", false, "stalled in mode heal");

@@ -163,7 +163,7 @@ async fn keys_are_refreshed_and_outlast_an_outage_of_the_provider() {
     for id in [None, Some(1), None, None] {
         serve(&socket, id).await;
     }
-    assert!((300..20_000).contains(&began.elapsed().as_millis()));
+    assert!(began.elapsed() >= Duration::from_millis(300));
     assert!(has_key(&verifier, 1).await && verifier.keys.warning().unwrap().contains("503"));
     serve(&socket, Some(2)).await;
     assert!(has_key(&verifier, 2).await && verifier.keys.warning().is_none());

@@ -68,7 +68,8 @@ fn users_acls_and_quotas_are_managed_and_a_lockout_is_recovered() {
 
 #[test]
 fn commands_use_each_mechanism_and_reauthenticate() {
-    let cluster = secured_node(&["connections.max.reauth.ms=2000"]);
+    // A client renews after three quarters of this, so a request may be delayed by the last quarter.
+    let cluster = secured_node(&["connections.max.reauth.ms=10000"]);
     let config = cluster.security_file("other.properties");
     let librdkafka = fs::read_to_string(cluster.security_file("kcat.properties")).unwrap();
     for (setting, code, part) in [
@@ -81,7 +82,7 @@ fn commands_use_each_mechanism_and_reauthenticate() {
         fs::write(&config, format!("{librdkafka}{setting}")).unwrap();
         expect(&cluster, &config, "health", code, part);
     }
-    let bench = "bench end-to-end --rate 50 --duration 5s --warm-up 1ms --partitions 1 --output json";
+    let bench = "bench end-to-end --rate 20 --duration 12s --warm-up 1ms --partitions 1 --output json";
     let report = expect(&cluster, &cluster.security_file("client.properties"), bench, 0, "");
     let report: Value = serde_json::from_str(&report).unwrap();
     assert_eq!([&report["produced"]["errors"], &report["consumed"]["errors"]], [&json!({}); 2], "{report}");
