@@ -13,6 +13,7 @@
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
 //! | `/admin/v1/balancer` | `balancer` | the balancer's status and plans; maintenance mode |
+//! | `/admin/v1/brokers/{id}/replicas` | `broker_replicas` | a broker's replicas and their roles |
 //! | `/admin/v1/leaders` | `elections` | manual leader elections |
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
 //! | `/admin/v1/{,blocking-}transactions` | `transactions` | open and hanging transactions |
@@ -37,6 +38,7 @@ pub(crate) mod audit;
 mod backlog;
 mod balancer;
 mod bounds;
+mod broker_replicas;
 mod caller;
 mod cluster;
 mod connections;

@@ -2,7 +2,8 @@
 
 use super::Problem;
 use rookery_protocol::error::ErrorCode;
-use rookery_raft::image::{MetadataImage, PartitionRegistration, TopicImage};
+use rookery_raft::ids::NodeId;
+use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
 use std::sync::Arc;
 
 /// Things in one answer, if nothing is said.
@@ -21,6 +22,13 @@ pub fn group_id(id: &str) -> Result<&str, Problem> {
         return Err(Problem::bad_request(detail).kafka(ErrorCode::InvalidGroupId));
     }
     Ok(id)
+}
+
+/// The registered broker with that id.
+pub fn broker<'i>(image: &'i MetadataImage, id: &str) -> Result<&'i BrokerRegistration, Problem> {
+    let found = image.cluster.broker(NodeId(number("broker", id)?));
+    let unknown = || Problem::not_found(format!("broker {id} is not registered"));
+    found.map(AsRef::as_ref).ok_or_else(|| unknown().kafka(ErrorCode::BrokerIdNotRegistered))
 }
 
 /// The topic with that name.

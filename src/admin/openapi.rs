@@ -30,6 +30,7 @@ pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::with_openapi(OpenApiBuilder::new().info(info.build()).build())
         .merge(v1::routes())
         .merge(super::balancer::routes())
+        .merge(super::broker_replicas::routes())
         .merge(moves::routes())
         .merge(access::session::routes())
         .merge(security::routes())

@@ -55,14 +55,14 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("GET", "whoami") | ("POST", "login" | "logout") => Session,
         ("GET", "cluster" | "brokers" | "events" | "health" | "quorum" | "storage" | "scrub" | "log/level")
         | ("GET", "reassignments" | "upgrade" | "blocking-transactions" | "security")
-        | ("GET", "balancer" | "balancer/plan" | "brokers/{broker}/can-stop")
+        | ("GET", "balancer" | "balancer/plan" | "brokers/{broker}/can-stop" | "brokers/{broker}/replicas")
         | ("GET", "why/partitions/{topic}/{partition}" | "why/brokers/{broker}" | "why/balancer") => DIAGNOSTIC,
         ("GET", "why/groups/{group}") => AsNode(&[Cluster(Describe), Group(Describe)]),
         ("POST", "quorum/add" | "quorum/remove" | "quorum/transfer" | "scrub" | "leaders/elect")
         | ("POST", "upgrade/finalize" | "blocking-transactions/abort" | "reassignments/replication-factor")
         | ("POST", "brokers/{broker}/drain" | "brokers/{broker}/restore" | "balancer/mode" | "balancer/apply")
         | ("POST" | "DELETE", "reassignments" | "reassignments/throttle" | "brokers/{broker}/maintenance")
-        | ("DELETE", "brokers/{broker}")
+        | ("DELETE", "brokers/{broker}" | "reassignments/{topic}/{partition}")
         | ("PUT", "log/level") => AsNode(&[Cluster(Alter)]),
         ("GET", "audit") | ("POST", "audit/verify") => AsNode(&[Cluster(Alter)]),
         ("GET", "transactions") => FILTERED,

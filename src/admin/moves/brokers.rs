@@ -5,7 +5,7 @@
 
 use super::requests::{rate, refuse_query};
 use crate::admin::kafka::Kafka;
-use crate::admin::named::number;
+use crate::admin::named::broker;
 use crate::admin::{Api, Caller, Problem};
 use crate::client::{ClientError, check, configs};
 use crate::reassignment::{Executor, OnFailure};
@@ -14,12 +14,11 @@ use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
 use rookery_protocol::codec::SmolStr;
-use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::UnregisterBrokerRequest;
 use rookery_raft::controller::reassignment_plan::plan;
 use rookery_raft::ids::NodeId;
+use rookery_raft::image::MetadataImage;
 use rookery_raft::image::config_def::CORDONED_LOG_DIRS;
-use rookery_raft::image::{BrokerRegistration, MetadataImage};
 use rookery_raft::record::ConfigResource;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -123,12 +122,6 @@ async fn remove_broker(caller: Caller, id: Result<Path<String>, PathRejection>) 
     let answer = caller.kafka().ask_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-fn broker<'i>(image: &'i MetadataImage, id: &str) -> Result<&'i BrokerRegistration, Problem> {
-    let found = image.cluster.broker(NodeId(number("broker", id)?));
-    let unknown = || Problem::not_found(format!("broker {id} is not registered"));
-    found.map(AsRef::as_ref).ok_or_else(|| unknown().kafka(ErrorCode::BrokerIdNotRegistered))
 }
 
 fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {

@@ -34,6 +34,8 @@ pub(super) struct Move {
 pub(super) struct MovePage {
     /// The reassignments, sorted by topic name.
     pub moves: Vec<Move>,
+    /// The number of reassignments on all pages.
+    pub total: usize,
     /// The `after` value for the next page; null on the last page.
     pub next: Option<String>,
     /// The replication throttle for each receiving broker; null if there is none.

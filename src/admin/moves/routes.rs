@@ -4,11 +4,11 @@ use super::copies::Sizes;
 use super::requests::{MovesToBegin, ReplicationFactorChange, rate, refuse_query};
 use super::responses::{Move, MovePage, Moves};
 use crate::admin::pages::{PageQuery, PartitionKey};
-use crate::admin::{Api, Caller, Problem};
+use crate::admin::{Api, Caller, Problem, named};
 use crate::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, QueryRejection};
-use axum::extract::{Query, RawQuery};
+use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
+use axum::extract::{Path, Query, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
 use rookery_raft::controller::PartitionReassignment;
 use rookery_raft::ids::TopicPartition;
@@ -23,6 +23,7 @@ use utoipa_axum::routes;
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(list_moves, begin_moves, cancel_moves))
+        .routes(routes!(cancel_move))
         .routes(routes!(change_replication_factor))
         .routes(routes!(change_throttle, remove_throttle))
 }
@@ -63,7 +64,7 @@ async fn list_moves(
         Move { copied_bytes, total_bytes, ..Move::under_way(moving) }
     };
     let moves = page.into_iter().map(shown).collect();
-    Ok(Json(MovePage { moves, next, bytes_per_second: throttle_rate(&image) }))
+    Ok(Json(MovePage { moves, total: moving(&image).count(), next, bytes_per_second: throttle_rate(&image) }))
 }
 
 /// Start reassignments from a plan, or balance replicas and preferred leaders across all brokers
@@ -177,7 +178,29 @@ async fn remove_throttle(caller: Caller) -> Result<StatusCode, Problem> {
 async fn cancel_moves(caller: Caller, query: RawQuery) -> Result<Json<Moves>, Problem> {
     refuse_query(query)?;
     let image = caller.image();
-    let moves: Vec<Move> = moving(&image).map(Move::under_way).collect();
+    let moves = moving(&image).map(Move::under_way).collect();
+    cancel(&caller, moves).await
+}
+
+/// Cancel the reassignment of one partition and restore its original replicas
+#[utoipa::path(delete, path = "/admin/v1/reassignments/{topic}/{partition}", responses((status = 200, body = Moves)))]
+async fn cancel_move(
+    caller: Caller,
+    path: Result<Path<(String, String)>, PathRejection>,
+    query: RawQuery,
+) -> Result<Json<Moves>, Problem> {
+    refuse_query(query)?;
+    let Path((topic, number)) = path?;
+    let number = named::number("partition", &number)?;
+    let image = caller.image();
+    let partition = named::partition(named::topic(&image, &topic)?, number)?;
+    if !partition.is_reassigning() {
+        return Err(ExecutionError::NoneInProgress.into());
+    }
+    cancel(&caller, vec![Move::under_way((topic.as_str(), number, partition.as_ref()))]).await
+}
+
+async fn cancel(caller: &Caller, moves: Vec<Move>) -> Result<Json<Moves>, Problem> {
     let partition = |m: &Move| TopicPartition { topic: m.topic.as_str().into(), partition: m.partition };
     Executor::new(caller.kafka()).cancel(moves.iter().map(partition).collect()).await?;
     Ok(Json(Moves { moves }))

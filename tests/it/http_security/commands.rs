@@ -68,7 +68,7 @@ fn users_acls_and_quotas_are_managed_and_a_lockout_is_recovered() {
 
 #[test]
 fn commands_use_each_mechanism_and_reauthenticate() {
-    // A client renews after three quarters of this, so a request may be delayed by the last quarter.
+    // A client renews after three quarters of this, which leaves a quarter for delays.
     let cluster = secured_node(&["connections.max.reauth.ms=10000"]);
     let config = cluster.security_file("other.properties");
     let librdkafka = fs::read_to_string(cluster.security_file("kcat.properties")).unwrap();
