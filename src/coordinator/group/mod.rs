@@ -10,6 +10,7 @@
 //! | `streams` | streams groups (KIP-1071), likewise |
 //! | `share` | share groups (KIP-932), and the durable state of their partitions |
 //! | `administration` | lists, describes and deletes groups |
+//! | `summary` | reads all groups of a shard with their offsets |
 //! | `offsets`, `offset_*` | offset commits, fetches and expiry |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
 //! | `records` | the record formats of `__consumer_offsets` |
@@ -81,6 +82,7 @@ mod records;
 mod shard;
 pub(crate) mod share;
 mod streams;
+pub(crate) mod summary;
 mod timer_key;
 mod transactional_offsets;
 mod types;

@@ -231,6 +231,10 @@ impl ModernGroup for ConsumerGroup {
         }
     }
 
+    fn member_count(&self) -> usize {
+        self.roster.members().len()
+    }
+
     fn is_empty(&self) -> bool {
         self.roster.members().is_empty()
     }

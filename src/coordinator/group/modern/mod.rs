@@ -146,6 +146,8 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     /// The state as ListGroups shows it.
     fn state_name(&self) -> &'static str;
 
+    fn member_count(&self) -> usize;
+
     /// Whether the group has no members, so that it may be deleted or replaced.
     fn is_empty(&self) -> bool;
 

@@ -174,6 +174,10 @@ impl ModernGroup for ShareGroup {
         if self.is_empty() { "Empty" } else { "Stable" }
     }
 
+    fn member_count(&self) -> usize {
+        self.members.by_id().len()
+    }
+
     fn is_empty(&self) -> bool {
         self.members.by_id().is_empty()
     }

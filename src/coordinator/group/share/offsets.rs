@@ -2,6 +2,7 @@
 
 use super::group::{ShareGroup, check_id};
 use crate::coordinator::group::modern::{GroupError, ModernGroup};
+use crate::coordinator::group::summary::PartitionProgress;
 use crate::coordinator::group::types::GroupId;
 use crate::coordinator::group::{GroupCoordinator, GroupShard};
 use crate::coordinator::{Access, CoordinatorLog, Now, ShardOutput};
@@ -11,7 +12,7 @@ use rookery_protocol::messages::alter_share_group_offsets::{
 };
 use rookery_protocol::messages::delete_share_group_offsets::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
 use rookery_protocol::messages::{AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest};
-use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
+use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use std::collections::BTreeMap;
 
 type Out = ShardOutput<GroupShard>;
@@ -79,6 +80,18 @@ impl GroupShard {
             .flat_map(|topic| topic.iter().map(|(partition, _)| TopicIdPartition { topic_id: topic.id, partition }))
             .map(|partition| (partition, group.state.offset(partition)))
             .collect()
+    }
+
+    /// The progress in the partitions whose start is decided, sorted by topic name.
+    pub(in crate::coordinator::group) fn share_progress(&self, id: &str) -> Vec<(TopicName, Vec<PartitionProgress>)> {
+        let mut topics = BTreeMap::<TopicName, Vec<PartitionProgress>>::new();
+        for (TopicIdPartition { topic_id, partition }, offset) in self.share_offsets(id) {
+            let Some(topic) = self.image.topics.by_id(topic_id) else { continue };
+            let progress =
+                offset.map(|at| PartitionProgress { partition, next: at.end_offset, unfinished: at.unfinished });
+            topics.entry(topic.name.clone()).or_default().extend(progress);
+        }
+        topics.into_iter().collect()
     }
 
     pub(super) fn alter_share_offsets(

@@ -124,6 +124,10 @@ impl ModernGroup for StreamsGroup {
         }
     }
 
+    fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     fn is_empty(&self) -> bool {
         self.members.is_empty()
     }

@@ -1,0 +1,98 @@
+//! Reads the state and the offsets of all groups of a shard in one event.
+//!
+//! Kafka's APIs take several events for each group, which is too slow for a list of all groups.
+
+use super::types::GroupId;
+use super::{GroupCoordinator, GroupShard};
+use crate::coordinator::{Access, CoordinatorError, CoordinatorLog};
+use rookery_raft::ids::TopicName;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// A group of any type, without the details of its members.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct GroupSummary {
+    pub id: GroupId,
+    /// This and the next two fields are as in ListGroups.
+    pub group_type: Cow<'static, str>,
+    pub protocol_type: Arc<str>,
+    pub state: Cow<'static, str>,
+    pub members: usize,
+    /// The existing topics in which the group has offsets, sorted by name.
+    pub topics: Vec<(TopicName, Vec<PartitionProgress>)>,
+}
+
+/// A group's progress in one partition.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct PartitionProgress {
+    pub partition: i32,
+    /// The committed offset; for a share group, the end of the offsets that it tracks.
+    pub(super) next: i64,
+    /// The number of offsets below `next` that a share group has not finished.
+    pub(super) unfinished: i64,
+}
+
+impl PartitionProgress {
+    pub fn lag(&self, high_watermark: i64) -> i64 {
+        self.unfinished.saturating_add(high_watermark.saturating_sub(self.next).max(0))
+    }
+}
+
+impl<L: CoordinatorLog> GroupCoordinator<L> {
+    /// The groups in one partition of `__consumer_offsets`. With `topic`, only those that subscribe
+    /// to it or have offsets in it, and only those offsets.
+    pub(crate) async fn summaries(
+        &self,
+        partition: i32,
+        topic: Option<TopicName>,
+    ) -> Result<Vec<GroupSummary>, CoordinatorError> {
+        self.runtime.call(partition, Access::StableRead, move |shard, _, _| shard.summaries(topic.as_deref())).await
+    }
+}
+
+impl GroupShard {
+    fn summaries(&self, only: Option<&str>) -> Vec<GroupSummary> {
+        let topics = |id: &GroupId, commits_offsets: bool, is_subscribed: bool| {
+            let mut topics = if commits_offsets { self.committed_progress(id) } else { self.share_progress(id) };
+            topics.retain(|(name, _)| only.is_none_or(|only| only == &**name));
+            (is_subscribed || !topics.is_empty()).then_some(topics)
+        };
+        let classic = self.groups.iter().filter_map(|group| {
+            let is_subscribed = only.is_none_or(|topic| group.subscribed_topics.iter().any(|all| all.contains(topic)));
+            Some(GroupSummary {
+                topics: topics(&group.group_id, true, is_subscribed)?,
+                id: group.group_id.clone(),
+                group_type: "classic".into(),
+                protocol_type: group.protocol_type.clone().unwrap_or_default(),
+                state: group.state.name().into(),
+                members: group.size(),
+            })
+        });
+        let modern = self.groups.iter_modern().filter_map(|group| {
+            let is_subscribed = only.is_none_or(|topic| group.uses_topic(topic));
+            Some(GroupSummary {
+                topics: topics(group.id(), group.group_type().commits_offsets(), is_subscribed)?,
+                id: group.id().clone(),
+                group_type: group.group_type().name().into(),
+                protocol_type: group.group_type().name().into(),
+                state: group.state_name().into(),
+                members: group.member_count(),
+            })
+        });
+        classic.chain(modern).collect()
+    }
+
+    fn committed_progress(&self, id: &GroupId) -> Vec<(TopicName, Vec<PartitionProgress>)> {
+        let mut topics: Vec<(TopicName, Vec<PartitionProgress>)> = Vec::new();
+        for (name, partition, value) in self.offsets.of_group(id, true).filter(|(_, _, value)| value.offset >= 0) {
+            let progress = PartitionProgress { partition, next: value.offset, unfinished: 0 };
+            match topics.last_mut() {
+                Some((last, partitions)) if *last == *name => partitions.push(progress),
+                _ => topics.push((name.clone(), vec![progress])),
+            }
+        }
+        topics.retain(|(name, _)| self.image.topics.by_name(name).is_some());
+        topics
+    }
+}
