@@ -3,12 +3,16 @@
 use super::kafka::Kafka;
 use crate::client::share_groups::{ShareProgress, WITH_LAG};
 use crate::client::{ClientError, IsolationLevel, LATEST, check, groups};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListOffsetsRequest;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How far a group is in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +109,39 @@ pub async fn list_offsets(
         }
     }
     Ok(ends)
+}
+
+/// An offset or an error for each partition.
+pub type PartialOffsets = BTreeMap<TopicPartition, Result<i64, ClientError>>;
+
+/// Like [`list_offsets`] under `read_uncommitted`, but a leader that is missing or silent fails
+/// only its own partitions.
+pub async fn partial_offsets(
+    kafka: &Kafka,
+    partitions: impl Iterator<Item = &TopicPartition>,
+    timestamp: i64,
+) -> PartialOffsets {
+    let image = kafka.image();
+    let mut offsets = PartialOffsets::new();
+    let mut by_leader = BTreeMap::<NodeId, Vec<TopicPartition>>::new();
+    for id in partitions {
+        let Some(found) = image.topics.by_name(&id.topic).and_then(|t| t.partition(id.partition)) else { continue };
+        if found.has_leader() {
+            by_leader.entry(found.leader).or_default().push(id.clone());
+        } else {
+            offsets.insert(id.clone(), Err(refused(ErrorCode::LeaderNotAvailable, &id.topic, id.partition)));
+        }
+    }
+    let requests = by_leader.into_iter().map(|(leader, led)| async move {
+        let listed =
+            timeout(LEADER_TIMEOUT, list_offsets(kafka, led.iter(), timestamp, IsolationLevel::ReadUncommitted)).await;
+        listed
+            .unwrap_or_else(|_| Err(ClientError::Interrupted(format!("broker {leader} did not respond in time"))))
+            .unwrap_or_else(|error| led.into_iter().map(|id| (id, Err(error.clone()))).collect())
+    });
+    let responses = join_all(requests).await;
+    offsets.extend(responses.into_iter().flatten());
+    offsets
 }
 
 fn partition(topic: &str, partition: i32) -> TopicPartition {
