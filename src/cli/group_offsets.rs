@@ -6,13 +6,13 @@ use super::output::{OutputArgument, counted, say, table};
 use super::tries::NotThere;
 use crate::admin::parse_rfc3339;
 use crate::client::group_description::GroupType;
+use crate::client::offset_reset::{self, ResetInput, ResetTarget};
 use crate::client::{ClientError, EARLIEST, LATEST, groups, share_groups};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use rookery_protocol::messages::{DeleteGroupsRequest, FindCoordinatorRequest, OffsetCommitRequest};
+use rookery_protocol::messages::{DeleteGroupsRequest, FindCoordinatorRequest};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::TopicPartition;
 use serde::Serialize;
@@ -265,54 +265,39 @@ pub async fn places(client: &mut KafkaClient, topic: &str, only: Option<i32>, to
         let (count, wanted) = (found.partitions.len(), only.unwrap_or_default());
         return Err(NotThere(format!("topic {topic} has no partition {wanted} (partition count: {count})")).into());
     }
+    let target = match to {
+        Place::Offset(offset) => ResetTarget::Offset(offset),
+        Place::Time(time) => ResetTarget::Time(time),
+    };
     let mut offsets = Vec::new();
     for (number, leader) in partitions {
         let cluster = client.cluster();
         let leader = cluster.address_of(leader)?;
         let at = async |time| cluster.connections().list_offset(leader, topic, number, time).await;
-        let offset = match to {
-            Place::Offset(offset) => {
-                let (earliest, latest) = (at(EARLIEST).await?, at(LATEST).await?);
-                let inside = offset.clamp(earliest, latest);
-                if inside != offset {
-                    say(format_args!(
-                        "{topic}-{number} has offsets from {earliest} to {latest}: using {inside} instead of {offset}"
-                    ));
-                }
-                inside
-            }
-            Place::Time(time) => match at(time).await? {
-                // Nothing is as young as that.
-                -1 => at(LATEST).await?,
-                offset => offset,
-            },
+        let start = at(EARLIEST).await?;
+        let end = at(LATEST).await?;
+        let at_time = match target.timestamp() {
+            Some(time) => Some(at(time).await?),
+            None => None,
         };
+        let input = ResetInput { start, end, at_time, current: None };
+        let requested = input.requested(target).expect("only a shift needs the current offset");
+        let offset = input.limit(requested);
+        if offset != requested {
+            say(format_args!(
+                "{topic}-{number} has offsets from {start} to {end}: using {offset} instead of {requested}"
+            ));
+        }
         offsets.push((number, offset));
     }
     Ok(offsets)
 }
 
 async fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) -> Result<()> {
-    let partition = |(number, offset): &(i32, i64)| OffsetCommitRequestPartition {
-        partition_index: *number,
-        committed_offset: *offset,
-        ..Default::default()
-    };
-    let request = OffsetCommitRequest {
-        group_id: SmolStr::new(group),
-        topics: vec![OffsetCommitRequestTopic {
-            name: SmolStr::new(topic),
-            partitions: offsets.iter().map(partition).collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = offset_reset::commit(group, topic, offsets);
     let coordinator = find_coordinator(client, group).await?;
     let response = client.cluster().ask_node(coordinator, &request, groups::NAMED_TOPICS_VERSION_MAX).await?;
-    for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
-        check(partition.error_code, None).with_context(|| format!("{topic}-{}", partition.partition_index))?;
-    }
-    Ok(())
+    offset_reset::committed(&response).with_context(|| format!("topic {topic}"))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@
 //! | [`configs`], `groups`, `group_description`, `partition` | common requests and responses |
 //! | `acls`, `users`, `quotas` | the requests that manage security |
 //! | `share_groups` | the start offsets and the lag of a share group |
+//! | `offset_reset` | the new offsets of a group that is reset |
 //! | `isolation` | hides markers and aborted transactions |
 //! | `partitioner`, `assignor` | Kafka's mapping of keys to partitions and of partitions to members |
 //!
@@ -33,6 +34,7 @@ pub(crate) mod groups;
 mod isolation;
 #[cfg(test)]
 pub(crate) mod mock;
+pub(crate) mod offset_reset;
 mod partition;
 mod partitioner;
 pub(crate) mod quotas;
