@@ -4,6 +4,7 @@
 //! |---|---|
 //! | connections | only probes are answered, and everybody else is told so; beyond those too, clients wait in the listener's backlog |
 //! | long polls: half of the connections | a receive does not wait, and its connection is closed |
+//! | waiting tails: an eighth of the connections | 429 |
 //! | time until the head of a request has come, from the last answer on | the connection is closed |
 //! | time until its body has come; in a stream of records, each of them | 408 |
 //! | time in which a client takes nothing of an answer | the connection is closed |
@@ -49,6 +50,11 @@ impl Bounds {
     /// The number of receives that may wait for records.
     pub fn long_polls(self) -> usize {
         self.connections / 2
+    }
+
+    /// The number of tails that may wait for records.
+    pub fn tails(self) -> usize {
+        self.connections.div_ceil(8)
     }
 
     /// Lowers the connection limits to the HTTP listener's share of file descriptors.

@@ -182,6 +182,10 @@ struct Api {
     streams: Arc<Semaphore>,
     /// Permits for receives that wait.
     long_polls: Arc<Semaphore>,
+    /// Permits for tails that wait.
+    tails: Arc<Semaphore>,
+    /// Permits for threads that run the filter of a record search.
+    filter_threads: Arc<Semaphore>,
     /// Held for each step of a redrive, so that a retried request does not overlap the first.
     redrive: Arc<Mutex<()>>,
     bounds: Bounds,
@@ -191,6 +195,8 @@ struct Api {
 
 /// Each may hold some records at a time.
 const STREAMS_MAX: usize = 32;
+/// The most cores that record filters take from the broker.
+const FILTER_THREADS_MAX: usize = 2;
 
 /// Serve the API on a bound listener until told to stop.
 pub async fn serve(
@@ -232,6 +238,8 @@ fn router(
     let api = Api {
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         long_polls: Arc::new(Semaphore::new(bounds.long_polls())),
+        tails: Arc::new(Semaphore::new(bounds.tails())),
+        filter_threads: Arc::new(Semaphore::new(FILTER_THREADS_MAX)),
         redrive: Arc::default(),
         memory: memory.clone(),
         unpackers: config.unpackers,

@@ -4,6 +4,8 @@ use super::Problem;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
+use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Things in one answer, if nothing is said.
@@ -13,6 +15,14 @@ const LIMIT_MAX: usize = 10_000;
 /// A number that stands in a path.
 pub fn number(what: &str, text: &str) -> Result<i32, Problem> {
     text.parse().map_err(|_| Problem::bad_request(format!("{what} must be a number, not `{text}`")))
+}
+
+/// A number that must lie in `range`.
+pub fn in_range<T: PartialOrd + Display>(field: &str, value: T, range: RangeInclusive<T>) -> Result<T, Problem> {
+    if range.contains(&value) {
+        return Ok(value);
+    }
+    Err(Problem::bad_request(format!("{field} must be from {} to {}, not {value}", range.start(), range.end())))
 }
 
 /// A group id that fits Kafka's strings.

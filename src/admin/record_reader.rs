@@ -4,10 +4,13 @@ use super::kafka::Kafka;
 use super::memory::Held;
 use super::{Api, Problem};
 use crate::client::{
-    ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory, unpack_fetched,
+    BatchFilter, ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory,
+    unpack_fetched,
 };
+use crate::replica::Unpackers;
 use axum::http::StatusCode;
-use rookery_protocol::batch::{BatchError, Record};
+use bytes::Bytes;
+use rookery_protocol::batch::{BatchError, Record, RecordBatch, RecordBatches};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
@@ -22,6 +25,8 @@ pub const RECORD_BYTES_MAX: usize = 16 << 20;
 pub const SHOWN_COST: usize = 4;
 /// Stored bytes per fetch of a [`RecordReader`], whose callers often want a single record.
 const READER_FETCH_BYTES: i32 = 128 << 10;
+/// [`PlainBatches`] end with the batch that exceeds this size.
+const PLAIN_BYTES_MAX: usize = 4 << 20;
 
 /// Fetches from `offset`, or from the log start, without waiting. Also returns that offset.
 pub async fn fetch(
@@ -56,10 +61,72 @@ pub async fn fetch(
 
 /// The result of decompressing the batches from `offset` on.
 pub fn decoded<T>(result: Option<Result<T, BatchError>>, offset: i64) -> Result<T, Problem> {
-    result.ok_or_else(|| Problem::unavailable("this node is shutting down: use another node"))?.map_err(|error| {
+    result.ok_or_else(shutting_down)?.map_err(|error| {
         let detail = format!("cannot decode the batch at offset {offset}: {error}; try a Kafka client");
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
     })
+}
+
+pub fn shutting_down() -> Problem {
+    Problem::unavailable("this node is shutting down: use another node")
+}
+
+/// The first batches of a fetch, for callers that visit many records and copy few.
+#[derive(Default)]
+pub struct PlainBatches {
+    /// Each batch with its decompressed records. Markers and aborted batches are left out.
+    pub visible: Vec<(RecordBatch, Bytes)>,
+    /// `visible` has every record of this range, which contains the fetch offset.
+    pub offsets: Range<i64>,
+    pub stored_bytes: usize,
+    pub plain_bytes: usize,
+}
+
+impl PlainBatches {
+    /// `fetched` is the response to a fetch at the start of `wanted`.
+    pub async fn decompress(
+        unpackers: &Unpackers,
+        fetched: PartitionData,
+        wanted: Range<i64>,
+    ) -> Result<Self, Problem> {
+        let offset = wanted.start;
+        let work = move |bytes_max: usize| Self::within(fetched, wanted, bytes_max);
+        let plain = decoded(unpackers.run(work, BatchError::is_beyond_limit).await, offset)?;
+        if plain.offsets.end <= offset {
+            return Err(Problem::unavailable(format!("the leader does not serve offset {offset} yet: retry")));
+        }
+        Ok(plain)
+    }
+
+    fn within(fetched: PartitionData, wanted: Range<i64>, bytes_max: usize) -> Result<Self, BatchError> {
+        let mut filter = BatchFilter::new(fetched.aborted_transactions);
+        let mut plain = Self { offsets: wanted.start..wanted.start, ..Self::default() };
+        for batch in RecordBatches::new(fetched.records.unwrap_or_default().into_bytes()).map_while(Result::ok) {
+            if batch.base_offset() >= wanted.end {
+                plain.offsets.end = batch.base_offset();
+                break;
+            }
+            if filter.is_visible(batch.header()) {
+                let records = match batch.plain_records(bytes_max.saturating_sub(plain.plain_bytes)) {
+                    Err(_) if plain.stored_bytes > 0 => break,
+                    records => records?,
+                };
+                plain.plain_bytes += records.len();
+                plain.visible.push((batch.clone(), records));
+            }
+            plain.offsets = plain.offsets.start.min(batch.base_offset())..batch.next_offset();
+            plain.stored_bytes += batch.size();
+            if plain.plain_bytes >= PLAIN_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(plain)
+    }
+
+    /// The size as a fraction of the most that a fetch of `fetch_bytes` yields.
+    pub fn fill(&self, fetch_bytes: usize) -> f64 {
+        (self.stored_bytes as f64 / fetch_bytes as f64).max(self.plain_bytes as f64 / PLAIN_BYTES_MAX as f64)
+    }
 }
 
 /// The records in a range of offsets.

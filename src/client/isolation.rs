@@ -20,7 +20,7 @@ pub enum IsolationLevel {
 
 /// Decides which batches of one fetch response an application may see.
 #[derive(Default)]
-pub(super) struct BatchFilter {
+pub struct BatchFilter {
     /// The aborted transactions that start after the batches seen so far, the earliest last.
     upcoming: Vec<AbortedTransaction>,
     aborting_producers: BTreeSet<i64>,

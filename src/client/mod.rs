@@ -51,7 +51,7 @@ pub use connection::{Connection, FRAME_BYTES_MAX, Offered};
 pub(crate) use connections::ask_in_turn;
 pub use connections::{ClientConfig, Connections, Silence};
 pub use error::{ClientError, check};
-pub(crate) use isolation::{IsolationLevel, skip_invisible};
+pub(crate) use isolation::{BatchFilter, IsolationLevel, skip_invisible};
 pub use partition::{EARLIEST, LATEST, NAMED_TOPICS_VERSION_MAX, Unpacked, now_ms, unpack};
 pub(crate) use partition::{size_in_memory, unpack_fetched};
 pub use partitioner::partition_of_key;

@@ -217,6 +217,28 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     {
         all.push(("PUT", path, json!({ "value": "1" })));
     }
+    for body in [
+        json!({ "cursor": "AAAA" }),
+        json!({ "offset": -1 }),
+        json!({ "timestamp_ms": -2 }),
+        json!({ "offset": 0, "timestamp_ms": 0 }),
+        json!({ "partitions": [] }),
+        json!({ "partitions": [0, 0] }),
+        json!({ "limit": 0 }),
+        json!({ "max_bytes": u64::MAX }),
+        json!({ "max_time_ms": u32::MAX }),
+        json!({ "filter": { "text": long } }),
+        json!({ "filter": { "text": "", "parts": [] } }),
+        json!({ "filter": { "text": "", "mode": "JSON" } }),
+        json!({ "filter": { "text": "(", "mode": "REGEX" } }),
+        json!({ "filter": { "text": "(.{1000}){1000}", "mode": "REGEX" } }),
+    ] {
+        all.push(("POST", "/topics/orders/records:search", body));
+    }
+    for (partition, offset) in [(0, -1), (-1, 0)] {
+        let boundary = json!({ "partition_id": partition, "before_offset": offset });
+        all.push(("POST", "/topics/orders/records:delete", json!({ "partitions": [boundary] })));
+    }
     for count in [-1, 0, i32::MAX] {
         all.push(("PATCH", "/topics/orders", json!({ "partitions_count": count })));
     }

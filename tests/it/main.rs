@@ -35,6 +35,7 @@
 //! | `no_quorum` | brokers serve on when the controllers are gone, until they cannot be sure of each other either |
 //! | `post_mortem` | what a node says of a death: the event log, and why a partition, a broker, a group is as it is |
 //! | `reclaim` | a deletion frees space on a full disk (root), and leaves a hard-linked backup intact |
+//! | `record_search` | browsing, tailing, downloading and deleting records over HTTP |
 //! | `released` | released data directories open; the released interface and Rust API still exist |
 //! | `retention` | a trickle of records expires; a backfill stays, also after a restart or a failover |
 //! | `scrub` | flipped bits, in segments and in tables, are found, and mended or copied anew from another replica |
@@ -119,6 +120,8 @@ mod reassign_checks;
 mod reclaim;
 #[cfg(feature = "rocksdb")]
 mod record_commands;
+#[cfg(feature = "rocksdb")]
+mod record_search;
 #[cfg(feature = "rocksdb")]
 mod refusals;
 #[cfg(feature = "rocksdb")]

@@ -124,7 +124,9 @@ fn topic(method: &str, route: &str) -> Option<Rule> {
         ("GET", "/partitions/-/reassignment" | "/partitions/{partition_id}/reassignment") => {
             AsCaller(&[Cluster(Describe)])
         }
-        ("GET", "/partitions/{partition_id}/records") => AsCaller(&[Topic(Read)]),
+        ("GET", "/partitions/{partition_id}/records" | "/partitions/{partition_id}/records:download")
+        | ("POST", "/records:search") => AsCaller(&[Topic(Read)]),
+        ("POST", "/records:delete") => AsCaller(&[Topic(Delete)]),
         ("POST", "/records" | "/records:batch") => AsCaller(&[Topic(Write)]),
         ("PATCH", "") => AsCaller(&[Topic(Alter)]),
         ("DELETE", "") => BROKER_DECIDES,

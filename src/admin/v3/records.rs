@@ -1,4 +1,9 @@
-//! Reading records. Confluent's v3 has no such thing: this is Rookery's own, in its style.
+//! Reads, searches and deletes records. These routes are Rookery's additions to Confluent's API.
+
+mod delete;
+mod download;
+mod leaders;
+mod search;
 
 use super::super::record_reader::{FETCH_BYTES, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch};
 use super::super::time::rfc3339;
@@ -20,7 +25,11 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub fn routes() -> OpenApiRouter<Api> {
-    OpenApiRouter::default().routes(routes!(list_records))
+    OpenApiRouter::default()
+        .routes(routes!(list_records))
+        .merge(search::routes())
+        .merge(download::routes())
+        .merge(delete::routes())
 }
 
 const LIMIT: usize = 100;

@@ -19,6 +19,7 @@ use super::groups::{Group, describe, describe_listed, group_ids, screaming};
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
 use crate::admin::kafka::refused;
+use crate::admin::named::in_range;
 use crate::admin::queues::{CONCURRENCY, dead_letter_topic};
 use crate::admin::{Api, Caller, Problem, named, segment};
 use crate::client::group_description::{GroupType, SHARE_PROTOCOL};
@@ -34,7 +35,6 @@ use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation;
 use rookery_raft::record::FeatureLevel;
 use serde::Serialize;
-use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -118,13 +118,6 @@ fn authorize_read(caller: &Caller, topic: &str) -> Result<(), Problem> {
 
 fn group_path(id: &str) -> String {
     format!("share-groups/{}", segment(id))
-}
-
-fn in_range<T: PartialOrd + Display>(field: &str, value: T, range: RangeInclusive<T>) -> Result<T, Problem> {
-    if range.contains(&value) {
-        return Ok(value);
-    }
-    Err(Problem::bad_request(format!("{field} must be from {} to {}, not {value}", range.start(), range.end())))
 }
 
 fn duration(field: &str, ms: Option<u32>, range: RangeInclusive<u32>) -> Result<Option<Duration>, Problem> {

@@ -1,0 +1,101 @@
+//! Scans the batches of one fetch, forwards or backwards.
+
+use super::filter::Matcher;
+use super::found::{FoundRecord, length};
+use crate::admin::record_reader::PlainBatches;
+use rookery_protocol::batch::{BatchError, RecordRef, RecordRefs};
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Instant;
+
+/// A chunk ends with the match that exceeds this size.
+const MATCH_BYTES_MAX: usize = 256 << 10;
+const BYTES_BETWEEN_CLOCK_CHECKS: usize = 16 << 10;
+const REVERSED_BLOCK_RECORDS: usize = 1024;
+
+/// What one page looks for, and its limits.
+#[derive(Clone)]
+pub struct PageQuery {
+    pub is_backward: bool,
+    pub matcher: Option<Matcher>,
+    pub limit: usize,
+    pub truncate_bytes: usize,
+    pub fetch_bytes: usize,
+    pub max_bytes: usize,
+    pub deadline: Instant,
+}
+
+/// Every match between where the scan began and `boundary`, in scan order.
+#[derive(Default)]
+pub struct Chunk {
+    pub matches: VecDeque<FoundRecord>,
+    /// The new end of the unread range once all matches are returned.
+    pub boundary: i64,
+    pub last_timestamp: Option<i64>,
+    pub match_bytes: usize,
+    pub scanned_records: usize,
+    pub scanned_bytes: usize,
+}
+
+impl Chunk {
+    /// `plain` must cover `offsets`. Scans at least one record, if there is any.
+    pub fn scan(
+        plain: PlainBatches,
+        partition: i32,
+        offsets: Range<i64>,
+        query: &PageQuery,
+    ) -> Result<Self, BatchError> {
+        let mut batches = plain.visible;
+        if query.is_backward {
+            batches.reverse();
+        }
+        let mut chunk =
+            Self { boundary: if query.is_backward { offsets.start } else { offsets.end }, ..Self::default() };
+        let mut clock_checked_at = 0;
+        for (batch, bytes) in &batches {
+            let header = batch.header();
+            for record in in_order(batch.walk(bytes), query.is_backward) {
+                let record = record?;
+                let offset = record.offset(header);
+                if !offsets.contains(&offset) {
+                    continue;
+                }
+                let header_bytes: usize = record.headers.map(|(name, value)| name.len() + length(value)).sum();
+                chunk.scanned_bytes += length(record.key) + length(record.value) + header_bytes;
+                chunk.scanned_records += 1;
+                chunk.last_timestamp = Some(record.timestamp(header));
+                if query.matcher.as_ref().is_none_or(|matcher| matcher.matches(record)) {
+                    let found = FoundRecord::new(partition, header, record, query.truncate_bytes);
+                    chunk.match_bytes += found.size_in_memory();
+                    chunk.matches.push_back(found);
+                }
+                let mut is_done = chunk.matches.len() >= query.limit || chunk.match_bytes >= MATCH_BYTES_MAX;
+                if chunk.scanned_bytes - clock_checked_at >= BYTES_BETWEEN_CLOCK_CHECKS {
+                    clock_checked_at = chunk.scanned_bytes;
+                    is_done |= Instant::now() >= query.deadline;
+                }
+                if is_done {
+                    chunk.boundary = offset + i64::from(!query.is_backward);
+                    return Ok(chunk);
+                }
+            }
+        }
+        Ok(chunk)
+    }
+}
+
+/// Records can only be parsed forwards, and a batch may hold millions, so they reverse in blocks.
+fn in_order<'a>(
+    mut records: RecordRefs<'a>,
+    is_backward: bool,
+) -> Box<dyn Iterator<Item = Result<RecordRef<'a>, BatchError>> + 'a> {
+    if !is_backward {
+        return Box::new(records);
+    }
+    let mut blocks = vec![records.clone()];
+    while records.nth(REVERSED_BLOCK_RECORDS - 1).is_some() {
+        blocks.push(records.clone());
+    }
+    let blocks = blocks.into_iter().rev().map(|block| block.take(REVERSED_BLOCK_RECORDS).collect::<Vec<_>>());
+    Box::new(blocks.flat_map(|block| block.into_iter().rev()))
+}

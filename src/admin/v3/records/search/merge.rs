@@ -1,0 +1,219 @@
+//! Fills one page by merging the partitions on their timestamps.
+//!
+//! Partitions wait in a queue, ordered by [`Unread::timestamp`]. If the first one has a buffered
+//! match, that is the next record. Otherwise the first few without a buffer are read, in one round.
+//!
+//! Fetch only reads forwards. To read backwards, a fetch starts a window below the unread range's
+//! end. If it does not reach that end, it is discarded and the window shrinks.
+//!
+//! Invariants:
+//!
+//! 1. An offset leaves its [`Unread`] range only when its record is in the page, or a fetch has
+//!    shown that it holds no visible match. So a buffer can be dropped at any time.
+//! 2. Each page has at least one round, and each read shrinks a range or a window, or learns a
+//!    timestamp. So a search ends, however low its limits are.
+//! 3. A partition that fails keeps its range, and takes no further part in this page.
+
+use super::chunk::{Chunk, PageQuery};
+use super::cursor::Unread;
+use super::found::FoundRecord;
+use crate::admin::Problem;
+use crate::admin::memory::Held;
+use crate::admin::record_reader::{PlainBatches, decoded};
+use crate::replica::Unpackers;
+use crate::storage::blocking;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use rookery_protocol::messages::fetch::PartitionData;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Instant;
+use tokio::sync::Semaphore;
+
+const READS_PER_ROUND: usize = 4;
+/// A page ends with the record that exceeds this size.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// Matches kept for later in the page.
+const BUFFERED_BYTES_MAX: usize = 2 << 20;
+/// A window aims at this part of a fetch, so that somewhat larger records still fit.
+const WINDOW_FILL: f64 = 0.85;
+const WINDOW_GROWTH_MAX: f64 = 16.0;
+
+/// The partitions of one topic.
+pub trait RecordSource: Sync {
+    fn fetch(&self, partition: i32, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<PartitionData, Problem>>;
+}
+
+#[derive(Default)]
+pub struct MergedPage {
+    pub records: Vec<FoundRecord>,
+    pub record_bytes: usize,
+    pub scanned_records: usize,
+    pub scanned_bytes: usize,
+    pub errors: BTreeMap<i32, Problem>,
+}
+
+struct PartitionScan<'a> {
+    partition: i32,
+    unread: &'a mut Unread,
+    /// Has a match, if present.
+    buffer: Option<Chunk>,
+}
+
+type Queue<'a> = BTreeMap<(Option<i64>, i32), PartitionScan<'a>>;
+
+impl<'a> PartitionScan<'a> {
+    /// Advances the range to the next buffered match, and queues the partition unless it is done.
+    fn enqueue(mut self, queue: &mut Queue<'a>, is_backward: bool) {
+        if let Some(chunk) = &self.buffer {
+            let next = chunk.matches.front();
+            let end = if is_backward { &mut self.unread.high } else { &mut self.unread.low };
+            *end = next.map_or(chunk.boundary, |record| record.offset + i64::from(is_backward));
+            self.unread.timestamp =
+                next.map(|record| record.timestamp_ms).or(chunk.last_timestamp).or(self.unread.timestamp);
+        }
+        self.buffer.take_if(|chunk| chunk.matches.is_empty());
+        if self.unread.count() > 0 {
+            let rank = self.unread.timestamp.map(|time| if is_backward { time.saturating_neg() } else { time });
+            queue.insert((rank, self.partition), self);
+        }
+    }
+}
+
+/// The memory of one round: what earlier rounds have kept, and what this one reads.
+struct RoundMemory<'a> {
+    held: Mutex<&'a mut Held>,
+    bytes: AtomicUsize,
+}
+
+impl RoundMemory<'_> {
+    fn add(&self, bytes: usize) -> Result<(), Problem> {
+        self.held.lock().grow_to(self.bytes.fetch_add(bytes, Relaxed) + bytes)
+    }
+}
+
+pub struct Merger<'a> {
+    pub source: &'a dyn RecordSource,
+    pub unpackers: &'a Unpackers,
+    /// Filters have threads of their own, because produce requests wait for the unpackers.
+    pub filter_threads: &'a Arc<Semaphore>,
+    pub query: Arc<PageQuery>,
+}
+
+impl Merger<'_> {
+    /// Reads all `partitions` but those with `errors`.
+    pub async fn page(
+        &self,
+        partitions: &mut BTreeMap<i32, Unread>,
+        errors: BTreeMap<i32, Problem>,
+        held: &mut Held,
+    ) -> MergedPage {
+        let query = &*self.query;
+        let mut page = MergedPage { errors, ..MergedPage::default() };
+        let mut queue = Queue::new();
+        for (&partition, unread) in partitions {
+            if !page.errors.contains_key(&partition) {
+                PartitionScan { partition, unread, buffer: None }.enqueue(&mut queue, query.is_backward);
+            }
+        }
+        let mut read_bytes = 0;
+        while !queue.is_empty() {
+            let kept_bytes = page.record_bytes + trim_buffers(&mut queue);
+            let memory = RoundMemory { held: Mutex::new(&mut *held), bytes: AtomicUsize::new(kept_bytes) };
+            let mut round = next_round(&mut queue);
+            let mut reads = Vec::new();
+            for scan in &mut round {
+                reads.push(self.read(scan, &memory));
+            }
+            let results = join_all(reads).await;
+            for (scan, result) in round.into_iter().zip(results) {
+                if let Some(chunk) = &scan.buffer {
+                    page.scanned_records += chunk.scanned_records;
+                    page.scanned_bytes += chunk.scanned_bytes;
+                }
+                match result {
+                    Ok(bytes) => {
+                        read_bytes += bytes;
+                        scan.enqueue(&mut queue, query.is_backward);
+                    }
+                    Err(problem) => {
+                        page.errors.insert(scan.partition, problem);
+                    }
+                }
+            }
+            while let Some(mut first) = queue.first_entry() {
+                let Some(record) = first.get_mut().buffer.as_mut().and_then(|chunk| chunk.matches.pop_front()) else {
+                    break;
+                };
+                first.remove().enqueue(&mut queue, query.is_backward);
+                page.record_bytes += record.size_in_memory();
+                page.records.push(record);
+                if page.records.len() >= query.limit || page.record_bytes >= PAGE_BYTES_MAX {
+                    return page;
+                }
+            }
+            if read_bytes >= query.max_bytes || Instant::now() >= query.deadline {
+                break;
+            }
+        }
+        page
+    }
+
+    /// Fills the buffer with one fetch, or shrinks the window. Returns the bytes read.
+    async fn read(&self, scan: &mut PartitionScan<'_>, memory: &RoundMemory<'_>) -> Result<usize, Problem> {
+        let PageQuery { is_backward, fetch_bytes, .. } = *self.query;
+        let Unread { low, high, window, .. } = *scan.unread;
+        let partition = scan.partition;
+        let from = if is_backward { low.max(high - i64::from(window)) } else { low };
+        memory.add(fetch_bytes)?;
+        let fetched = self.source.fetch(partition, from, fetch_bytes).await?;
+        let plain = match PlainBatches::decompress(self.unpackers, fetched, from..high).await {
+            // The records above a batch that cannot be decoded are still readable.
+            Err(_) if is_backward && high - from > 1 => {
+                scan.unread.window = ((high - from) / 2) as u32;
+                return Ok(fetch_bytes);
+            }
+            plain => plain?,
+        };
+        memory.add(plain.stored_bytes.saturating_sub(fetch_bytes) + plain.plain_bytes)?;
+        let read_bytes = plain.stored_bytes.max(plain.plain_bytes);
+        let offsets = low.max(plain.offsets.start)..high.min(plain.offsets.end);
+        if is_backward {
+            let covered = (offsets.end - offsets.start) as f64;
+            if offsets.end < high {
+                scan.unread.window = ((covered * WINDOW_FILL).min((high - offsets.end) as f64) as u32).max(1);
+                return Ok(read_bytes);
+            }
+            let growth = (WINDOW_FILL / plain.fill(fetch_bytes)).min(WINDOW_GROWTH_MAX);
+            scan.unread.window = ((covered * growth) as u32).max(1);
+        }
+        let query = self.query.clone();
+        let thread =
+            if query.matcher.is_some() { self.filter_threads.clone().acquire_owned().await.ok() } else { None };
+        let chunk = blocking(move || {
+            let _thread = thread;
+            Chunk::scan(plain, partition, offsets, &query)
+        });
+        let chunk = decoded(chunk.await, from)?;
+        memory.add(chunk.match_bytes)?;
+        scan.buffer = Some(chunk);
+        Ok(read_bytes)
+    }
+}
+
+fn next_round<'a>(queue: &mut Queue<'a>) -> Vec<PartitionScan<'a>> {
+    let empty = queue.iter().filter(|(_, scan)| scan.buffer.is_none());
+    let keys: Vec<_> = empty.map(|(key, _)| *key).take(READS_PER_ROUND).collect();
+    keys.iter().filter_map(|key| queue.remove(key)).collect()
+}
+
+/// Drops the buffers that are needed last, down to the limit. Returns the size of the others.
+fn trim_buffers(queue: &mut Queue<'_>) -> usize {
+    let mut bytes = 0;
+    for scan in queue.values_mut() {
+        scan.buffer.take_if(|_| bytes >= BUFFERED_BYTES_MAX);
+        bytes += scan.buffer.as_ref().map_or(0, |chunk| chunk.match_bytes);
+    }
+    bytes
+}

@@ -1,0 +1,254 @@
+//! `records:search`: browses, searches and tails a topic, one bounded page per request.
+//!
+//! The node keeps nothing between pages. Each page reports the progress, and a client cancels by
+//! not requesting the next. `topic` finds the offsets, `merge` fills the page from `chunk`s that
+//! pass the `filter`, and the `cursor` holds what is left.
+
+mod chunk;
+mod cursor;
+mod filter;
+mod found;
+mod merge;
+#[cfg(test)]
+mod tests;
+mod topic;
+
+use super::super::scope::Scope;
+use super::leaders::{self, RecordsError};
+use crate::admin::memory::Held;
+use crate::admin::named::in_range;
+use crate::admin::record_reader::{FETCH_BYTES, SHOWN_COST, shutting_down};
+use crate::admin::{Api, Problem};
+use crate::client::{IsolationLevel, now_ms};
+use crate::storage::blocking;
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use chunk::PageQuery;
+use cursor::{Cursor, RecordOrder, Unread};
+use filter::{Matcher, RecordFilter};
+use found::FoundRecord;
+use merge::Merger;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use topic::{Seek, TopicReader};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default().routes(routes!(search_records))
+}
+
+/// Without a filter, a page needs few records of each partition.
+const BROWSE_FETCH_BYTES: usize = 256 << 10;
+/// A tail polls, because a waiting Fetch would hold one of its principal's few requests in flight.
+const TAIL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Selects the records of a topic.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RecordSearch {
+    /// Default: `NEWEST`.
+    order: Option<RecordOrder>,
+    /// Default: all.
+    partitions: Option<Vec<i32>>,
+    /// Starts at this offset, inclusive, in each partition.
+    offset: Option<i64>,
+    /// Starts at this time, inclusive, in milliseconds since 1970.
+    timestamp_ms: Option<i64>,
+    filter: Option<RecordFilter>,
+    /// Includes the records of open and aborted transactions (default false).
+    read_uncommitted: Option<bool>,
+    /// From the previous page. The fields above must be the same as for that page.
+    cursor: Option<String>,
+    /// The maximum number of records, from 1 to 1000 (default 100).
+    limit: Option<usize>,
+    /// Returns at most this many bytes each of the key, the value and the headers (default: all).
+    /// The filter sees the whole record.
+    truncate_bytes: Option<usize>,
+    /// Starts no further fetch after reading this many bytes (default 64 MiB, at most 1 GiB).
+    max_bytes: Option<usize>,
+    /// Stops reading or waiting after this time (default 1000, at most 20000).
+    max_time_ms: Option<u32>,
+}
+
+/// One page of a search.
+#[derive(Serialize, ToSchema)]
+struct RecordSearchPage {
+    records: Vec<FoundRecord>,
+    /// Continues the search. Null once every partition has been read to its end.
+    cursor: Option<String>,
+    /// The records examined for this page. The next page may examine some of them again.
+    scanned_records: usize,
+    /// The size of their keys, values and headers.
+    scanned_bytes: usize,
+    /// The offsets still to read, in the partitions that have responded so far.
+    remaining_offsets: i64,
+    /// The unread offsets that retention or DeleteRecords has removed since the previous page.
+    deleted_offsets: i64,
+    /// The partitions whose leaders responded.
+    partitions: Vec<SearchedPartition>,
+    /// The partitions that failed. The next page tries them again from the same position.
+    errors: Vec<RecordsError>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SearchedPartition {
+    partition_id: i32,
+    /// The log start offset.
+    start_offset: i64,
+    /// The last stable offset, or with `read_uncommitted` the high watermark.
+    end_offset: i64,
+    /// This partition's part of the page's `remaining_offsets`.
+    remaining_offsets: i64,
+}
+
+/// Browse, search or tail a topic (not part of Confluent's API)
+///
+/// Each partition is read in offset order, and partitions are merged by timestamp. A page that
+/// reaches a limit may be short or empty: repeat the request with `cursor` until that is null.
+#[utoipa::path(
+    post,
+    path = "/v3/clusters/{cluster_id}/topics/{topic_name}/records:search",
+    request_body = RecordSearch,
+    responses((status = 200, body = RecordSearchPage))
+)]
+async fn search_records(
+    State(api): State<Api>,
+    mut scope: Scope,
+    request: Result<Json<RecordSearch>, JsonRejection>,
+) -> Result<Response, Problem> {
+    let Json(mut request) = request?;
+    let query = Arc::new(page_query(&mut request).await?);
+    let mut memory = api.memory.hold();
+    let mut tail_permit = None;
+    let page = loop {
+        let page = read_page(&api, &scope, &request, query.clone(), &mut memory).await?;
+        // The first page of a tail returns at once, so that the client knows that it has started.
+        let may_wait = request.order == Some(RecordOrder::Tail) && request.cursor.is_some();
+        let is_idle = page.scanned_records == 0 && page.deleted_offsets == 0;
+        if !may_wait || !is_idle || Instant::now() + TAIL_INTERVAL > query.deadline {
+            break page;
+        }
+        if tail_permit.is_none() {
+            tail_permit = Some(api.tails.try_acquire().map_err(|_| too_many_tails(&api))?);
+        }
+        request.cursor = page.cursor;
+        memory.release();
+        tokio::time::sleep(TAIL_INTERVAL).await;
+        scope.caller.check_login()?;
+        scope.refresh();
+    };
+    let json = blocking(move || serde_json::to_vec(&page).expect("a page holds only text and numbers"));
+    let json = json.await.ok_or_else(shutting_down)?;
+    memory.grow_to(json.len())?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], memory.into_body(json)).into_response())
+}
+
+async fn page_query(request: &mut RecordSearch) -> Result<PageQuery, Problem> {
+    let max_time_ms = in_range("max_time_ms", request.max_time_ms.unwrap_or(1000), 1..=20_000)?;
+    let matcher = match request.filter.take() {
+        Some(filter) => Some(blocking(move || Matcher::new(filter)).await.ok_or_else(shutting_down)??),
+        None => None,
+    };
+    Ok(PageQuery {
+        is_backward: request.order.is_none_or(|order| order == RecordOrder::Newest),
+        limit: in_range("limit", request.limit.unwrap_or(super::LIMIT), 1..=super::LIMIT_MAX)?,
+        truncate_bytes: request.truncate_bytes.unwrap_or(usize::MAX),
+        fetch_bytes: if matcher.is_some() { FETCH_BYTES as usize } else { BROWSE_FETCH_BYTES },
+        max_bytes: in_range("max_bytes", request.max_bytes.unwrap_or(64 << 20), 1..=1 << 30)?,
+        deadline: Instant::now() + Duration::from_millis(max_time_ms.into()),
+        matcher,
+    })
+}
+
+fn seek(request: &RecordSearch, cursor: &Cursor) -> Result<Option<Seek>, Problem> {
+    Ok(match (request.offset, request.timestamp_ms) {
+        (Some(_), Some(_)) => return Err(Problem::bad_request("offset and timestamp_ms cannot be used together")),
+        (Some(offset), None) => Some(Seek::Offset(in_range("offset", offset, 0..=i64::MAX)?)),
+        (None, Some(time)) => Some(Seek::Timestamp(in_range("timestamp_ms", time, 0..=i64::MAX)?)),
+        // A partition that joins a tail late may already have records that belong to it.
+        (None, None) => (cursor.order == RecordOrder::Tail && request.cursor.is_some())
+            .then_some(Seek::Timestamp(cursor.started_ms.max(0))),
+    })
+}
+
+async fn read_page(
+    api: &Api,
+    scope: &Scope,
+    request: &RecordSearch,
+    query: Arc<PageQuery>,
+    memory: &mut Held,
+) -> Result<RecordSearchPage, Problem> {
+    let topic = scope.topic()?;
+    let order = request.order.unwrap_or(RecordOrder::Newest);
+    let partitions = request.partitions.clone().unwrap_or_else(|| (0..).take(topic.partitions.len()).collect());
+    let partitions = leaders::validate(topic, &partitions)?;
+    let mut cursor = match &request.cursor {
+        Some(text) => Cursor::decode(text, topic.id, order)?,
+        None => Cursor { topic_id: topic.id, order, started_ms: now_ms(), partitions: BTreeMap::new() },
+    };
+    if !cursor.partitions.keys().all(|partition| partitions.contains(partition)) {
+        return Err(Problem::bad_request("cursor: it comes from a search of other partitions"));
+    }
+    let isolation = match request.read_uncommitted {
+        Some(true) => IsolationLevel::ReadUncommitted,
+        _ => IsolationLevel::ReadCommitted,
+    };
+    let reader = TopicReader { kafka: scope.caller.kafka(), topic, isolation };
+    let offsets = reader.offsets(&partitions, &cursor, seek(request, &cursor)?).await;
+
+    let is_tail = order == RecordOrder::Tail;
+    let mut logs = Vec::new();
+    let mut errors = BTreeMap::new();
+    let mut deleted_offsets = 0_i64;
+    for (partition, result) in offsets {
+        match result {
+            Ok(log) => {
+                let unread = cursor.partitions.entry(partition).or_insert_with(|| log.initial_range(order));
+                if is_tail {
+                    unread.high = log.end;
+                }
+                deleted_offsets = deleted_offsets.saturating_add(unread.skip_deleted(log.start));
+                logs.push((partition, log));
+            }
+            Err(_) if !is_tail && cursor.partitions.get(&partition).is_some_and(|unread| unread.count() == 0) => {}
+            Err(error) => {
+                errors.insert(partition, Problem::from(error));
+            }
+        }
+    }
+    let merger = Merger { source: &reader, unpackers: &api.unpackers, filter_threads: &api.filter_threads, query };
+    let page = merger.page(&mut cursor.partitions, errors, memory).await;
+    memory.grow_to(page.record_bytes * SHOWN_COST)?;
+
+    let remaining_offsets = cursor.partitions.values().map(Unread::count).fold(0, i64::saturating_add);
+    let searched = logs.into_iter().map(|(partition_id, log)| SearchedPartition {
+        partition_id,
+        start_offset: log.start,
+        end_offset: log.end,
+        remaining_offsets: cursor.partitions.get(&partition_id).map_or(0, Unread::count),
+    });
+    Ok(RecordSearchPage {
+        cursor: (is_tail || remaining_offsets > 0 || !page.errors.is_empty()).then(|| cursor.encode()),
+        records: page.records,
+        scanned_records: page.scanned_records,
+        scanned_bytes: page.scanned_bytes,
+        remaining_offsets,
+        deleted_offsets,
+        partitions: searched.collect(),
+        errors: page.errors.into_iter().map(|(partition_id, error)| RecordsError { partition_id, error }).collect(),
+    })
+}
+
+fn too_many_tails(api: &Api) -> Problem {
+    metrics::counter!("rookery_admin_requests_refused_total").increment(1);
+    let limit = api.bounds.tails();
+    let detail = format!("this node has reached its limit of {limit} waiting tails: retry, or use another node");
+    Problem::new(StatusCode::TOO_MANY_REQUESTS, detail)
+}

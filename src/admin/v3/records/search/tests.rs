@@ -1,0 +1,231 @@
+//! Pages through random logs and compares the result with what a consumer would see.
+
+use super::merge::RecordSource;
+use super::*;
+use crate::admin::memory::Memory;
+use crate::replica::Unpackers;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder, TransactionMarker};
+use rookery_protocol::compression::Compression;
+use rookery_protocol::messages::fetch::{AbortedTransaction, PartitionData};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+#[derive(Default)]
+struct Log {
+    batches: Vec<RecordBatch>,
+    /// The first offset and the marker's offset.
+    aborted: Vec<(i64, i64)>,
+    /// The offset of each committed record, and whether it contains `needle`.
+    visible: Vec<(i64, bool)>,
+    end: i64,
+}
+
+impl Log {
+    /// With compacted gaps between and inside batches, and transactions of one producer.
+    fn random(rng: &mut StdRng, has_ordered_times: bool) -> Self {
+        let mut log = Self::default();
+        let mut time = 0;
+        for _ in 0..rng.random_range(0..15) {
+            let base = log.end + [0, 0, 3, 1_000_000][rng.random_range(0..4_usize)];
+            let commits = rng.random_bool(0.5).then(|| rng.random_bool(0.5));
+            let codec = if rng.random_bool(0.2) { Compression::Lz4 } else { Compression::None };
+            let builder = RecordBatchBuilder::new().compression(codec).place(base, 0);
+            let mut builder = builder.producer(7, 0, 0).transactional(commits.is_some());
+            let mut delta: i32 = -1;
+            for _ in 0..rng.random_range(1..6) {
+                delta += rng.random_range(1..3);
+                time = rng.random_range(0..50_i64) + if has_ordered_times { time } else { 0 };
+                let is_match = rng.random_bool(0.3);
+                let value = if is_match { "needle" } else { "hay" }.repeat(rng.random_range(1..30));
+                builder.push_at(delta, time, None, Some(value.as_bytes()), &[]);
+                if commits != Some(false) {
+                    log.visible.push((base + i64::from(delta), is_match));
+                }
+            }
+            log.append(builder.last_offset_delta(delta + rng.random_range(0..2)).build().unwrap());
+            if let Some(commits) = commits {
+                log.aborted.extend((!commits).then_some((base, log.end)));
+                log.append(TransactionMarker::new(7, 0, 0, commits).to_batch(time).assign_offsets(log.end, 0));
+            }
+        }
+        log
+    }
+
+    fn append(&mut self, batch: RecordBatch) {
+        self.end = batch.next_offset();
+        self.batches.push(batch);
+    }
+}
+
+struct Logs {
+    logs: Vec<Log>,
+    /// Makes fetches fail or return nothing.
+    faults: Option<Mutex<StdRng>>,
+}
+
+impl RecordSource for Logs {
+    fn fetch(&self, partition: i32, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<PartitionData, Problem>> {
+        let log = &self.logs[partition as usize];
+        let batches: Vec<&[u8]> =
+            log.batches.iter().filter(|b| b.next_offset() > offset).map(|b| &b.bytes()[..]).collect();
+        let mut bytes = batches.concat();
+        bytes.truncate(max_bytes.max(batches[0].len()));
+        let aborted = log.aborted.iter().filter(|(_, marker)| *marker >= offset);
+        let aborted = aborted.map(|&(first_offset, _)| AbortedTransaction { producer_id: 7, first_offset });
+        Box::pin(std::future::ready(match self.faults.as_ref().map(|rng| rng.lock().random_range(0..10)) {
+            Some(0) => Err(Problem::unavailable("no leader")),
+            Some(1) => Ok(PartitionData::default()),
+            _ => Ok(PartitionData {
+                records: Some(Bytes::from(bytes).into()),
+                aborted_transactions: Some(aborted.collect()),
+                ..Default::default()
+            }),
+        }))
+    }
+}
+
+impl Logs {
+    fn unread(&self) -> BTreeMap<i32, Unread> {
+        (0..).zip(self.logs.iter().map(|log| Unread::new(0, log.end))).collect()
+    }
+
+    async fn page(&self, unread: &mut BTreeMap<i32, Unread>, query: &PageQuery) -> merge::MergedPage {
+        let unpackers = &Unpackers::default();
+        let filter_threads = &Arc::new(Semaphore::new(1));
+        let merger = Merger { source: self, unpackers, filter_threads, query: Arc::new(query.clone()) };
+        merger.page(unread, BTreeMap::new(), &mut Memory::new(64 << 20).hold()).await
+    }
+
+    async fn read_all(&self, query: &PageQuery) -> Vec<FoundRecord> {
+        let mut unread = self.unread();
+        let mut found = Vec::new();
+        for _ in 0..5000 {
+            let page = self.page(&mut unread, query).await;
+            assert!(page.records.len() <= query.limit && (self.faults.is_some() || page.errors.is_empty()));
+            found.extend(page.records);
+            if unread.values().all(|unread| unread.count() == 0) {
+                return found;
+            }
+        }
+        panic!("the search does not end: {unread:?}");
+    }
+}
+
+async fn query(request: Value) -> PageQuery {
+    let query = page_query(&mut serde_json::from_value(request).unwrap()).await.unwrap();
+    PageQuery { deadline: Instant::now() + Duration::from_secs(3600), ..query }
+}
+
+fn uniform_log(batches: usize, records: usize, value: &[u8], codec: Compression) -> Logs {
+    let mut log = Log::default();
+    for _ in 0..batches {
+        let mut builder = RecordBatchBuilder::new().compression(codec).place(log.end, 0);
+        for _ in 0..records {
+            builder.push(0, None, Some(value), &[]);
+        }
+        log.append(builder.build().unwrap());
+    }
+    Logs { logs: vec![log], faults: None }
+}
+
+#[tokio::test]
+async fn pages_return_each_visible_match_once_and_in_order() {
+    for seed in 0..64 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let [is_backward, is_filtered, has_faults, has_ordered_times] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
+        let logs = (0..rng.random_range(1..8)).map(|_| Log::random(rng, has_ordered_times)).collect();
+        let source = Logs { logs, faults: has_faults.then(|| Mutex::new(StdRng::seed_from_u64(seed))) };
+        let query = PageQuery {
+            is_backward,
+            limit: rng.random_range(1..20),
+            fetch_bytes: rng.random_range(1..2000),
+            max_bytes: if rng.random_bool(0.5) { 1 } else { 10_000 },
+            ..query(json!({ "filter": is_filtered.then(|| json!({ "text": "needle" })) })).await
+        };
+        let mut found = source.read_all(&query).await;
+        if is_backward {
+            found.reverse();
+        }
+        for (partition, log) in (0..).zip(&source.logs) {
+            let offsets: Vec<_> = found.iter().filter(|r| r.partition_id == partition).map(|r| r.offset).collect();
+            let expected = log.visible.iter().filter(|(_, is_match)| *is_match || !is_filtered);
+            assert_eq!(offsets, expected.map(|(offset, _)| *offset).collect::<Vec<_>>(), "seed {seed}");
+        }
+        assert!(has_faults || !has_ordered_times || found.is_sorted_by_key(|r| r.timestamp_ms), "seed {seed}");
+    }
+}
+
+#[tokio::test]
+async fn long_and_highly_compressed_batches_are_read_backwards() {
+    let query = query(json!({ "limit": 1000, "truncate_bytes": 10 })).await;
+    for source in
+        [uniform_log(2, 2048, b"v", Compression::None), uniform_log(4, 1, &vec![0; 3 << 20], Compression::Zstd)]
+    {
+        let found = source.read_all(&query).await;
+        assert!(found.iter().map(|record| record.offset).eq((0..source.logs[0].end).rev()));
+    }
+}
+
+#[tokio::test]
+async fn a_page_ends_at_its_byte_limit_and_at_its_deadline() {
+    let source = uniform_log(10, 100, &[b'x'; 1024], Compression::None);
+    let request = json!({ "order": "OLDEST", "filter": { "text": "absent" } });
+    let unlimited = PageQuery { fetch_bytes: 1, ..query(request).await };
+    let few_bytes = PageQuery { max_bytes: 150_000, ..unlimited.clone() };
+    let no_time = PageQuery { deadline: Instant::now(), ..unlimited.clone() };
+    for (query, scanned) in [(unlimited, 1000), (few_bytes, 200), (no_time, 16)] {
+        let mut unread = source.unread();
+        assert_eq!(source.page(&mut unread, &query).await.scanned_records, scanned);
+        assert_eq!(unread[&0].low, scanned as i64);
+    }
+}
+
+#[tokio::test]
+async fn truncated_text_stays_text() {
+    let source = uniform_log(1, 1, "aé".as_bytes(), Compression::None);
+    for (bytes, text, is_truncated) in [(2, "a", true), (3, "aé", false)] {
+        let found = json!(source.read_all(&query(json!({ "truncate_bytes": bytes })).await).await);
+        assert_eq!(found[0]["value"], json!({ "type": "STRING", "data": text, "size": 3 }));
+        assert_eq!(found[0]["is_truncated"], is_truncated);
+    }
+}
+
+#[test]
+fn filters_match_substrings_expressions_and_json_fields() {
+    let value = r#"{"id": 9223372036854775807, "n\u0061me": "Zoë \"Z\"", "items": [1, {"price": 2.50}], "no": null}"#;
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(0, Some(b"k\xff1"), Some(value.as_bytes()), &[("trace", Some(b"abc"))]);
+    let batch = builder.build().unwrap();
+    let bytes = batch.plain_records(usize::MAX).unwrap();
+    let record = batch.walk(&bytes).next().unwrap().unwrap();
+    let field = |path: &str, operator: &str, text: &str| json!({ "mode": "JSON", "path": path, "operator": operator, "text": text });
+    for (filter, expected) in [
+        (json!({ "text": "ZOË" }), false),
+        (json!({ "text": "ZOË", "ignore_case": true }), true),
+        (json!({ "text": "a.c" }), false),
+        (json!({ "text": "^a.c$", "mode": "REGEX" }), true),
+        (json!({ "text": "Zoë", "mode": "REGEX" }), true),
+        (json!({ "text": r"\xff\d", "mode": "REGEX", "parts": ["KEY"] }), true),
+        (json!({ "text": "trace", "parts": ["HEADERS"] }), true),
+        (json!({ "text": "trace", "parts": ["KEY", "VALUE"] }), false),
+        (field("id", "EQUALS", "9223372036854775807"), true),
+        (field("id", "EQUALS", "9223372036854775806"), false),
+        (field("id", "GREATER", "9223372036854775806"), true),
+        (field("name", "EQUALS", "Zoë \"Z\""), true),
+        (field("name", "CONTAINS", "oë"), true),
+        (field("items.1.price", "EQUALS", "2.5"), true),
+        (field("items.1.price", "LESS", "10"), true),
+        (field("items.0", "NOT_EQUALS", "x"), true),
+        (field("items.2", "NOT_EQUALS", "x"), false),
+        (field("no", "EQUALS", "null"), true),
+        (field("no", "GREATER", "1"), false),
+    ] {
+        let matcher = Matcher::new(serde_json::from_value(filter.clone()).unwrap()).unwrap();
+        assert_eq!(matcher.matches(record), expected, "{filter}");
+    }
+}

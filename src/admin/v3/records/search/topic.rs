@@ -1,0 +1,110 @@
+//! The Kafka requests of a search, and where it starts in each partition.
+
+use super::super::leaders::{PartitionResults, on_leaders, within};
+use super::cursor::{Cursor, RecordOrder, Unread};
+use super::merge::RecordSource;
+use crate::admin::Problem;
+use crate::admin::kafka::Kafka;
+use crate::admin::positions::list_offsets;
+use crate::admin::record_reader::fetch;
+use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
+use futures_util::future::BoxFuture;
+use rookery_protocol::messages::fetch::PartitionData;
+use rookery_raft::ids::TopicPartition;
+use rookery_raft::image::TopicImage;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a silent leader delays a page. Longer than the wait for a quota.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(4);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first record of a search, inclusive in either direction.
+#[derive(Clone, Copy)]
+pub enum Seek {
+    Offset(i64),
+    Timestamp(i64),
+}
+
+pub struct LogOffsets {
+    pub start: i64,
+    pub end: i64,
+    /// Where the seek splits the log.
+    split: Option<i64>,
+}
+
+impl LogOffsets {
+    pub fn initial_range(&self, order: RecordOrder) -> Unread {
+        let split = self.split.map(|split| split.max(self.start));
+        match order {
+            RecordOrder::Newest => Unread::new(self.start, split.unwrap_or(self.end).min(self.end)),
+            RecordOrder::Oldest => Unread::new(split.unwrap_or(self.start), self.end),
+            RecordOrder::Tail => Unread::new(split.unwrap_or(self.end), self.end),
+        }
+    }
+}
+
+pub struct TopicReader<'a> {
+    pub kafka: &'a Kafka,
+    pub topic: &'a TopicImage,
+    pub isolation: IsolationLevel,
+}
+
+impl TopicReader<'_> {
+    /// Resolves `seek` only for the partitions that `cursor` lacks.
+    pub async fn offsets(
+        &self,
+        partitions: &BTreeSet<i32>,
+        cursor: &Cursor,
+        seek: Option<Seek>,
+    ) -> PartitionResults<LogOffsets> {
+        on_leaders(self.topic, partitions, |_, led| within(OFFSETS_TIMEOUT, self.leader_offsets(led, cursor, seek)))
+            .await
+    }
+
+    async fn leader_offsets(
+        &self,
+        partitions: Vec<i32>,
+        cursor: &Cursor,
+        seek: Option<Seek>,
+    ) -> Result<PartitionResults<LogOffsets>, ClientError> {
+        let step = i64::from(cursor.order == RecordOrder::Newest);
+        let mut ids: Vec<_> = partitions.iter().map(|partition| self.id(*partition)).collect();
+        let mut starts = list_offsets(self.kafka, ids.iter(), EARLIEST, self.isolation).await?;
+        let ends = list_offsets(self.kafka, ids.iter(), LATEST, self.isolation).await?;
+        ids.retain(|id| !cursor.partitions.contains_key(&id.partition));
+        let mut splits = match seek {
+            Some(Seek::Timestamp(time)) if time <= i64::MAX - step => {
+                list_offsets(self.kafka, ids.iter(), time + step, self.isolation).await?
+            }
+            Some(Seek::Offset(offset)) => ids.into_iter().map(|id| (id, Ok(offset.saturating_add(step)))).collect(),
+            _ => Default::default(),
+        };
+        let mut results = PartitionResults::new();
+        for (id, end) in ends {
+            let Some(start) = starts.remove(&id) else { continue };
+            let offsets = start.and_then(|start| {
+                let end = end?.max(start);
+                // -1: every record is older than the timestamp.
+                let split = splits.remove(&id).transpose()?.map(|split| if split < 0 { end } else { split });
+                Ok(LogOffsets { start, end, split })
+            });
+            results.insert(id.partition, offsets);
+        }
+        Ok(results)
+    }
+
+    fn id(&self, partition: i32) -> TopicPartition {
+        TopicPartition { topic: self.topic.name.clone(), partition }
+    }
+}
+
+impl RecordSource for TopicReader<'_> {
+    fn fetch(&self, partition: i32, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<PartitionData, Problem>> {
+        Box::pin(async move {
+            let id = self.id(partition);
+            let fetched = fetch(self.kafka, &id, Some(offset), max_bytes as i32, self.isolation);
+            Ok(within(FETCH_TIMEOUT, fetched).await?.1)
+        })
+    }
+}
