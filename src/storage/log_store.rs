@@ -376,6 +376,9 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Notifies the next [`reclaim`](Self::reclaim) that more logs will probably be deleted soon.
+    fn expect_deletions(&self) {}
+
     /// Whether [`reclaim`](Self::reclaim) has more to do, though nothing more was deleted: it works in portions.
     fn wants_to_reclaim(&self) -> bool {
         false

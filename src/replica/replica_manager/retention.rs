@@ -11,6 +11,7 @@ use crate::replica::traffic::TopicTraffic;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::topic_configs::TopicConfigs;
+use rookery_raft::record::StateTable;
 use std::sync::Arc;
 
 /// Deleted bytes that are reclaimed without waiting for the next retention pass. On a disk that is
@@ -88,6 +89,9 @@ impl Retention {
     /// Returns the space of deleted records to the file system. **Blocks.**
     pub fn reclaim(&self) {
         self.context.forget_deleted_bytes();
+        if !self.table.image.load().configs.table(StateTable::AutomaticMoves).is_empty() {
+            self.logs.directory().store().expect_deletions();
+        }
         if let Err(error) = self.logs.directory().store().reclaim() {
             tracing::warn!(%error, "failed to reclaim disk space");
             self.logs.request_reclaim();

@@ -5,7 +5,7 @@
 //! 2. **compacts the index**, which also holds the small batches (`tables`).
 //! 3. **relocates** live batches out of segments that also hold garbage, into files of one
 //!    retention class each. `selection` chooses the segments and `relocation` copies. Those that a
-//!    busy log cleaner is emptying anyway are left to it (`draining`).
+//!    busy log cleaner or the balancer is emptying anyway wait (`draining`), unless space is short.
 //!
 //! With enough free space, a pass tolerates some garbage to avoid copying. While the disk is short
 //! of space ([`SpacePressure`]), it copies much more, in steps that fit the free space.
@@ -101,6 +101,7 @@ struct History {
     /// Segments that held garbage when the disk was last short of space.
     backlog: BTreeSet<SegmentId>,
     draining: Draining,
+    expects_deletions: bool,
     /// File numbers of the tables that failed a checksum.
     damaged_tables: BTreeSet<u64>,
     /// For each column family, the inputs of recent purges. An output that equals its input is not
@@ -137,6 +138,11 @@ impl Reclaimer {
         due.at.is_some_and(|at| at <= Instant::now())
             || self.engine.changes_written.load(Ordering::Relaxed) > due.changes
             || (pressure.is_short && !due.was_short)
+    }
+
+    /// Has the next pass leave draining segments alone. **Blocks** during a pass.
+    pub fn expect_deletions(&self) {
+        self.history.lock().expects_deletions = true;
     }
 
     /// Bytes of pinned segments that the last pass could neither free nor attribute to a batch.
@@ -247,7 +253,9 @@ impl<'a> Pass<'a> {
         // Another link keeps the file's blocks allocated, so a copy would only add to them.
         let linked = files.set_aside(|file| file.is_linked) + self.linked_table_bytes;
         self.history.draining.update(&files.sealed, Instant::now());
-        if self.is_cleaner_busy {
+        let expects_deletions = std::mem::take(&mut self.history.expects_deletions) && !self.pressure.is_short;
+        let awaits_draining = self.is_cleaner_busy || expects_deletions;
+        if awaits_draining {
             files.set_aside(|file| self.history.draining.contains(file.id));
         }
         if let Some(mut portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
@@ -269,8 +277,7 @@ impl<'a> Pass<'a> {
         if walked > Duration::from_secs(1) && next != Some(Duration::ZERO) {
             self.history.next_walk = Some(begin + walked * REST_PER_WALK);
         }
-        let is_waiting =
-            self.is_cleaner_busy || files.has_too_much(Duration::ZERO) || !self.history.retry_at.is_empty();
+        let is_waiting = awaits_draining || files.has_too_much(Duration::ZERO) || !self.history.retry_at.is_empty();
         Ok(next.or((has_shrunk || is_waiting || is_blocked).then_some(AGE_MIN)))
     }
 

@@ -769,6 +769,12 @@ impl LogStore for RocksDbStore {
         open.reclaimer.merge_tables(&(self, &*open.engine.db), self.space_pressure())
     }
 
+    fn expect_deletions(&self) {
+        if let Ok(open) = online(&self.open.read()) {
+            open.reclaimer.expect_deletions();
+        }
+    }
+
     fn wants_to_reclaim(&self) -> bool {
         // Not while it is opened or closed, which may wait for a disk.
         self.open

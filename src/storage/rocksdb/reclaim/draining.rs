@@ -1,7 +1,8 @@
 //! Tracks which segments are losing their live batches. Does no I/O.
 //!
 //! The log cleaner works through one log at a time, and a journal segment holds batches of all of
-//! them. Relocating it halfway would copy batches that the cleaner replaces seconds later.
+//! them. Relocating it halfway would copy batches that the cleaner replaces seconds later. The same
+//! holds while the balancer removes one replica after another.
 
 use super::selection::{AGE_MIN, File};
 use crate::storage::journal::SegmentId;

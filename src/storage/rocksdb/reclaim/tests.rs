@@ -92,6 +92,21 @@ fn a_deleted_log_kept_its_space_as_long_as_another_lived_beside_it() {
 }
 
 #[test]
+fn expected_deletions_postpone_relocation_for_one_pass_unless_space_is_short() {
+    for (pressure, is_postponed) in [(AMPLE, true), (SHORT, false)] {
+        let shared = Shared::new();
+        shared.file().set_modified(SystemTime::now() - AGE_MIN).unwrap();
+        shared.store.set_space_pressure(pressure);
+        shared.store.expect_deletions();
+        shared.store.reclaim().unwrap();
+        assert_eq!(shared.megabytes() >= 22, is_postponed);
+        shared.store.reclaim().unwrap();
+        assert_eq!(shared.megabytes(), 2);
+        shared.assert_all_is_kept();
+    }
+}
+
+#[test]
 fn a_segment_stays_for_a_reader_who_has_asked_the_index_before() {
     let shared = Shared::new();
     let is_removed = AtomicBool::new(false);
