@@ -10,6 +10,7 @@
 //! 4. An idempotent producer serves one principal for as long as it exists.
 
 use super::access::{Authenticator, Identity};
+use super::groups::rpc::GroupSummaries;
 use super::kafka::{Brokers, Kafka};
 use super::producers::{ProducerLease, Producers};
 use super::{NodeActions, NodeServices, NodeView, Problem};
@@ -165,6 +166,11 @@ impl Caller {
 
     pub fn balancer(&self) -> Result<&Balancer, Problem> {
         Ok(&self.services()?.balancer)
+    }
+
+    /// Reads the groups of any coordinator, without checking an ACL.
+    pub fn group_summaries(&self) -> Result<&GroupSummaries, Problem> {
+        Ok(&self.services()?.group_summaries)
     }
 
     pub fn peers(&self) -> Result<&PeerPool, Problem> {

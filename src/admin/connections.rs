@@ -141,6 +141,7 @@ impl Server {
         let app = TowerToHyperService::new(self.app);
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(client.clone());
+            super::segment::restore_dots(request.uri_mut());
             app.call(request)
         });
         if let Err(error) = self.watcher.watch(self.http.serve_connection(TokioIo::new(stream), service)).await {

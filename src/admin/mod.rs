@@ -14,6 +14,7 @@
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
 //! | `/admin/v1/balancer` | `balancer` | the balancer's status and plans; maintenance mode |
 //! | `/admin/v1/brokers/{id}/replicas` | `broker_replicas` | a broker's replicas and their roles |
+//! | `/admin/v1/groups` | `groups` | groups with their lag; offset resets and deletion |
 //! | `/admin/v1/leaders` | `elections` | manual leader elections |
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
 //! | `/admin/v1/{,blocking-}transactions` | `transactions` | open and hanging transactions |
@@ -44,6 +45,7 @@ mod cluster;
 mod connections;
 mod elections;
 pub mod events;
+pub(crate) mod groups;
 mod guard;
 mod health;
 mod kafka;
@@ -171,6 +173,7 @@ pub(crate) struct NodeServices {
     pub security: Arc<Security>,
     pub envelopes: Arc<EnvelopeSender>,
     pub peers: PeerPool,
+    pub group_summaries: Arc<groups::rpc::GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
 }

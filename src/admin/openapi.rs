@@ -31,6 +31,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(v1::routes())
         .merge(super::balancer::routes())
         .merge(super::broker_replicas::routes())
+        .merge(super::groups::routes())
         .merge(moves::routes())
         .merge(access::session::routes())
         .merge(security::routes())

@@ -1,5 +1,7 @@
 //! Names in URLs.
 
+use axum::http::Uri;
+
 /// A name as one segment of a path, or as the value of a parameter.
 pub fn segment(name: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~');
@@ -7,9 +9,34 @@ pub fn segment(name: &str) -> String {
     name.bytes().map(encode).collect()
 }
 
+/// Reads the path segments `%FF.` and `%FF..` as the names `.` and `..`, which browsers remove from
+/// a URL even if they are percent-encoded. The byte 0xFF is not UTF-8, so no other name has it.
+pub(super) fn restore_dots(uri: &mut Uri) {
+    if !uri.path().contains("/%FF.") {
+        return;
+    }
+    let segments = uri.path().split('/').map(|segment| match segment {
+        "%FF." => "%2E",
+        "%FF.." => "%2E%2E",
+        other => other,
+    });
+    let path = segments.collect::<Vec<_>>().join("/");
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    if let Ok(restored) = Uri::try_from(format!("{path}{query}")) {
+        *uri = restored;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_whole_dot_segments_are_restored() {
+        let mut uri = Uri::from_static("/%FF./%FF../%FF.x/%25FF.?a=/%FF.");
+        restore_dots(&mut uri);
+        assert_eq!(uri, "/%2E/%2E%2E/%FF.x/%25FF.?a=/%FF.");
+    }
 
     #[test]
     fn a_name_stays_one_segment() {

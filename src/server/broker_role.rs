@@ -96,6 +96,7 @@ impl BrokerRole {
             random,
             group_budget.clone(),
         ));
+        node.group_summaries.open(&groups);
         let group_elections = wiring.start_coordinator("the group coordinator election task", groups.clone());
         tasks.spawn(broker.clone().grow_internal_topic(InternalTopic::group_metadata(&config.groups)));
 

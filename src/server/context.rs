@@ -2,6 +2,7 @@
 
 use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
+use crate::admin::groups::rpc::GroupSummaries;
 use crate::balancer::Balancer;
 use crate::broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
 use crate::config::ServerConfig;
@@ -32,6 +33,7 @@ pub struct NodeContext {
     pub publishers: Arc<LatePublishers>,
     pub replica_lane: ReplicaLane,
     pub transaction_service: Arc<TransactionService>,
+    pub group_summaries: Arc<GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
     pub envelopes: Arc<EnvelopeService>,
@@ -63,6 +65,7 @@ impl NodeContext {
         let clock = NodeClock::start();
         let share_memory = config.limits.memory.share_groups();
         Self {
+            group_summaries: GroupSummaries::new(config.node_id),
             share_router: ShareRouter::new(
                 config.node_id,
                 Arc::new(metadata.clone()),

@@ -90,6 +90,7 @@ impl HttpApi {
             security: node.security.clone(),
             envelopes: EnvelopeSender::new(config.node_id, node.envelopes.clone(), &node.pool),
             peers: node.pool.dedicated("http"),
+            group_summaries: node.group_summaries.clone(),
             share_router: node.share_router.clone(),
             balancer: node.balancer.clone(),
         };

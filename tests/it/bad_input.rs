@@ -249,6 +249,19 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
         });
         all.push(("POST", "/admin/v1/balancer/apply", json!({ "moves": [planned] })));
     }
+    for body in [
+        json!({ "to": "shift" }),
+        json!({ "to": "latest", "value": 1 }),
+        json!({ "to": "time", "value": -1 }),
+        json!({ "to": "offset", "value": -1 }),
+        json!({ "to": "latest", "partitions": [0] }),
+        json!({ "to": "latest", "topic": "orders", "partitions": [-1] }),
+    ] {
+        all.push(("POST", "/admin/v1/groups/g/reset/preview", body));
+    }
+    for changes in [json!([]), json!([{ "topic": "orders", "partition": 0, "new_offset": i64::MIN }])] {
+        all.push(("POST", "/admin/v1/groups/g/reset", json!({ "changes": changes })));
+    }
     for duration_ms in [0, u64::MAX] {
         all.push(("POST", "/admin/v1/brokers/1/maintenance", json!({ "duration_ms": duration_ms, "force": true })));
     }

@@ -54,7 +54,10 @@ fn readers_see_only_committed_records_until_an_operator_ends_the_open_transactio
     assert!(run(&cluster, "transaction abort-hanging t 0 4").unwrap_err().contains("not known to be hanging"));
     assert!(run(&cluster, "transaction abort typo").unwrap_err().contains("no transactional id `typo`"));
 
+    let open = || cluster.get(0, "/admin/v1/transactions?open=true");
+    assert_eq!(open().unwrap()["abortable"], json!(["app"]));
     run(&cluster, "transaction abort app").unwrap();
+    cluster.until("no transaction is open", || open().filter(|page| page["transactions"] == json!([])));
     assert_eq!(wait_for_output(&cluster, "consume t --from-beginning -e", "plain"), "committed\nplain\n");
     assert!(run(&cluster, "transaction abort app").unwrap_err().contains("no open transaction"));
 
@@ -112,6 +115,15 @@ fn group_commands_know_consumer_and_streams_groups() {
         assert_eq!([&described["type"], &described["state"]], [group_type, "STABLE"]);
         assert_eq!(described["lags"], json!([{ "topic_name": "t", "partition_id": 0, "consumer_id": "member" }]));
         wait_for_output(&cluster, &format!("why group {group}"), kip);
+        let path = format!("/admin/v1/groups/{group}");
+        assert_eq!(cluster.get(0, &path).unwrap()["members"][0]["assignment"], json!({ "t": [0] }));
+        cluster.until("the subscriber is listed", || {
+            let list = cluster.get(0, &format!("/admin/v1/groups?topic=t&type={group_type}"))?;
+            (list["groups"][0]["members"] == 1).then_some(())
+        });
+        let reset = cluster.agent().post(cluster.url(0, &format!("{path}/reset"))).content_type("application/json");
+        let refused = reset.send(r#"{"changes":[{"topic":"t","partition":0,"new_offset":0}]}"#);
+        assert!(matches!(refused, Err(ureq::Error::StatusCode(409))), "{refused:?}");
         assert!(run(&cluster, &format!("group delete {group}")).unwrap_err().contains("NON_EMPTY_GROUP"));
         assert!(run(&cluster, &format!("group reset {group} t --to 0")).unwrap_err().contains("1 active member"));
     }

@@ -13,8 +13,8 @@ use crate::admin::kafka::Kafka;
 use crate::admin::positions::list_offsets;
 use crate::client::{ClientError, IsolationLevel, LATEST, check};
 use futures_util::future::join_all;
-use rookery_protocol::messages::DescribeProducersRequest;
 use rookery_protocol::messages::describe_producers::TopicRequest;
+use rookery_protocol::messages::{DescribeProducersRequest, ListTransactionsRequest};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use rookery_raft::record::FeatureLevel;
 use serde::Serialize;
@@ -170,7 +170,8 @@ async fn step<T>(request: impl Future<Output = Result<T, ClientError>>) -> Optio
 
 /// The transactional ids of the producers, by producer id.
 async fn owners(kafka: &Kafka, open: &[BlockingTransaction]) -> Result<BTreeMap<i64, Transaction>, ClientError> {
-    let ids = coordinators::list(kafka, open.iter().map(|found| found.producer_id).collect()).await?;
+    let producer_id_filters = open.iter().map(|found| found.producer_id).collect();
+    let ids = coordinators::list(kafka, ListTransactionsRequest { producer_id_filters, ..Default::default() }).await?;
     let described = coordinators::describe(kafka, Vec::from_iter(ids)).await?;
     Ok(described.into_iter().map(|transaction| (transaction.producer_id, transaction)).collect())
 }

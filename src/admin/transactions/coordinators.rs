@@ -59,15 +59,14 @@ fn leadership(kafka: &Kafka) -> Vec<(NodeId, i32)> {
     partitions.map(|(_, partition)| (partition.leader, partition.leader_epoch.0)).collect()
 }
 
-/// The transactional ids of these producer ids, or all of them for an empty list. Fails rather
-/// than omit the ids of a coordinator that is down or moving.
-pub async fn list(kafka: &Kafka, producer_ids: Vec<i64>) -> Result<BTreeSet<String>, ClientError> {
+/// The transactional ids that pass the request's filters. Fails rather than omit the ids of a
+/// coordinator that is down or moving.
+pub async fn list(kafka: &Kafka, request: ListTransactionsRequest) -> Result<BTreeSet<String>, ClientError> {
     let before = leadership(kafka);
     let brokers: BTreeSet<NodeId> = before.iter().map(|(leader, _)| *leader).collect();
     if brokers.contains(&NodeId::NONE) {
         return Err(refused(ErrorCode::CoordinatorNotAvailable));
     }
-    let request = ListTransactionsRequest { producer_id_filters: producer_ids, ..Default::default() };
     let mut ids = BTreeSet::new();
     for response in try_join_all(brokers.into_iter().map(|broker| kafka.ask(broker, &request, i16::MAX))).await? {
         check(response.error_code, None)?;

@@ -17,15 +17,18 @@ pub use blocking::{BlockingTransaction, BlockingTransactions, Ownership};
 use super::pages::PageQuery;
 use super::{Api, Caller, Problem, named};
 use crate::client::{ClientError, check};
+use crate::security::acl::Action;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query};
 use coordinators::Transaction;
-use rookery_protocol::messages::WriteTxnMarkersRequest;
+use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
+use rookery_protocol::messages::{ListTransactionsRequest, WriteTxnMarkersRequest};
 use rookery_raft::ids::TopicPartition;
+use rookery_raft::record::AclOperation;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -45,17 +48,41 @@ struct TransactionPage {
     transactions: Vec<Transaction>,
     /// The `after` value for the next page; null on the last page.
     next: Option<String>,
+    /// The ids on this page with an ongoing transaction that the caller may abort.
+    abortable: Vec<String>,
+}
+
+/// Selects a page of transactional ids.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct TransactionQuery {
+    /// Only the ids whose transaction has not ended.
+    open: Option<bool>,
+    /// The `next` value of the previous page.
+    after: Option<String>,
+    /// The maximum number of items, from 1 to 10000 (default 1000).
+    limit: Option<usize>,
 }
 
 /// List the transactional ids and their current transactions
-#[utoipa::path(get, path = "/admin/v1/transactions", params(PageQuery), responses((status = 200, body = TransactionPage)))]
+#[utoipa::path(get, path = "/admin/v1/transactions", params(TransactionQuery), responses((status = 200, body = TransactionPage)))]
 async fn list_transactions(
     caller: Caller,
-    query: Result<Query<PageQuery>, QueryRejection>,
+    query: Result<Query<TransactionQuery>, QueryRejection>,
 ) -> Result<Json<TransactionPage>, Problem> {
-    let Query(query) = query?;
-    let (ids, next) = query.cut(coordinators::list(caller.kafka(), Vec::new()).await?, String::clone)?;
-    Ok(Json(TransactionPage { transactions: coordinators::describe(caller.kafka(), ids).await?, next }))
+    let Query(TransactionQuery { open, after, limit }) = query?;
+    let mut request = ListTransactionsRequest::default();
+    if open == Some(true) {
+        request.state_filters.extend(["Ongoing", "PrepareCommit", "PrepareAbort"].map(SmolStr::new));
+    }
+    let (ids, next) =
+        PageQuery { after, limit }.cut(coordinators::list(caller.kafka(), request).await?, String::clone)?;
+    let mut transactions = coordinators::describe(caller.kafka(), ids).await?;
+    transactions.retain(|transaction| open != Some(true) || transaction.age_ms.is_some());
+    let ongoing = transactions.iter().filter(|found| found.is_ongoing()).map(|found| found.transactional_id.clone());
+    let abortable = ongoing.filter(|id| caller.may(Action::transactional_id(AclOperation::Write, id))).collect();
+    Ok(Json(TransactionPage { transactions, next, abortable }))
 }
 
 /// Get the current transaction of a transactional id

@@ -33,6 +33,7 @@ mod topics;
 mod writer;
 
 pub(super) use acls::AclBinding;
+pub(super) use groups::screaming;
 
 use super::{Api, Problem};
 use axum::extract::Request;

@@ -2,6 +2,7 @@
 
 mod bearer;
 mod commands;
+mod groups;
 mod login;
 mod matrix;
 mod records;

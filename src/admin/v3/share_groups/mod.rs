@@ -24,13 +24,11 @@ use crate::admin::queues::{CONCURRENCY, dead_letter_topic};
 use crate::admin::{Api, Caller, Problem, named, segment};
 use crate::client::group_description::{GroupType, SHARE_PROTOCOL};
 use crate::client::share_groups::{CURSOR_PREFIX, WITH_LAG, topics};
-use crate::client::{ClientError, check};
 use crate::security::acl::Action;
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::DeleteGroupsRequest;
 use rookery_raft::ids::TopicId;
 use rookery_raft::record::AclOperation;
 use rookery_raft::record::FeatureLevel;
@@ -185,9 +183,5 @@ async fn get_share_group(scope: Scope) -> Result<Json<ShareGroupData>, Problem> 
 )]
 async fn delete_share_group(scope: Scope) -> Result<StatusCode, Problem> {
     let group = existing_group(&scope).await?;
-    let request = DeleteGroupsRequest { groups_names: vec![group.id().clone()] };
-    let result = scope.caller.kafka().ask(group.coordinator, &request, i16::MAX).await?.results.pop();
-    let result = result.ok_or_else(|| ClientError::nothing_said_of("the group"))?;
-    check(result.error_code, result.error_message.as_ref())?;
-    Ok(StatusCode::NO_CONTENT)
+    crate::admin::groups::delete(&scope.caller, group.coordinator, group.id()).await
 }

@@ -1,0 +1,157 @@
+//! `GET /admin/v1/groups/{group}`: a group's members, and its lag in each partition.
+
+use super::{Group, GroupProtocol, PARTITION_BYTES};
+use crate::admin::access::authorized_operations;
+use crate::admin::positions::{Position, partial_offsets};
+use crate::admin::queues::dead_letter_topic;
+use crate::admin::v3::screaming;
+use crate::admin::{Api, Caller, Problem};
+use crate::client::group_description::{GroupDescription, GroupType};
+use crate::client::share_groups::WITH_LAG;
+use crate::client::{EARLIEST, LATEST};
+use axum::Json;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use rookery_protocol::messages::describe_groups::DescribedGroupMember;
+use rookery_raft::ids::TopicPartition;
+use rookery_raft::record::ResourceType;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// A group of any type. Topics that the caller may not describe are left out.
+#[derive(Serialize, ToSchema)]
+pub struct GroupDetails {
+    name: String,
+    r#type: GroupProtocol,
+    /// Such as `consumer` or `connect`; empty if the group only stores offsets.
+    protocol_type: String,
+    /// As in `/v3`, such as `STABLE`.
+    state: String,
+    assignor: String,
+    /// The node id of the coordinator.
+    coordinator: i32,
+    /// Set only for share groups.
+    dead_letter_topic: Option<String>,
+    /// What the caller may do with the group, such as `READ`.
+    authorized_operations: Vec<String>,
+    members: Vec<GroupMember>,
+    /// The partitions that have an offset or are assigned, sorted.
+    partitions: Vec<GroupPartition>,
+}
+
+/// A member of a group.
+#[derive(Serialize, ToSchema)]
+struct GroupMember {
+    member_id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    client_host: String,
+    /// Whether the member has not reached the group's assignment epoch yet.
+    is_reconciling: bool,
+    /// The partitions by topic; in a streams group, those that the active tasks read.
+    assignment: BTreeMap<String, Vec<i32>>,
+}
+
+/// A group's progress in one partition.
+#[derive(Default, Serialize, ToSchema)]
+struct GroupPartition {
+    topic: String,
+    partition: i32,
+    /// The committed offset; for a share group, that of the first unfinished record.
+    offset: Option<i64>,
+    log_start_offset: Option<i64>,
+    high_watermark: Option<i64>,
+    /// The number of unread or, in a share group, unfinished records.
+    lag: Option<i64>,
+    /// Why some of the values are unknown.
+    error: Option<String>,
+}
+
+/// Get a group with its members and its lag in each partition
+#[utoipa::path(get, path = "/admin/v1/groups/{group}", responses((status = 200, body = GroupDetails)))]
+pub async fn get_group_details(
+    State(api): State<Api>,
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+) -> Result<Json<GroupDetails>, Problem> {
+    let group = Group::find(&caller, id).await?;
+    let partitions = partitions(&api, &caller, &group).await?;
+    let common = &group.described.common;
+    Ok(Json(GroupDetails {
+        name: group.id.clone(),
+        r#type: match group.described.group_type {
+            GroupType::Classic => GroupProtocol::Classic,
+            GroupType::Consumer => GroupProtocol::Consumer,
+            GroupType::Streams => GroupProtocol::Streams,
+            GroupType::Share => GroupProtocol::Share,
+        },
+        protocol_type: common.protocol_type.to_string(),
+        state: screaming(&common.group_state),
+        assignor: common.protocol_data.to_string(),
+        coordinator: group.coordinator.0,
+        dead_letter_topic: dead_letter_topic(&caller.image(), &group.id)
+            .filter(|_| group.is_share())
+            .map(str::to_owned),
+        authorized_operations: authorized_operations(&caller, ResourceType::Group, &group.id),
+        members: common.members.iter().map(|described| member(&group.described, described)).collect(),
+        partitions,
+    }))
+}
+
+fn member(group: &GroupDescription, member: &DescribedGroupMember) -> GroupMember {
+    let mut assignment = BTreeMap::<String, Vec<i32>>::new();
+    for id in group.assignments.get(&member.member_id).into_iter().flatten() {
+        assignment.entry(id.topic.to_string()).or_default().push(id.partition);
+    }
+    GroupMember {
+        member_id: member.member_id.to_string(),
+        instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
+        client_id: member.client_id.to_string(),
+        client_host: member.client_host.to_string(),
+        is_reconciling: group.members_behind.contains(&member.member_id),
+        assignment,
+    }
+}
+
+async fn partitions(api: &Api, caller: &Caller, group: &Group) -> Result<Vec<GroupPartition>, Problem> {
+    let kafka = caller.kafka();
+    let mut rows = BTreeMap::<TopicPartition, GroupPartition>::new();
+    if group.is_share() {
+        for (id, progress) in kafka.share_offsets(&group.id, WITH_LAG).await? {
+            let row = match progress {
+                Ok(progress) => {
+                    GroupPartition { offset: progress.start_offset, lag: progress.lag, ..Default::default() }
+                }
+                Err(error) => GroupPartition { error: Some(error.to_string()), ..Default::default() },
+            };
+            rows.insert(id, row);
+        }
+    } else {
+        for (id, offset) in group.committed(caller).await? {
+            rows.entry(id).or_default().offset = Some(offset);
+        }
+    }
+    // The leader of a classic group can assign partitions that do not exist.
+    let image = caller.image();
+    for id in group.described.assignments.values().flatten() {
+        if image.topics.by_name(&id.topic).is_some_and(|topic| topic.partition(id.partition).is_some()) {
+            rows.entry(id.clone()).or_default();
+        }
+    }
+    let _memory = api.memory.take(rows.len() * PARTITION_BYTES)?;
+    let (mut starts, mut ends) =
+        tokio::join!(partial_offsets(kafka, rows.keys(), EARLIEST), partial_offsets(kafka, rows.keys(), LATEST));
+    let rows = rows.into_iter().filter_map(|(id, mut row)| {
+        match ends.remove(&id)? {
+            Ok(end) => row.high_watermark = Some(end),
+            Err(error) => row.error = Some(error.to_string()),
+        }
+        if !group.is_share() {
+            row.lag = row.offset.zip(row.high_watermark).map(|(committed, end)| Position { committed, end }.lag());
+        }
+        let log_start_offset = starts.remove(&id)?.ok();
+        Some(GroupPartition { topic: id.topic.to_string(), partition: id.partition, log_start_offset, ..row })
+    });
+    Ok(rows.collect())
+}

@@ -1,0 +1,263 @@
+//! `GET /admin/v1/groups`. It takes one request for each partition of `__consumer_offsets` and one
+//! ListOffsets for each broker, however many groups there are.
+
+use super::rpc::{self, ShardRequest};
+use super::{GroupProtocol, PARTITION_BYTES};
+use crate::admin::memory::Held;
+use crate::admin::pages::{Listing, SortKey, SummaryQuery};
+use crate::admin::positions::{PartialOffsets, partial_offsets};
+use crate::admin::v3::screaming;
+use crate::admin::{Api, Caller, Problem, named};
+use crate::client::share_groups::CURSOR_PREFIX;
+use crate::client::{ClientError, LATEST};
+use crate::coordinator::group::summary::GroupSummary;
+use crate::security::acl::Action;
+use axum::Json;
+use axum::extract::State;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use rookery_protocol::topics::GROUP_METADATA_TOPIC;
+use rookery_raft::ids::{TopicName, TopicPartition};
+use rookery_raft::record::AclOperation::Describe;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use utoipa::{IntoParams, ToSchema};
+
+/// Bytes of memory for one byte of a coordinator's response.
+const DECODED_COST: usize = 8;
+const TOPICS_SHOWN: usize = 10;
+
+/// Selects and sorts groups.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct GroupFilter {
+    /// `name` (default), `type`, `state`, `members` or `lag`.
+    #[param(value_type = Option<String>)]
+    sort: Option<GroupSort>,
+    /// Only groups that subscribe to this topic or have offsets in it, and only their lag in it.
+    topic: Option<String>,
+    /// `CLASSIC`, `CONSUMER`, `STREAMS` or `SHARE`.
+    #[serde(rename = "type")]
+    #[param(value_type = Option<String>)]
+    protocol: Option<GroupProtocol>,
+    /// `STABLE`, `EMPTY`, or `REBALANCING` for every other state.
+    #[param(value_type = Option<String>)]
+    state: Option<StateClass>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum GroupSort {
+    Name,
+    Type,
+    State,
+    Members,
+    Lag,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum StateClass {
+    Stable,
+    Empty,
+    Rebalancing,
+}
+
+/// A page of groups.
+#[derive(Serialize, ToSchema)]
+pub struct GroupList {
+    groups: Vec<GroupRow>,
+    /// The number of matching groups on all pages.
+    total: usize,
+    /// Why the groups of some coordinators are missing; empty if the list is complete.
+    errors: Vec<String>,
+}
+
+/// A group in a list. Topics that the caller may not describe are not counted.
+#[derive(Serialize, ToSchema)]
+struct GroupRow {
+    name: String,
+    r#type: GroupProtocol,
+    /// Such as `consumer` or `connect`; empty if the group only stores offsets.
+    protocol_type: String,
+    /// As in `/v3`, such as `STABLE`.
+    state: String,
+    members: usize,
+    /// The first ten topics in which the group has offsets.
+    topics: Vec<String>,
+    topic_count: usize,
+    /// The number of unread or, in a share group, unfinished records. Null without offsets.
+    lag: Option<i64>,
+    /// Why the lag is null although the group has offsets.
+    error: Option<String>,
+}
+
+/// The groups that pass the filters, sorted by name.
+#[derive(Default)]
+struct Matches {
+    groups: Vec<GroupSummary>,
+    errors: BTreeSet<String>,
+}
+
+/// List groups of every type with their lag
+///
+/// Shows the groups that the caller may describe.
+#[utoipa::path(get, path = "/admin/v1/groups", params(SummaryQuery, GroupFilter), responses((status = 200, body = GroupList)))]
+pub async fn list_group_summaries(
+    State(api): State<Api>,
+    caller: Caller,
+    Listing { query, filter }: Listing<GroupFilter>,
+) -> Result<Json<GroupList>, Problem> {
+    let mut topic = None;
+    if let Some(name) = &filter.topic {
+        caller.authorize(Action::topic(Describe, name))?;
+        topic = Some(named::topic(&caller.image(), name)?.name.clone());
+    }
+    caller.await_quota().await?;
+    let mut memory = api.memory.hold();
+    let (shards, bytes) = read_shards(&caller, topic, &mut memory).await?;
+    let sort = filter.sort.unwrap_or(GroupSort::Name);
+    let kafka = caller.kafka().clone();
+
+    // Only a sort by lag needs the end offsets of the groups on other pages.
+    let selecting = off_runtime(move || {
+        let mut matches = select(&caller, shards, |group| query.matches(&group.id) && filter.accepts(group));
+        let total = matches.groups.len();
+        if sort != GroupSort::Lag {
+            matches.groups = query.page(matches.groups, |group| sort_key(group, sort));
+        }
+        let partitions = partitions_of(&matches.groups);
+        memory.grow_to(bytes + partitions.len() * PARTITION_BYTES)?;
+        Ok((matches, total, partitions, query, memory))
+    });
+    let (Matches { mut groups, errors }, total, partitions, query, memory) = selecting.await?;
+    let ends = partial_offsets(&kafka, partitions.iter(), LATEST).await;
+    off_runtime(move || {
+        let _memory = memory;
+        if sort == GroupSort::Lag {
+            let keyed: Vec<_> = groups.into_iter().map(|group| (lag(&group, &ends).ok().flatten(), group)).collect();
+            groups =
+                query.page(keyed, |(lag, _)| lag.map(SortKey::Number)).into_iter().map(|(_, group)| group).collect();
+        }
+        let groups = groups.iter().map(|group| row(group, &ends)).collect();
+        Ok(Json(GroupList { groups, total, errors: Vec::from_iter(errors) }))
+    })
+    .await
+}
+
+async fn off_runtime<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Problem::unavailable("the request was interrupted: retry"))?
+}
+
+/// The response of each shard, and the bytes of `memory` that are reserved to decode them.
+async fn read_shards(
+    caller: &Caller,
+    topic: Option<TopicName>,
+    memory: &mut Held,
+) -> Result<(Vec<Result<Bytes, String>>, usize), Problem> {
+    let service = caller.group_summaries()?;
+    let peers = caller.peers()?;
+    let mut reads = FuturesUnordered::new();
+    if let Some(offsets_topic) = caller.image().topics.by_name(GROUP_METADATA_TOPIC) {
+        for (partition, registration) in offsets_topic.iter() {
+            reads.push(service.read(peers, registration.leader, ShardRequest { partition, topic: topic.clone() }));
+        }
+    }
+    let mut shards = Vec::new();
+    let mut bytes = 0;
+    while let Some(shard) = reads.next().await {
+        bytes += shard.as_ref().map_or(0, Bytes::len) * DECODED_COST;
+        memory.grow_to(bytes)?;
+        shards.push(shard);
+    }
+    Ok((shards, bytes))
+}
+
+fn select(caller: &Caller, shards: Vec<Result<Bytes, String>>, is_wanted: impl Fn(&GroupSummary) -> bool) -> Matches {
+    let mut matches = Matches::default();
+    for shard in shards {
+        match shard.and_then(|response| rpc::decode(&response)) {
+            Ok(groups) => matches.groups.extend(groups.into_iter().filter(&is_wanted)),
+            Err(error) => matches.errors.extend([error]),
+        }
+    }
+    matches.groups.retain(|group| caller.may(Action::group(Describe, &group.id)));
+    for group in &mut matches.groups {
+        group.topics.retain(|(topic, _)| caller.may(Action::topic(Describe, topic)));
+    }
+    matches.groups.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+    matches
+}
+
+impl GroupFilter {
+    fn accepts(&self, group: &GroupSummary) -> bool {
+        let protocol = protocol(group);
+        let state = match &*group.state {
+            "Stable" => StateClass::Stable,
+            "Empty" => StateClass::Empty,
+            _ => StateClass::Rebalancing,
+        };
+        let is_internal = protocol == GroupProtocol::Share && group.id.starts_with(CURSOR_PREFIX);
+        !is_internal
+            && self.protocol.is_none_or(|wanted| wanted == protocol)
+            && self.state.is_none_or(|wanted| wanted == state)
+    }
+}
+
+fn protocol(group: &GroupSummary) -> GroupProtocol {
+    match &*group.group_type {
+        "consumer" => GroupProtocol::Consumer,
+        "streams" => GroupProtocol::Streams,
+        "share" => GroupProtocol::Share,
+        _ => GroupProtocol::Classic,
+    }
+}
+
+fn partitions_of(groups: &[GroupSummary]) -> BTreeSet<TopicPartition> {
+    let mut all = BTreeSet::new();
+    for (topic, partitions) in groups.iter().flat_map(|group| &group.topics) {
+        all.extend(partitions.iter().map(|at| TopicPartition { topic: topic.clone(), partition: at.partition }));
+    }
+    all
+}
+
+fn sort_key(group: &GroupSummary, sort: GroupSort) -> Option<SortKey<'_>> {
+    Some(match sort {
+        GroupSort::Name => SortKey::Text(&group.id),
+        GroupSort::Type => SortKey::Text(&group.group_type),
+        GroupSort::State => SortKey::Text(&group.state),
+        GroupSort::Members => SortKey::Number(i64::try_from(group.members).ok()?),
+        GroupSort::Lag => return None,
+    })
+}
+
+fn lag<'e>(group: &GroupSummary, ends: &'e PartialOffsets) -> Result<Option<i64>, &'e ClientError> {
+    let mut total: Option<i64> = None;
+    for (topic, partitions) in &group.topics {
+        for progress in partitions {
+            if let Some(end) = ends.get(&TopicPartition { topic: topic.clone(), partition: progress.partition }) {
+                total = Some(total.unwrap_or(0).saturating_add(progress.lag(*end.as_ref()?)));
+            }
+        }
+    }
+    Ok(total)
+}
+
+fn row(group: &GroupSummary, ends: &PartialOffsets) -> GroupRow {
+    let lag = lag(group, ends);
+    GroupRow {
+        name: group.id.to_string(),
+        r#type: protocol(group),
+        protocol_type: group.protocol_type.to_string(),
+        state: screaming(&group.state),
+        members: group.members,
+        topics: group.topics.iter().take(TOPICS_SHOWN).map(|(topic, _)| topic.to_string()).collect(),
+        topic_count: group.topics.len(),
+        lag: lag.ok().flatten(),
+        error: lag.err().map(ToString::to_string),
+    }
+}

@@ -1,0 +1,105 @@
+//! `/admin/v1/groups`: groups of every type, in one form.
+//!
+//! | file | job |
+//! |---|---|
+//! | this one | finds and deletes a group |
+//! | `list` | all groups with their lag: filtered, sorted and paged |
+//! | `rpc` | reads the groups of any coordinator in bulk |
+//! | `details` | one group's members, and its lag in each partition |
+//! | `reset` | previews and applies an offset reset |
+//!
+//! Lag is counted up to the high watermark. An unavailable partition leader makes the lag of its
+//! partitions unknown, and fails nothing else.
+
+mod details;
+mod list;
+mod reset;
+pub(crate) mod rpc;
+
+use super::{Api, Caller, Problem, named};
+use crate::client::group_description::{GroupDescription, GroupType};
+use crate::client::{ClientError, check, groups};
+use crate::security::acl::Action;
+use axum::extract::Path;
+use axum::extract::rejection::PathRejection;
+use axum::http::StatusCode;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::DeleteGroupsRequest;
+use rookery_raft::ids::{NodeId, TopicPartition};
+use rookery_raft::record::AclOperation;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// Memory for one partition while a response is built.
+const PARTITION_BYTES: usize = 512;
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(list::list_group_summaries))
+        .routes(routes!(details::get_group_details, delete_group))
+        .routes(routes!(reset::preview_offset_reset))
+        .routes(routes!(reset::reset_offsets))
+}
+
+/// The rebalance protocol: classic, KIP-848, KIP-1071 or KIP-932.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "UPPERCASE")]
+enum GroupProtocol {
+    Classic,
+    Consumer,
+    Streams,
+    Share,
+}
+
+/// An existing group, without the assignments of topics that the caller may not describe.
+struct Group {
+    id: String,
+    coordinator: NodeId,
+    described: GroupDescription,
+}
+
+impl Group {
+    async fn find(caller: &Caller, id: Result<Path<String>, PathRejection>) -> Result<Self, Problem> {
+        let Path(id) = id?;
+        let (coordinator, mut described) = match caller.kafka().describe_group(named::group_id(&id)?).await {
+            Err(error) if error.kafka() == Some(ErrorCode::GroupIdNotFound) => {
+                return Err(Problem::not_found(format!("there is no group `{id}`")).kafka(ErrorCode::GroupIdNotFound));
+            }
+            found => found?,
+        };
+        for assigned in described.assignments.values_mut() {
+            assigned.retain(|id| caller.may(Action::topic(AclOperation::Describe, &id.topic)));
+        }
+        Ok(Self { id, coordinator, described })
+    }
+
+    fn is_share(&self) -> bool {
+        self.described.group_type == GroupType::Share
+    }
+
+    async fn committed(&self, caller: &Caller) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+        let request = groups::fetch_offsets(&self.id);
+        caller.kafka().ask_coordinator(&self.id, &request, groups::NAMED_TOPICS_VERSION_MAX, groups::committed).await
+    }
+}
+
+/// Delete a group that has no members
+///
+/// Discards its committed offsets, or the delivery state of a share group.
+#[utoipa::path(delete, path = "/admin/v1/groups/{group}", responses((status = 204, description = "The group is deleted")))]
+async fn delete_group(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+    let group = Group::find(&caller, id).await?;
+    delete(&caller, group.coordinator, &group.id).await
+}
+
+/// Sends DeleteGroups, which the coordinator authorizes and audits.
+pub(super) async fn delete(caller: &Caller, coordinator: NodeId, id: &str) -> Result<StatusCode, Problem> {
+    let request = DeleteGroupsRequest { groups_names: vec![id.into()] };
+    let result = caller.kafka().ask(coordinator, &request, i16::MAX).await?.results.pop();
+    let result = result.ok_or_else(|| ClientError::nothing_said_of("the group"))?;
+    check(result.error_code, result.error_message.as_ref())?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,351 @@
+//! Resets the offsets of a group in two steps: a preview, and a request with the previewed offsets.
+//!
+//! # Invariants
+//!
+//! 1. A preview changes nothing.
+//! 2. A reset commits exactly the offsets in its body. It never evaluates `latest` or a time again.
+//! 3. It commits nothing unless the caller may read every topic, the group has no members, every
+//!    current offset is the previewed one, and every new offset is in its log. The coordinator
+//!    checks the members again. Kafka has no conditional commit, so a commit that arrives between
+//!    these checks and the reset is overwritten.
+//! 4. It is recorded in the audit log with the old and the new offsets, or refused.
+
+use super::{Group, PARTITION_BYTES};
+use crate::admin::positions::{PartialOffsets, partial_offsets};
+use crate::admin::{Api, Caller, Problem, named};
+use crate::client::groups::NAMED_TOPICS_VERSION_MAX;
+use crate::client::offset_reset::{self, ResetInput, ResetTarget};
+use crate::client::share_groups::{self, WITHOUT_LAG};
+use crate::client::{ClientError, EARLIEST, LATEST};
+use crate::security::acl::Action;
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, PathRejection};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::{AlterShareGroupOffsetsRequest, OffsetCommitRequest};
+use rookery_raft::ids::TopicPartition;
+use rookery_raft::record::AclOperation;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// The partitions of one audit entry, whose length is limited.
+const AUDITED_TOGETHER: usize = 150;
+
+/// What to reset, and to where.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResetPreviewRequest {
+    to: ResetStrategy,
+    /// Milliseconds since 1970 for `time`, the offset for `offset`, a signed distance for `shift`.
+    value: Option<i64>,
+    /// The default is every partition in which the group has an offset.
+    topic: Option<String>,
+    /// The default is every partition of `topic`.
+    partitions: Option<Vec<i32>>,
+}
+
+/// `time` selects the first record at or after it, or the end if there is none.
+#[derive(Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum ResetStrategy {
+    Earliest,
+    Latest,
+    Time,
+    Offset,
+    Shift,
+}
+
+/// What a reset would do.
+#[derive(Default, Serialize, ToSchema)]
+pub struct ResetPreview {
+    /// The number of members. They must stop before the reset.
+    members: usize,
+    /// Send these to `reset`.
+    changes: Vec<OffsetChange>,
+    /// The selected partitions that cannot be reset.
+    errors: Vec<ResetError>,
+}
+
+/// The reset of one partition. A request needs only the first four fields.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct OffsetChange {
+    topic: String,
+    partition: i32,
+    /// Null if the group has no offset here.
+    current_offset: Option<i64>,
+    new_offset: i64,
+    /// The number of offsets that the group would skip, including markers and compacted records.
+    skipped: Option<i64>,
+    /// The number of offsets that it would read again.
+    replayed: Option<i64>,
+    /// Set if the requested offset is outside the log, so that `new_offset` is the nearest one.
+    requested_offset: Option<i64>,
+}
+
+/// Why a partition cannot be reset.
+#[derive(Serialize, ToSchema)]
+struct ResetError {
+    topic: String,
+    partition: i32,
+    error: String,
+}
+
+/// The offsets to commit.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResetRequest {
+    /// The `changes` of a preview, or some of them.
+    changes: Vec<OffsetChange>,
+}
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// Preview an offset reset
+#[utoipa::path(
+    post,
+    path = "/admin/v1/groups/{group}/reset/preview",
+    request_body = ResetPreviewRequest,
+    responses((status = 200, body = ResetPreview))
+)]
+pub async fn preview_offset_reset(
+    State(api): State<Api>,
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+    body: Result<Json<ResetPreviewRequest>, JsonRejection>,
+) -> Result<Json<ResetPreview>, Problem> {
+    let Json(request) = body?;
+    let selected = request.selection(&caller)?;
+    let target = request.target()?;
+    let group = Group::find(&caller, id).await?;
+    let current = current_offsets(&caller, &group).await?;
+    let selected = selected.unwrap_or_else(|| current.keys().cloned().collect());
+    let _memory = api.memory.take(selected.len() * PARTITION_BYTES)?;
+    let logs = Logs::read(&caller, &selected, target.timestamp()).await;
+    let mut preview = ResetPreview { members: group.described.common.members.len(), ..Default::default() };
+    for id in selected {
+        let input = logs.input(&id, &current).map_err(|error| error.to_string());
+        match input.and_then(|input| OffsetChange::new(&id, input, target)) {
+            Ok(change) => preview.changes.push(change),
+            Err(error) => {
+                preview.errors.push(ResetError { topic: id.topic.to_string(), partition: id.partition, error })
+            }
+        }
+    }
+    Ok(Json(preview))
+}
+
+/// Apply a previewed offset reset
+///
+/// Also needs Read on each topic. Returns 409 and changes nothing if the group has members, if its
+/// offsets have changed since the preview, or if a new offset is outside the log. A share group
+/// loses its acknowledgements and delivery counts in these partitions.
+#[utoipa::path(
+    post,
+    path = "/admin/v1/groups/{group}/reset",
+    request_body = ResetRequest,
+    responses((status = 204, description = "The offsets are committed"))
+)]
+pub async fn reset_offsets(
+    State(api): State<Api>,
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+    body: Result<Json<ResetRequest>, JsonRejection>,
+) -> Result<StatusCode, Problem> {
+    let Json(ResetRequest { mut changes }) = body?;
+    let image = caller.image();
+    let mut selected = BTreeSet::new();
+    for change in &changes {
+        caller.authorize(Action::topic(AclOperation::Read, &change.topic))?;
+        named::partition(named::topic(&image, &change.topic)?, change.partition)?;
+        if !selected.insert(change.id()) {
+            return Err(Problem::bad_request(format!("changes: {} appears twice", change.id())));
+        }
+    }
+    if changes.is_empty() {
+        return Err(Problem::bad_request("changes: expected at least one partition"));
+    }
+    let group = Group::find(&caller, id).await?;
+    if !group.described.common.members.is_empty() {
+        return Err(has_members(&group));
+    }
+    let _memory = api.memory.take(selected.len() * PARTITION_BYTES)?;
+    let logs = Logs::read(&caller, &selected, None).await;
+    let current = current_offsets(&caller, &group).await?;
+    for change in &changes {
+        change.check(logs.input(&change.id(), &current)?)?;
+    }
+    changes.sort_by_cached_key(OffsetChange::id);
+    match commit_audited(&caller, &group, &changes).await {
+        Err(problem) if problem.is(ErrorCode::UnknownMemberId) => Err(has_members(&group)),
+        result => result.map(|()| StatusCode::NO_CONTENT),
+    }
+}
+
+impl ResetPreviewRequest {
+    fn target(&self) -> Result<ResetTarget, Problem> {
+        let expected = match (self.to, self.value) {
+            (ResetStrategy::Earliest, None) => return Ok(ResetTarget::Time(EARLIEST)),
+            (ResetStrategy::Latest, None) => return Ok(ResetTarget::Time(LATEST)),
+            (ResetStrategy::Time, Some(time @ 0..)) => return Ok(ResetTarget::Time(time)),
+            (ResetStrategy::Offset, Some(offset @ 0..)) => return Ok(ResetTarget::Offset(offset)),
+            (ResetStrategy::Shift, Some(by)) => return Ok(ResetTarget::Shift(by)),
+            (ResetStrategy::Earliest | ResetStrategy::Latest, Some(_)) => "none for earliest and latest",
+            (ResetStrategy::Time, _) => "milliseconds since 1970",
+            (ResetStrategy::Offset, _) => "an offset of 0 or more",
+            (ResetStrategy::Shift, None) => "the number of offsets to shift by",
+        };
+        Err(Problem::bad_request(format!("value: expected {expected}")))
+    }
+
+    /// The partitions that the request names; `None` if it names no topic.
+    fn selection(&self, caller: &Caller) -> Result<Option<BTreeSet<TopicPartition>>, Problem> {
+        let Some(name) = &self.topic else {
+            return if self.partitions.is_some() {
+                Err(Problem::bad_request("partitions: needs a topic"))
+            } else {
+                Ok(None)
+            };
+        };
+        caller.authorize(Action::topic(AclOperation::Describe, name))?;
+        let image = caller.image();
+        let topic = named::topic(&image, name)?;
+        let all: Vec<i32> = topic.iter().map(|(partition, _)| partition).collect();
+        let mut selected = BTreeSet::new();
+        for &partition in self.partitions.as_ref().unwrap_or(&all) {
+            named::partition(topic, partition)?;
+            selected.insert(TopicPartition { topic: topic.name.clone(), partition });
+        }
+        Ok(Some(selected))
+    }
+}
+
+impl OffsetChange {
+    fn new(id: &TopicPartition, input: ResetInput, target: ResetTarget) -> Result<Self, String> {
+        let requested = input.requested(target).ok_or("the group has no offset to shift")?;
+        let new_offset = input.limit(requested);
+        let distance = input.distance_to(new_offset);
+        Ok(Self {
+            topic: id.topic.to_string(),
+            partition: id.partition,
+            current_offset: input.current,
+            new_offset,
+            skipped: distance.map(|distance| distance.max(0)),
+            replayed: distance.map(|distance| distance.saturating_neg().max(0)),
+            requested_offset: (requested != new_offset).then_some(requested),
+        })
+    }
+
+    fn id(&self) -> TopicPartition {
+        TopicPartition { topic: self.topic.as_str().into(), partition: self.partition }
+    }
+
+    /// Fails if the preview no longer applies.
+    fn check(&self, now: ResetInput) -> Result<(), Problem> {
+        let reason = if now.current != self.current_offset {
+            format!("the group's offset is now {}, not {}", shown(now.current), shown(self.current_offset))
+        } else if now.limit(self.new_offset) != self.new_offset {
+            format!("offset {} is outside the log, which is from {} to {}", self.new_offset, now.start, now.end)
+        } else {
+            return Ok(());
+        };
+        Err(Problem::conflict(format!("{}: {reason}; nothing was changed: preview the reset again", self.id())))
+    }
+}
+
+/// The results of ListOffsets for the selected partitions.
+struct Logs {
+    starts: PartialOffsets,
+    ends: PartialOffsets,
+    at_time: Option<PartialOffsets>,
+}
+
+impl Logs {
+    async fn read(caller: &Caller, selected: &BTreeSet<TopicPartition>, timestamp: Option<i64>) -> Self {
+        let at = |timestamp| partial_offsets(caller.kafka(), selected.iter(), timestamp);
+        // The ends come first: a record that arrives after the search by time must not be skipped.
+        let (starts, ends) = tokio::join!(at(EARLIEST), at(LATEST));
+        let at_time = match timestamp {
+            Some(timestamp) => Some(at(timestamp).await),
+            None => None,
+        };
+        Self { starts, ends, at_time }
+    }
+
+    fn input(&self, id: &TopicPartition, current: &Offsets) -> Result<ResetInput, ClientError> {
+        let find = |offsets: &PartialOffsets| {
+            offsets.get(id).cloned().unwrap_or_else(|| Err(ClientError::nothing_said_of(id)))
+        };
+        Ok(ResetInput {
+            start: find(&self.starts)?,
+            end: find(&self.ends)?,
+            at_time: self.at_time.as_ref().map(find).transpose()?,
+            current: current.get(id).copied(),
+        })
+    }
+}
+
+async fn current_offsets(caller: &Caller, group: &Group) -> Result<Offsets, ClientError> {
+    if group.is_share() {
+        return share_groups::start_offsets(caller.kafka().share_offsets(&group.id, WITHOUT_LAG).await?);
+    }
+    group.committed(caller).await
+}
+
+/// Brokers do not audit OffsetCommit, which every consumer sends. `changes` are sorted.
+async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Result<(), Problem> {
+    let resource = format!("Group:{}", group.id);
+    let mut entries = Vec::new();
+    for part in by_topic(changes).flat_map(|of_topic| of_topic.chunks(AUDITED_TOGETHER)) {
+        let offsets = part.iter().map(|c| format!("{}={}->{}", c.partition, shown(c.current_offset), c.new_offset));
+        let detail = format!("topic={} {}", part[0].topic, offsets.collect::<Vec<_>>().join(" "));
+        let items = [(resource.as_str(), detail.as_str())];
+        match caller.security()?.audit.begin_changes(caller.identity().actor(), "ResetOffsets", items) {
+            Ok(entry) => entries.push(entry),
+            Err(error) => {
+                entries.into_iter().for_each(|entry| entry.finish(Some(&error.to_string())));
+                return Err(Problem::unavailable(error.to_string()));
+            }
+        }
+    }
+    let result = commit(caller, group, changes).await.map_err(Problem::from);
+    let failure = result.as_ref().err();
+    // After a server error, such as a timeout, the outcome stays unknown.
+    if failure.is_none_or(|problem| problem.status < 500) {
+        entries.into_iter().for_each(|entry| entry.finish(failure.map(|problem| problem.detail.as_str())));
+    }
+    result
+}
+
+/// One request for all topics, so that the coordinator applies it in one event.
+async fn commit(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Result<(), ClientError> {
+    let id = group.id.as_str();
+    let offsets = |of_topic: &[OffsetChange]| of_topic.iter().map(|c| (c.partition, c.new_offset)).collect::<Vec<_>>();
+    if group.is_share() {
+        let mut request = AlterShareGroupOffsetsRequest { group_id: id.into(), topics: Vec::new() };
+        for of_topic in by_topic(changes) {
+            request.topics.extend(share_groups::alter_offsets(id, &of_topic[0].topic, &offsets(of_topic)).topics);
+        }
+        return share_groups::altered(&caller.kafka().ask(group.coordinator, &request, i16::MAX).await?);
+    }
+    let mut request = OffsetCommitRequest { group_id: id.into(), ..Default::default() };
+    for of_topic in by_topic(changes) {
+        request.topics.extend(offset_reset::commit(id, &of_topic[0].topic, &offsets(of_topic)).topics);
+    }
+    offset_reset::committed(&caller.kafka().ask(group.coordinator, &request, NAMED_TOPICS_VERSION_MAX).await?)
+}
+
+fn by_topic(changes: &[OffsetChange]) -> impl Iterator<Item = &[OffsetChange]> {
+    changes.chunk_by(|a, b| a.topic == b.topic)
+}
+
+fn has_members(group: &Group) -> Problem {
+    Problem::conflict(format!("group `{}` has members: stop its consumers first", group.id))
+        .kafka(ErrorCode::NonEmptyGroup)
+}
+
+fn shown(offset: Option<i64>) -> String {
+    offset.map_or_else(|| "none".to_owned(), |offset| offset.to_string())
+}

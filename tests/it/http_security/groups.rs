@@ -1,0 +1,119 @@
+//! `/admin/v1/groups`: lists, offset resets and deletion, and what a restricted user gets of them.
+
+use super::{Client, secured_node};
+use crate::harness::{Cluster, Role};
+use serde_json::{Value, json};
+
+fn run(cluster: &Cluster, line: &str) {
+    cluster.rookery(&line.split(' ').collect::<Vec<_>>(), "");
+}
+
+/// One partition with ten records.
+fn create_topic(cluster: &Cluster, name: &str) {
+    run(cluster, &format!("topic create {name} --partitions 1"));
+    cluster.produce(name, 0..10);
+}
+
+/// Some fields of each row.
+fn columns(rows: &Value, fields: &[&str]) -> Value {
+    rows.as_array()
+        .unwrap()
+        .iter()
+        .map(|row| fields.iter().map(|field| row[*field].clone()).collect::<Value>())
+        .collect()
+}
+
+fn wait_for_lags(cluster: &Cluster, client: &Client, query: &str, expected: Value) {
+    cluster.until(&format!("?{query} lists {expected}"), || {
+        let list = client.get(&format!("/admin/v1/groups?{query}"));
+        (list["errors"] == json!([]) && columns(&list["groups"], &["name", "lag"]) == expected).then_some(())
+    });
+}
+
+#[test]
+fn any_node_filters_sorts_and_pages_the_groups_that_the_caller_may_see() {
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    cluster.secure();
+    cluster.launch_all();
+    create_topic(&cluster, "t");
+    create_topic(&cluster, "hidden");
+    run(&cluster, "queue create q --topic t");
+    for reset in [".. t --to 9", "a/b t --to 3", "a/b hidden --to 0", "q t --to 6"] {
+        run(&cluster, &format!("group reset {reset}"));
+    }
+    let admin = Client::admin(&cluster, 0);
+    for (query, expected) in [
+        ("", json!([["..", 1], ["a/b", 17], ["q", 4]])),
+        ("sort=lag&order=desc&offset=1&limit=1", json!([["q", 4]])),
+        ("topic=hidden", json!([["a/b", 10]])),
+        ("type=SHARE", json!([["q", 4]])),
+        ("search=A/&state=EMPTY", json!([["a/b", 17]])),
+        ("state=STABLE", json!([])),
+    ] {
+        wait_for_lags(&cluster, &admin, query, expected);
+    }
+    assert_eq!(admin.get("/admin/v1/groups?limit=1")["total"], 3);
+
+    let on_broker = Client::admin(&cluster, 1);
+    let alice = on_broker.create_alice();
+    on_broker.grant(&["DESCRIBE:GROUP:a/b", "DESCRIBE:TOPIC:t"]);
+    wait_for_lags(&cluster, &alice, "", json!([["a/b", 7]]));
+    let group = alice.get("/admin/v1/groups/a%2Fb");
+    assert_eq!(columns(&group["partitions"], &["topic", "offset", "high_watermark", "lag"]), json!([["t", 3, 10, 7]]));
+    assert_eq!(group["authorized_operations"], json!(["DESCRIBE"]));
+
+    admin.ok("DELETE", "/admin/v1/groups/%FF..", "");
+    wait_for_lags(&cluster, &admin, "", json!([["a/b", 17], ["q", 4]]));
+    cluster.kill(1);
+    assert_ne!(admin.get("/admin/v1/groups")["errors"], json!([]));
+}
+
+#[test]
+fn a_reset_commits_exactly_what_was_previewed_or_nothing() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    for group in ["classic", "share"] {
+        create_topic(&cluster, group);
+        create_topic(&cluster, &format!("{group}-2"));
+        if group == "share" {
+            run(&cluster, "queue create share --topic share");
+        }
+        run(&cluster, &format!("group reset {group} {group} --to 4"));
+        run(&cluster, &format!("group reset {group} {group}-2 --to 5"));
+        let path = format!("/admin/v1/groups/{group}");
+        let preview = |body: Value| admin.ok("POST", &format!("{path}/reset/preview"), body)["changes"].take();
+        let reset = |client: &Client, changes: &Value| {
+            client.send("POST", &format!("{path}/reset"), json!({ "changes": changes })).status
+        };
+        let offsets = || columns(&admin.get(&path)["partitions"], &["offset"]);
+        for (to, value, expected) in [
+            ("earliest", None, json!([[0, 0, 4, null]])),
+            ("time", Some(0), json!([[0, 0, 4, null]])),
+            ("time", Some(i64::MAX), json!([[10, 6, 0, null]])),
+            ("offset", Some(i64::MAX), json!([[10, 6, 0, i64::MAX]])),
+            ("shift", Some(-1), json!([[3, 0, 1, null]])),
+        ] {
+            let changes = preview(json!({ "to": to, "value": value, "topic": group, "partitions": [0] }));
+            assert_eq!(columns(&changes, &["new_offset", "skipped", "replayed", "requested_offset"]), expected, "{to}");
+        }
+
+        let latest = preview(json!({ "to": "latest" }));
+        let outdated = preview(json!({ "to": "earliest" }));
+        let mut beyond_the_end = latest.clone();
+        beyond_the_end[1]["new_offset"] = json!(11);
+        assert_eq!(reset(&admin, &beyond_the_end), 409);
+        assert_eq!(reset(&admin, &json!([latest[0], latest[0]])), 400);
+        admin.grant(&["READ:GROUP:*", "DESCRIBE:TOPIC:*", &format!("READ:TOPIC:{group}")]);
+        assert_eq!(reset(&alice, &latest), 403);
+        assert_eq!(offsets(), json!([[4], [5]]));
+
+        cluster.produce(group, 10..12);
+        assert_eq!(reset(&admin, &latest), 204);
+        assert_eq!(reset(&admin, &outdated), 409);
+        assert_eq!(offsets(), json!([[10], [10]]));
+        cluster.until("the reset is audited", || {
+            admin.get("/admin/v1/audit?limit=1000").to_string().find(&format!("topic={group}-2 0=5->10"))
+        });
+    }
+}
