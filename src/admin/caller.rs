@@ -11,7 +11,9 @@
 
 use super::access::{Authenticator, Identity};
 use super::groups::rpc::GroupSummaries;
+use super::history::History;
 use super::kafka::{Brokers, Kafka};
+use super::live::LiveState;
 use super::producers::{ProducerLease, Producers};
 use super::{NodeActions, NodeServices, NodeView, Problem};
 use crate::balancer::Balancer;
@@ -171,6 +173,14 @@ impl Caller {
     /// Reads the groups of any coordinator, without checking an ACL.
     pub fn group_summaries(&self) -> Result<&GroupSummaries, Problem> {
         Ok(&self.services()?.group_summaries)
+    }
+
+    pub fn history(&self) -> Result<&History, Problem> {
+        Ok(&self.services()?.history)
+    }
+
+    pub fn live_state(&self) -> Result<&LiveState, Problem> {
+        Ok(&self.services()?.live)
     }
 
     pub fn peers(&self) -> Result<&PeerPool, Problem> {

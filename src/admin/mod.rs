@@ -12,6 +12,8 @@
 //! | `/admin/v1/quorum` | `quorum` | each node's position in the metadata log |
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
+//! | `/admin/v1/live` | `live` | the state of nodes and replication, for polling |
+//! | `/admin/v1/history` | `history` | the last hour of throughput, latency and lag |
 //! | `/admin/v1/balancer` | `balancer` | the balancer's status and plans; maintenance mode |
 //! | `/admin/v1/brokers/{id}/replicas` | `broker_replicas` | a broker's replicas and their roles |
 //! | `/admin/v1/groups` | `groups` | groups with their lag; offset resets and deletion |
@@ -48,7 +50,9 @@ pub mod events;
 pub(crate) mod groups;
 mod guard;
 mod health;
+pub(crate) mod history;
 mod kafka;
+pub(crate) mod live;
 mod memory;
 mod moves;
 mod named;
@@ -176,6 +180,8 @@ pub(crate) struct NodeServices {
     pub group_summaries: Arc<groups::rpc::GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
+    pub history: history::History,
+    pub live: live::LiveState,
 }
 
 /// The router's state: the resource limits that all callers share.

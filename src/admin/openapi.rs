@@ -29,6 +29,8 @@ pub fn routes() -> OpenApiRouter<Api> {
         .version(env!("CARGO_PKG_VERSION"));
     OpenApiRouter::with_openapi(OpenApiBuilder::new().info(info.build()).build())
         .merge(v1::routes())
+        .merge(super::live::routes())
+        .merge(super::history::routes())
         .merge(super::balancer::routes())
         .merge(super::broker_replicas::routes())
         .merge(super::groups::routes())

@@ -92,6 +92,11 @@ impl MemoryShares {
         usize::try_from(self.budget.saturating_sub(OWN) / 32).unwrap_or(usize::MAX)
     }
 
+    /// Bytes for the last hour of throughput and lag. They also overlap the shares.
+    pub(crate) fn history(&self) -> usize {
+        usize::try_from(self.budget.saturating_sub(OWN) / 64).unwrap_or(usize::MAX)
+    }
+
     /// Bytes for the log cleaner's key maps and buffers. They come from the part of the budget that
     /// the default state limits leave.
     pub(crate) fn cleaner(&self) -> usize {

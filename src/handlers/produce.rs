@@ -237,8 +237,10 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
             let waited = appended.elapsed();
             latency.record(waited);
             by_durability!("rookery_produce_acknowledge_seconds", fsync).record(waited.as_secs_f64());
-            if began.elapsed() > SLOW {
-                tracing::debug!(took = ?began.elapsed(), appended = ?(appended - began), "slow produce");
+            let took = began.elapsed();
+            latency.requests_by_time.record(took);
+            if took > SLOW {
+                tracing::debug!(?took, appended = ?(appended - began), "slow produce");
             }
             responses.extend(denied);
             let node_endpoints = endpoints(&broker, &connection.listener, &responses);

@@ -1,6 +1,7 @@
 //! This broker's load, for the balancer. Requests only add to counters, which a poll reads and
 //! resets.
 
+use super::latency::LatencyHistogram;
 use super::partition::Role;
 use super::table::PartitionTable;
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
@@ -52,6 +53,8 @@ impl PartitionMeter {
 pub(crate) struct LatencyMeter {
     requests: AtomicU64,
     micros: AtomicU64,
+    /// The time of whole requests. The history reads and resets it, not the poll.
+    pub(crate) requests_by_time: LatencyHistogram,
 }
 
 impl LatencyMeter {

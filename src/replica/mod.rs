@@ -14,6 +14,7 @@
 //! | `context` | what partitions share: settings, clock, broker epoch, leader lease |
 //! | [`message`], `replica_lane` | the messages between brokers, and their peer-port endpoint |
 //! | `producer_admission`, `unpackers` | limits on producer state and on decompression |
+//! | `latency` | the histogram of produce latency for the HTTP API's history |
 //! | `load` | sizes, traffic and latency for the balancer |
 //! | [`traffic`], [`named_topic`], [`error`] | per-topic counters; topics by name or id; errors |
 //!
@@ -33,6 +34,7 @@ pub mod consumer;
 mod context;
 pub mod error;
 pub mod follower;
+pub(crate) mod latency;
 pub mod leader;
 mod load;
 pub mod message;

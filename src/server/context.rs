@@ -3,6 +3,7 @@
 use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
 use crate::admin::groups::rpc::GroupSummaries;
+use crate::admin::history::History;
 use crate::balancer::Balancer;
 use crate::broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
 use crate::config::ServerConfig;
@@ -36,6 +37,7 @@ pub struct NodeContext {
     pub group_summaries: Arc<GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
+    pub history: History,
     pub envelopes: Arc<EnvelopeService>,
     pub departures: Arc<Departures>,
     /// Decompression memory, shared by the broker and the HTTP API.
@@ -74,6 +76,7 @@ impl NodeContext {
                 share_memory,
             ),
             balancer: Balancer::new(config.node_id, Arc::new(metadata.clone()), &pool),
+            history: History::new(config.node_id, &pool, config.limits.memory.history()),
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             unpackers: Unpackers::new(config.limits.memory.unpacking),
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),

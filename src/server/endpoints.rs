@@ -8,6 +8,7 @@ use super::metadata_role::MetadataRole;
 use super::peer_services::peer_services;
 use super::sockets::GossipSocket;
 use super::view::View;
+use crate::admin::live::LiveState;
 use crate::admin::{AdminConfig, HostNames, NodeServices};
 use crate::config::ServerConfig;
 use crate::envelope::EnvelopeSender;
@@ -86,6 +87,10 @@ impl HttpApi {
             unpackers: node.unpackers.clone(),
         };
         let stop = CancellationToken::new();
+        let gossip = {
+            let view = view.clone();
+            move || view.gossip.get().map(|members| members.borrow().clone()).unwrap_or_default()
+        };
         let services = NodeServices {
             security: node.security.clone(),
             envelopes: EnvelopeSender::new(config.node_id, node.envelopes.clone(), &node.pool),
@@ -93,6 +98,8 @@ impl HttpApi {
             group_summaries: node.group_summaries.clone(),
             share_router: node.share_router.clone(),
             balancer: node.balancer.clone(),
+            history: node.history.clone(),
+            live: LiveState::new(config.node_id, gossip),
         };
         let serving =
             crate::admin::serve_in_node(listener, admin, view.clone(), view.clone(), Some(services), stop.clone());

@@ -141,6 +141,12 @@ impl Node {
             broker.wait_until_registered(context).await;
             endpoints::serve_kafka(context, sockets.listeners, broker)?;
             self.view.is_listening.store(true, Ordering::Release);
+            let history = context.history.clone();
+            context.tasks.spawn(history.sample(
+                context.metadata.clone(),
+                broker.replicas.clone(),
+                broker.groups.clone(),
+            ));
         } else {
             self.directory_lock = Some(directory);
         }

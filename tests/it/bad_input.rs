@@ -78,7 +78,7 @@ impl Operation<'_> {
         }
         let described = self.described["parameters"].as_array().into_iter().flatten();
         let known = described.filter(|parameter| parameter["in"] == "query");
-        for parameter in known.clone().filter(|parameter| !is_text(&parameter["schema"])) {
+        for parameter in known.clone().filter(|p| !is_text(p["schema"].get("items").unwrap_or(&p["schema"]))) {
             let name = parameter["name"].as_str().unwrap();
             for value in ["x", "99999999999999999999", &FRACTION.to_string()] {
                 self.is_refused_for(name, &format!("?{name}={value}"), "");
@@ -273,6 +273,11 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     }
     let quota = json!({ "entity": { "user": "u" }, "limits": { "producer_byte_rate": 1 } });
     all.push(("POST", "/admin/v1/quotas?validate_only=true", quota));
+    for path in
+        ["/admin/v1/history?since=-1", "/admin/v1/history/topics?since=1&since=2", "/admin/v1/history/partitions"]
+    {
+        all.push(("GET", path, json!({})));
+    }
     all.push(("POST", "/admin/v1/audit/verify?node=x", json!({})));
     for path in ["/admin/v1/quorum/add", "/admin/v1/quorum/remove"] {
         all.push(("POST", path, json!({ "node_id": -1 })));

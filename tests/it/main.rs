@@ -85,6 +85,8 @@ mod harness;
 #[cfg(feature = "rocksdb")]
 mod health;
 #[cfg(feature = "rocksdb")]
+mod history;
+#[cfg(feature = "rocksdb")]
 mod http;
 #[cfg(feature = "rocksdb")]
 mod http_security;

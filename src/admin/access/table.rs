@@ -57,6 +57,8 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         | ("GET", "reassignments" | "upgrade" | "blocking-transactions" | "security")
         | ("GET", "balancer" | "balancer/plan" | "brokers/{broker}/can-stop" | "brokers/{broker}/replicas")
         | ("GET", "why/partitions/{topic}/{partition}" | "why/brokers/{broker}" | "why/balancer") => DIAGNOSTIC,
+        ("GET", "live" | "history") => DIAGNOSTIC,
+        ("GET", "history/topics" | "history/groups" | "history/partitions") => FILTERED,
         ("GET", "why/groups/{group}") => AsNode(&[Cluster(Describe), Group(Describe)]),
         ("POST", "quorum/add" | "quorum/remove" | "quorum/transfer" | "scrub" | "leaders/elect")
         | ("POST", "upgrade/finalize" | "blocking-transactions/abort" | "reassignments/replication-factor")

@@ -3,6 +3,7 @@
 mod bearer;
 mod commands;
 mod groups;
+mod history;
 mod login;
 mod matrix;
 mod records;

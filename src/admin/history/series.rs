@@ -1,0 +1,172 @@
+//! Time series of a fixed size, and a bounded table of them. NaN stands for a missing value.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+pub const STEP_MS: i64 = 10_000;
+/// One hour.
+pub const POINTS: usize = 360;
+/// A series' weight halves in about six minutes.
+const DECAY: f32 = 0.98;
+/// A new key replaces a series only if it is this much larger, so that series do not alternate.
+const ADMISSION_FACTOR: f32 = 2.0;
+
+/// Unix time divided by [`STEP_MS`].
+pub type Slot = i64;
+
+/// Consecutive slots. Whatever a peer sends, there are at most [`POINTS`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Span {
+    pub first: Slot,
+    pub last: Slot,
+}
+
+impl Span {
+    pub fn slots(self) -> RangeInclusive<Slot> {
+        self.first.max(self.last.saturating_sub(POINTS as Slot - 1))..=self.last
+    }
+
+    pub fn points(self) -> usize {
+        self.slots().count()
+    }
+}
+
+/// The rows of a series over a [`Span`], one after the other.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Rows<const N: usize>(Vec<f32>);
+
+impl<const N: usize> Rows<N> {
+    pub fn of(span: Span, row: impl Fn(Slot) -> Option<[f32; N]>) -> Self {
+        Self(span.slots().flat_map(|slot| row(slot).unwrap_or([f32::NAN; N])).collect())
+    }
+
+    /// The row at a position in the span.
+    pub fn get(&self, point: usize) -> Option<[f32; N]> {
+        self.0.as_chunks::<N>().0.get(point).copied().filter(is_known)
+    }
+}
+
+fn is_known<const N: usize>(row: &[f32; N]) -> bool {
+    !row[0].is_nan()
+}
+
+/// The last [`POINTS`] rows of `N` values.
+pub struct Series<const N: usize> {
+    newest: Slot,
+    rows: Box<[[f32; N]]>,
+}
+
+impl<const N: usize> Default for Series<N> {
+    fn default() -> Self {
+        Self { newest: 0, rows: vec![[f32::NAN; N]; POINTS].into() }
+    }
+}
+
+impl<const N: usize> Series<N> {
+    pub const BYTES: usize = POINTS * size_of::<[f32; N]>();
+
+    pub fn newest(&self) -> Slot {
+        self.newest
+    }
+
+    /// A slot before the retained hour means that the clock was set back, and restarts the series.
+    pub fn set(&mut self, slot: Slot, row: [f32; N]) {
+        if self.is_expired(slot) {
+            self.rows.fill([f32::NAN; N]);
+            self.newest = slot;
+        }
+        for skipped in self.newest + 1..slot {
+            self.rows[position(skipped)] = [f32::NAN; N];
+        }
+        self.newest = self.newest.max(slot);
+        self.rows[position(slot)] = row;
+    }
+
+    pub fn get(&self, slot: Slot) -> Option<[f32; N]> {
+        Some(self.rows[position(slot)]).filter(|row| slot <= self.newest && !self.is_expired(slot) && is_known(row))
+    }
+
+    pub fn read(&self, span: Span) -> Rows<N> {
+        Rows::of(span, |slot| self.get(slot))
+    }
+
+    fn is_expired(&self, slot: Slot) -> bool {
+        self.newest.abs_diff(slot) >= POINTS as u64
+    }
+}
+
+fn position(slot: Slot) -> usize {
+    slot.rem_euclid(POINTS as Slot) as usize
+}
+
+/// At most `capacity` series. When there are more keys, it keeps those with the largest values.
+pub struct Table<K, const N: usize> {
+    capacity: usize,
+    entries: BTreeMap<K, Entry<N>>,
+    /// Whether the last sample had keys that did not fit.
+    pub is_truncated: bool,
+}
+
+#[derive(Default)]
+struct Entry<const N: usize> {
+    series: Series<N>,
+    /// The decayed peak of the rows' sums.
+    weight: f32,
+}
+
+impl<const N: usize> Entry<N> {
+    fn set(&mut self, slot: Slot, row: [f32; N]) {
+        self.series.set(slot, row);
+        self.weight = self.weight.max(weight(&row));
+    }
+}
+
+/// Positive, so that a live series of zeros replaces one that has ended.
+fn weight(row: &[f32]) -> f32 {
+    1.0 + row.iter().sum::<f32>()
+}
+
+impl<K: Ord + Clone, const N: usize> Table<K, N> {
+    pub fn new(capacity: usize) -> Self {
+        Self { capacity, entries: BTreeMap::new(), is_truncated: false }
+    }
+
+    pub fn get(&self, key: &K) -> Option<&Series<N>> {
+        self.entries.get(key).map(|entry| &entry.series)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &Series<N>)> {
+        self.entries.iter().map(|(key, entry)| (key, &entry.series))
+    }
+
+    /// Adds one sample. The series that it omits get a gap.
+    pub fn record(&mut self, slot: Slot, sample: impl IntoIterator<Item = (K, [f32; N])>) {
+        self.entries.retain(|_, entry| {
+            entry.weight *= DECAY;
+            !entry.series.is_expired(slot)
+        });
+        let mut new = Vec::new();
+        for (key, row) in sample {
+            match self.entries.get_mut(&key) {
+                Some(entry) => entry.set(slot, row),
+                None => new.push((key, row)),
+            }
+        }
+        self.is_truncated = self.entries.len() + new.len() > self.capacity;
+        let mut heaviest_first = Vec::new();
+        if self.is_truncated {
+            new.sort_unstable_by(|a, b| weight(&b.1).total_cmp(&weight(&a.1)));
+            heaviest_first = self.entries.iter().map(|(key, entry)| (entry.weight, key.clone())).collect::<Vec<_>>();
+            heaviest_first.sort_unstable_by(|a, b| b.0.total_cmp(&a.0));
+        }
+        for (key, row) in new {
+            if self.entries.len() >= self.capacity {
+                let lightest = heaviest_first.pop_if(|(old, _)| *old * ADMISSION_FACTOR < weight(&row));
+                let Some((_, evicted)) = lightest else { return };
+                self.entries.remove(&evicted);
+            }
+            self.entries.entry(key).or_default().set(slot, row);
+        }
+    }
+}
