@@ -1,0 +1,28 @@
+// JSON that keeps 64-bit integers exact. An integer beyond 2^53 is a bigint; all else is as usual.
+
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** Marks an integer that passes through the native functions as a string. No record can guess it. */
+const MARK = `${crypto.getRandomValues(new Uint32Array(4)).join("-")}:`;
+
+/**
+ * @param {string} text
+ * @returns {unknown}
+ */
+export function parseJson(text) {
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  const marked = text.replace(STRING_OR_NUMBER, (token) =>
+    /^-?[1-9]\d*$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${MARK}${token}"` : token,
+  );
+  return JSON.parse(marked, (_, value) =>
+    typeof value === "string" && value.startsWith(MARK) ? BigInt(value.slice(MARK.length)) : value,
+  );
+}
+
+/**
+ * @param {unknown} data
+ * @param {number} [indent]
+ */
+export function toJson(data, indent) {
+  const marked = JSON.stringify(data ?? null, (_, value) => (typeof value === "bigint" ? MARK + value : value), indent);
+  return marked.replace(new RegExp(`"${MARK}(-?\\d+)"`, "g"), "$1");
+}

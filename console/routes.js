@@ -1,0 +1,62 @@
+// Every screen's path, and the navigation. A view's code loads at its first visit.
+
+/** @typedef {() => Promise<{ default: import("./lib/page.js").View }>} ViewLoader */
+
+/** @type {Record<string, ViewLoader>} The first pattern that matches wins. */
+export const ROUTES = {
+  "": () => import("./views/overview/overview.js"),
+
+  topics: () => import("./views/topics/list.js"),
+  "topics/:topic": () => import("./views/topics/partitions.js"),
+  "topics/:topic/configs": () => import("./views/topics/configs.js"),
+  "topics/:topic/consumers": () => import("./views/topics/consumers.js"),
+  "topics/:topic/records": () => import("./views/records/browser.js"),
+
+  groups: () => import("./views/groups/list.js"),
+  "groups/:group/:tab?": () => import("./views/groups/group.js"),
+  queues: () => import("./views/queues/list.js"),
+  "queues/:group/:tab?": () => import("./views/queues/queue.js"),
+  transactions: () => import("./views/transactions/list.js"),
+
+  brokers: () => import("./views/operations/brokers.js"),
+  "brokers/:broker/:tab?": () => import("./views/operations/broker.js"),
+  reassignments: () => import("./views/operations/reassignments.js"),
+  balancer: () => import("./views/operations/balancer.js"),
+  events: () => import("./views/operations/events.js"),
+
+  users: () => import("./views/access/users.js"),
+  acls: () => import("./views/access/acls.js"),
+  quotas: () => import("./views/access/quotas.js"),
+  audit: () => import("./views/access/audit.js"),
+  security: () => import("./views/access/security.js"),
+};
+
+/** @type {ViewLoader} Opens over any screen whose query has `why`. */
+export const WHY_PANEL = () => import("./views/why/panel.js");
+
+/**
+ * @typedef {object} Destination
+ * @property {string} section
+ * @property {string} path
+ * @property {string} label
+ * @property {import("./lib/ui.js").IconName} icon
+ * @property {import("./lib/session.js").ClusterOperation} [needs]
+ */
+
+/** @type {Destination[]} */
+export const NAVIGATION = [
+  { section: "", path: "", label: "Overview", icon: "overview", needs: "DESCRIBE" },
+  { section: "Data", path: "topics", label: "Topics", icon: "topic" },
+  { section: "Data", path: "groups", label: "Groups", icon: "group" },
+  { section: "Data", path: "queues", label: "Queues", icon: "queue" },
+  { section: "Data", path: "transactions", label: "Transactions", icon: "transaction" },
+  { section: "Cluster", path: "brokers", label: "Brokers", icon: "broker", needs: "DESCRIBE" },
+  { section: "Cluster", path: "reassignments", label: "Reassignments", icon: "move", needs: "DESCRIBE" },
+  { section: "Cluster", path: "balancer", label: "Balancer", icon: "balance", needs: "DESCRIBE" },
+  { section: "Cluster", path: "events", label: "Events", icon: "event", needs: "DESCRIBE" },
+  { section: "Access", path: "users", label: "Users", icon: "user", needs: "DESCRIBE" },
+  { section: "Access", path: "acls", label: "ACLs", icon: "shield", needs: "DESCRIBE" },
+  { section: "Access", path: "quotas", label: "Quotas", icon: "gauge", needs: "DESCRIBE_CONFIGS" },
+  { section: "Access", path: "audit", label: "Audit", icon: "audit", needs: "ALTER" },
+  { section: "Access", path: "security", label: "Security", icon: "lock", needs: "DESCRIBE" },
+];

@@ -1,0 +1,46 @@
+// Whether the user is logged in. The session is an HttpOnly cookie; no credential is kept here.
+//
+// unknown  -> admitted  whoami succeeds, also as User:ANONYMOUS
+// any      -> login     a request gets 401, or an anonymous user asks to log in
+// login    -> admitted  the login succeeds; the link is unchanged, so its screen opens
+
+import { ApiError, api, apiEvents } from "../lib/api.js";
+import { redraw } from "../lib/html.js";
+import { session } from "../lib/session.js";
+
+/** @type {{ state: "unknown" | "login" | "admitted", error?: unknown }} */
+export const access = { state: "unknown" };
+
+export function askForLogin() {
+  access.state = "login";
+  redraw();
+}
+
+export async function identify() {
+  try {
+    Object.assign(session, await api.get("/admin/v1/whoami"));
+    access.state = "admitted";
+    access.error = undefined;
+  } catch (error) {
+    access.error = error;
+  }
+  redraw();
+}
+
+/** @param {string} authorization The value of the Authorization header. */
+export async function logIn(authorization) {
+  const send = () => api.post("/admin/v1/login", { headers: { authorization }, timeout: 30_000 });
+  // The node closes connections that have not logged in, possibly just as the browser reuses one.
+  await send().catch((error) => (error instanceof ApiError && error.status === 0 ? send() : Promise.reject(error)));
+  await identify();
+  if (access.error) throw new Error("The login succeeded, but the session did not start. Are cookies blocked?");
+}
+
+export async function logOut() {
+  await api.post("/admin/v1/logout");
+  // Reloading drops everything that this user has read.
+  history.replaceState(null, "", "#/");
+  location.reload();
+}
+
+apiEvents.addEventListener("unauthenticated", askForLogin);

@@ -1,0 +1,128 @@
+// Runs the view that the link names, and the `why` panel over it.
+
+import { drawNow, html, keyed } from "../lib/html.js";
+import { Page } from "../lib/page.js";
+import { matchPath, parseHref } from "../lib/router.js";
+import { mayOnCluster } from "../lib/session.js";
+import { dialog, empty, failure, loading, pageHeader } from "../lib/ui.js";
+import { ROUTES, WHY_PANEL } from "../routes.js";
+
+/** @import { ViewLoader } from "../routes.js" */
+
+/** One visit of a view. A view that throws shows an error and leaves the navigation working. */
+class Visit {
+  #lifetime = new AbortController();
+  /** @type {() => import("../lib/ui.js").Content} */
+  #draw = loading;
+
+  /**
+   * @param {string} key
+   * @param {ViewLoader} load
+   * @param {Map<string, string>} [params]
+   */
+  constructor(key, load, params = new Map()) {
+    this.key = key;
+    this.page = new Page(params, this.#lifetime.signal);
+    void this.#start(load);
+  }
+
+  /** @param {ViewLoader} load */
+  async #start(load) {
+    try {
+      const view = await load();
+      if (!this.page.signal.aborted) this.#draw = view.default(this.page);
+    } catch (error) {
+      this.#fail(error);
+    }
+    drawNow();
+  }
+
+  /** @param {unknown} error */
+  #fail(error) {
+    reportError(error);
+    // A browser remembers a failed import until the page reloads.
+    this.#draw = () => failure(error, () => location.reload());
+  }
+
+  draw() {
+    try {
+      return keyed(this, this.#draw());
+    } catch (error) {
+      this.#fail(error);
+      return this.#draw();
+    }
+  }
+
+  end() {
+    this.#lifetime.abort();
+  }
+}
+
+/** @type {Visit | undefined} */
+let screen;
+/** @type {Visit | undefined} */
+let why;
+/** The selector of the element that takes the focus next. */
+let nextFocus = "";
+
+export function drawScreen() {
+  return screen?.draw();
+}
+
+/** Starts and ends views so that they match the link. */
+export function followLink() {
+  if (!parseHref().path && !mayOnCluster("DESCRIBE")) history.replaceState(null, "", "#/topics");
+  const { path, query } = parseHref();
+  if (screen?.key !== path) {
+    const isFirst = !screen;
+    leaveScreen();
+    nextFocus = isFirst ? "" : "main";
+    screen = visit(path);
+    scrollTo(0, 0);
+  }
+  const subject = query.get("why") || undefined;
+  if (why?.key !== subject) {
+    why?.end();
+    why = subject ? new Visit(subject, WHY_PANEL) : undefined;
+    if (why) void openDrawer(why);
+  }
+}
+
+export function leaveScreen() {
+  if (!screen) {
+    if (!document.querySelector(".gate")) nextFocus = ".gate input";
+    return;
+  }
+  screen.end();
+  why?.end();
+  screen = why = undefined;
+  nextFocus = ".gate input";
+  for (const open of document.querySelectorAll("dialog")) open.close();
+}
+
+/** Moves the focus into a new screen, so that keyboards and screen readers start there. */
+export function placeFocus() {
+  const target = nextFocus && document.querySelector(nextFocus);
+  if (target instanceof HTMLElement) target.focus({ preventScroll: true });
+  nextFocus = "";
+}
+
+/** @param {string} path */
+function visit(path) {
+  for (const [pattern, load] of Object.entries(ROUTES)) {
+    const params = matchPath(pattern, path);
+    if (params) return new Visit(path, load, params);
+  }
+  return new Visit(path, async () => ({ default: () => notFound }));
+}
+
+function notFound() {
+  const action = html`<a class="button" href="#/">Go to the start page</a>`;
+  return [pageHeader({ title: "Page not found" }), empty({ title: "The console has no page at this address", action })];
+}
+
+/** @param {Visit} panel */
+async function openDrawer(panel) {
+  await dialog({ title: "Why", drawer: true, signal: panel.page.signal, body: () => panel.draw() });
+  panel.page.setQuery({ why: null });
+}
