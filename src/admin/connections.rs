@@ -37,7 +37,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 const PROBE_HEAD_TIME: Duration = Duration::from_secs(1);
 /// What a connection reads at once, and so the longest head of a request.
 const BUFFER_BYTES: usize = 32 << 10;
-const LOGIN_TIME: Duration = Duration::from_secs(10);
+pub(super) const LOGIN_TIME: Duration = Duration::from_secs(10);
 
 /// Serve until told to stop; requests that are under way then get a moment.
 pub async fn serve(

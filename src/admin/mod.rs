@@ -25,6 +25,7 @@
 //! | `/admin/v1/{login,logout,whoami}` | `access` | sessions |
 //! | `/admin/v1/{users,quotas,acls,security}` | `security` | users, quotas and access checks |
 //! | `/openapi.json` | `openapi` | the description of every route |
+//! | `/`, `/console` | `console` | the web console's files, which pass only `guard` |
 //!
 //! # The path of a request
 //!
@@ -45,6 +46,7 @@ mod broker_replicas;
 mod caller;
 mod cluster;
 mod connections;
+mod console;
 mod elections;
 pub mod events;
 pub(crate) mod groups;
@@ -254,10 +256,11 @@ fn router(
         unpackers: config.unpackers,
         bounds,
     };
-    Router::from(openapi::routes())
+    let routes = Router::from(openapi::routes())
         .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))
-        .layer(middleware::from_fn_with_state(callers, access::control))
+        .layer(middleware::from_fn_with_state(callers, access::control));
+    console::add_routes(routes)
         .layer(middleware::from_fn_with_state(config.names, guard::check))
         .layer(middleware::from_fn(problem::as_accepted))
         .with_state(api)

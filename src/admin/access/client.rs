@@ -4,11 +4,13 @@ use crate::principal::Principal;
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// One HTTP connection. The listener attaches it to each of its requests.
 pub struct ClientConnection {
     pub address: IpAddr,
+    pub opened: Instant,
     pub is_tls: bool,
     /// The principal of the client's certificate.
     pub certificate: Option<Principal>,
@@ -22,6 +24,7 @@ impl ClientConnection {
     pub fn plaintext(address: IpAddr) -> Self {
         Self {
             address,
+            opened: Instant::now(),
             is_tls: false,
             certificate: None,
             admitted: CancellationToken::new(),

@@ -12,7 +12,7 @@
 //!
 //! # Invariants
 //!
-//! 1. No route runs without a rule in `table`, even on a cluster without security.
+//! 1. No API route runs without a rule in `table`, even on a cluster without security.
 //! 2. Authorization precedes validation and existence checks, so a denial reveals nothing.
 //! 3. Wrong credentials never fall back to another identity.
 //! 4. Until a node has caught up with the metadata, its ACLs and users may be outdated. It then
@@ -140,7 +140,9 @@ async fn refuse(problem: Problem, head: &Parts, body: Body) -> Response {
         let _ = timeout(DISCARD_TIMEOUT, to_bytes(body, DISCARDED_BYTES_MAX)).await;
     }
     // For a Basic challenge, a browser would open its own login dialog over the calling page.
-    let is_from_script = head.headers.get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
+    // It sends `Sec-Fetch-Mode` only over HTTPS and to localhost.
+    let is_from_script = head.headers.contains_key("x-requested-with")
+        || head.headers.get("sec-fetch-mode").is_some_and(|mode| mode != "navigate");
     let challenge =
         if is_from_script { "Bearer realm=\"rookery\"" } else { "Basic realm=\"rookery\", charset=\"UTF-8\"" };
     let challenge = (problem.status == StatusCode::UNAUTHORIZED).then_some([(header::WWW_AUTHENTICATE, challenge)]);

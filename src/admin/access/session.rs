@@ -25,6 +25,8 @@ struct WhoAmI {
     /// Such as `User:alice`.
     principal: String,
     method: LoginMethod,
+    /// False with `http.authentication=none`.
+    login_enabled: bool,
     /// The address that the hosts of ACLs are compared with.
     address: String,
     /// When the session or the token expires (RFC 3339, UTC).
@@ -41,6 +43,7 @@ impl WhoAmI {
         Self {
             principal: identity.principal.to_string(),
             method: identity.method,
+            login_enabled: caller.authenticator().is_some(),
             address: identity.remote.address.to_string(),
             expires_at: identity.expires_ms.map(rfc3339),
             cluster_operations: allowed.map(|operation| acls::OPERATIONS.name(operation as i8)).collect(),
