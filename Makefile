@@ -1,6 +1,6 @@
 # `make help` lists the targets. Their logic lives in scripts/.
 .DEFAULT_GOAL := help
-.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
+.PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
@@ -32,6 +32,9 @@ sim: ## Run the simulations with many seeds in an optimized build (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim
 test-upgrade: setup ## Upgrade three nodes from the released commit, roll back, upgrade and finalize, under load (ROOKERY_OLD= ROOKERY=)
 	@scripts/test-upgrade
+test-console: setup ## Test the web console in Chromium against real nodes (ROOKERY=)
+	@[ -n "$(ROOKERY)" ] || cargo build --locked --bin rookery
+	@scripts/console test
 test-clients: build ## Test a cluster with every supported Kafka client
 	@scripts/setup clients && tests/clients/run
 root:
@@ -54,9 +57,10 @@ faults-check: ## Check a saved run for anomalies (RUN=)
 	@tests/faults/run check "$(RUN)"
 verify: setup ## Check formatting, lints, module layers and licences
 	@scripts/verify
-fix: setup ## Format the code, apply clippy's fixes and regenerate the generated docs
+fix: setup ## Format the code, apply the linters' fixes and regenerate the generated docs and types
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all
 	@ROOKERY_FIX_DOCS=1 cargo test --locked --package rookery --lib -- compatibility catalogue
+	@cargo build --locked --bin rookery && scripts/console types && scripts/console fix
 bench: build ## Run the benchmarks, against Apache Kafka too if available, and write a report (PEER_CLUSTER= RUNS= SUITES=)
 	@scripts/bench
 bench-micro: ## Run the single-core benchmarks of the codec, the log and metadata deltas

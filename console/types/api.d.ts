@@ -1,0 +1,1975 @@
+// Generated from /openapi.json by `scripts/console types`. Do not edit.
+
+/** A number, or a bigint where a number would lose precision. */
+export type Int64 = number | bigint;
+
+export interface paths {
+  "/admin/v1/acls/check": {
+    get: {
+      parameters: {
+        path?: never;
+        query: {
+          principal: string;
+          operation: string;
+          resource_type: string;
+          resource_name?: string;
+          host?: string;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["AccessDecision"] } } };
+    };
+  };
+  "/admin/v1/audit": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          node?: number;
+          kind?: string;
+          outcome?: string;
+          principal?: string;
+          resource?: string;
+          after?: string;
+          limit?: number;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["AuditPage"] } } };
+    };
+  };
+  "/admin/v1/audit/verify": {
+    post: {
+      parameters: { path?: never; query?: { node?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["AuditVerification"] } } };
+    };
+  };
+  "/admin/v1/balancer": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["BalancerStatus"] } } };
+    };
+  };
+  "/admin/v1/balancer/apply": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["PlanToApply"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/balancer/mode": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["BalancerModeChange"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/balancer/plan": {
+    get: {
+      parameters: { path?: never; query?: { if_joins?: string; if_dies?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["BalancerPlan"] } } };
+    };
+  };
+  "/admin/v1/blocking-transactions": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["BlockingTransactions"] } } };
+    };
+  };
+  "/admin/v1/blocking-transactions/abort": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["HangingTransaction"] } };
+      responses: { 200: { content: { "application/json": Schemas["BlockingTransaction"] } } };
+    };
+  };
+  "/admin/v1/brokers": {
+    get: {
+      parameters: { path?: never; query?: { after?: string; limit?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["BrokerPage"] } } };
+    };
+  };
+  "/admin/v1/brokers/{broker}": {
+    delete: {
+      parameters: { path: { broker: number }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/brokers/{broker}/can-stop": {
+    get: {
+      parameters: { path: { broker: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["CanStop"] } } };
+    };
+  };
+  "/admin/v1/brokers/{broker}/drain": {
+    post: {
+      parameters: { path: { broker: number }; query?: never };
+      requestBody: { content: { "application/json": Schemas["DrainToBegin"] } };
+      responses: { 200: { content: { "application/json": Schemas["Drain"] } } };
+    };
+  };
+  "/admin/v1/brokers/{broker}/maintenance": {
+    post: {
+      parameters: { path: { broker: number }; query?: never };
+      requestBody: { content: { "application/json": Schemas["MaintenanceToBegin"] } };
+      responses: { 200: { content: { "application/json": Schemas["CanStop"] } } };
+    };
+    delete: {
+      parameters: { path: { broker: number }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/brokers/{broker}/restore": {
+    post: {
+      parameters: { path: { broker: number }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/cluster": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ClusterStatus"] } } };
+    };
+  };
+  "/admin/v1/events": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          after?: Int64;
+          before?: Int64;
+          limit?: number;
+          broker?: number;
+          topic?: string;
+          kind?: string;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["EventPage"] } } };
+    };
+  };
+  "/admin/v1/health": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ClusterHealth"] } } };
+    };
+  };
+  "/admin/v1/leaders/elect": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["LeadersToElect"] } };
+      responses: { 200: { content: { "application/json": Schemas["ElectionOutcome"] } } };
+    };
+  };
+  "/admin/v1/log/level": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["LogLevel"] } } };
+    };
+    put: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["LogLevel"] } };
+      responses: { 200: { content: { "application/json": Schemas["LogLevel"] } } };
+    };
+  };
+  "/admin/v1/login": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["WhoAmI"] } } };
+    };
+  };
+  "/admin/v1/logout": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/quorum": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["QuorumInfo"] } } };
+    };
+  };
+  "/admin/v1/quorum/add": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["VoterToAdd"] } };
+      responses: { 200: { content: { "application/json": Schemas["Health"] } } };
+    };
+  };
+  "/admin/v1/quorum/remove": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["VoterToRemove"] } };
+      responses: { 200: { content: { "application/json": Schemas["Health"] } } };
+    };
+  };
+  "/admin/v1/quorum/transfer": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ControllerSummary"] } } };
+    };
+  };
+  "/admin/v1/quotas": {
+    get: {
+      parameters: { path?: never; query?: { after?: string; limit?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["QuotaPage"] } } };
+    };
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["QuotaChanges"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/reassignments": {
+    get: {
+      parameters: { path?: never; query?: { after?: string; limit?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["MovePage"] } } };
+    };
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["MovesToBegin"] } };
+      responses: { 200: { content: { "application/json": Schemas["Moves"] } } };
+    };
+    delete: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Moves"] } } };
+    };
+  };
+  "/admin/v1/reassignments/replication-factor": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["ReplicationFactorChange"] } };
+      responses: { 200: { content: { "application/json": Schemas["Moves"] } } };
+    };
+  };
+  "/admin/v1/reassignments/throttle": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["Rate"] } };
+      responses: { 204: { content?: never } };
+    };
+    delete: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/scrub": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": unknown } } };
+    };
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Health"] } } };
+    };
+  };
+  "/admin/v1/security": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["SecurityStatus"] } } };
+    };
+  };
+  "/admin/v1/storage": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: { topic?: string; broker?: number; after?: string; limit?: number };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["StorageView"] } } };
+    };
+  };
+  "/admin/v1/transactions": {
+    get: {
+      parameters: { path?: never; query?: { after?: string; limit?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["TransactionPage"] } } };
+    };
+  };
+  "/admin/v1/transactions/{transactional_id}": {
+    get: {
+      parameters: { path: { transactional_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Transaction"] } } };
+    };
+  };
+  "/admin/v1/transactions/{transactional_id}/abort": {
+    post: {
+      parameters: { path: { transactional_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Transaction"] } } };
+    };
+  };
+  "/admin/v1/upgrade": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["UpgradeStatus"] } } };
+    };
+  };
+  "/admin/v1/upgrade/finalize": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["UpgradeStatus"] } } };
+    };
+  };
+  "/admin/v1/users": {
+    get: {
+      parameters: { path?: never; query?: { after?: string; limit?: number } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["UserPage"] } } };
+    };
+  };
+  "/admin/v1/users/{user}": {
+    put: {
+      parameters: { path: { user: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["NewPassword"] } };
+      responses: { 204: { content?: never } };
+    };
+    delete: {
+      parameters: { path: { user: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/whoami": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["WhoAmI"] } } };
+    };
+  };
+  "/admin/v1/why/balancer": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Why"] } } };
+    };
+  };
+  "/admin/v1/why/brokers/{broker}": {
+    get: {
+      parameters: { path: { broker: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Why"] } } };
+    };
+  };
+  "/admin/v1/why/groups/{group}": {
+    get: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Why"] } } };
+    };
+  };
+  "/admin/v1/why/partitions/{topic}/{partition}": {
+    get: {
+      parameters: { path: { topic: string; partition: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Why"] } } };
+    };
+  };
+  "/health/in-sync": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: {
+        200: { content: { "application/json": Schemas["Health"] } };
+        503: { content: { "application/json": Schemas["Health"] } };
+      };
+    };
+  };
+  "/health/live": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Health"] } } };
+    };
+  };
+  "/health/ready": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: {
+        200: { content: { "application/json": Schemas["Health"] } };
+        503: { content: { "application/json": Schemas["Health"] } };
+      };
+    };
+  };
+  "/metrics": {
+    get: {
+      parameters: { path?: never; query?: { partitions?: boolean } };
+      requestBody?: never;
+      responses: { 200: { content: { "text/plain": string } } };
+    };
+  };
+  "/openapi.json": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": unknown } } };
+    };
+  };
+  "/v3/clusters": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ClusterData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ClusterData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/acls": {
+    get: {
+      parameters: {
+        path: { cluster_id: string };
+        query?: {
+          resource_type?: string;
+          resource_name?: string;
+          pattern_type?: string;
+          principal?: string;
+          host?: string;
+          operation?: string;
+          permission?: string;
+          page_size?: number;
+          page_token?: string;
+        };
+      };
+      requestBody?: never;
+      responses: {
+        200: { content: { "application/json": Schemas["List_AclData"] } };
+        400: { content?: never };
+      };
+    };
+    post: {
+      parameters: { path: { cluster_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["AclBinding"] } };
+      responses: { 201: { content?: never }; 400: { content?: never } };
+    };
+    delete: {
+      parameters: {
+        path: { cluster_id: string };
+        query?: {
+          resource_type?: string;
+          resource_name?: string;
+          pattern_type?: string;
+          principal?: string;
+          host?: string;
+          operation?: string;
+          permission?: string;
+        };
+      };
+      requestBody?: never;
+      responses: {
+        200: { content: { "application/json": Schemas["DeletedAcls"] } };
+        400: { content?: never };
+      };
+    };
+  };
+  "/v3/clusters/{cluster_id}/acls:batch": {
+    post: {
+      parameters: { path: { cluster_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["CreateAclRequestDataList"] } };
+      responses: { 204: { content?: never }; 400: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/broker-configs": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConfigData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/broker-configs/{name}": {
+    get: {
+      parameters: { path: { cluster_id: string; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConfigData"] } } };
+    };
+    put: {
+      parameters: { path: { cluster_id: string; name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["UpdateConfigRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+    delete: {
+      parameters: { path: { cluster_id: string; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/broker-configs:alter": {
+    post: {
+      parameters: { path: { cluster_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["AlterConfigBatchRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/brokers": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_BrokerData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/brokers/-/configs": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConfigData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/brokers/{broker_id}": {
+    get: {
+      parameters: { path: { cluster_id: string; broker_id: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["BrokerData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/brokers/{broker_id}/configs": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; broker_id: number };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConfigData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/brokers/{broker_id}/configs/{name}": {
+    get: {
+      parameters: { path: { cluster_id: string; broker_id: number; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConfigData"] } } };
+    };
+    put: {
+      parameters: { path: { cluster_id: string; broker_id: number; name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["UpdateConfigRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+    delete: {
+      parameters: { path: { cluster_id: string; broker_id: number; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/brokers/{broker_id}/configs:alter": {
+    post: {
+      parameters: { path: { cluster_id: string; broker_id: number }; query?: never };
+      requestBody: { content: { "application/json": Schemas["AlterConfigBatchRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/brokers/{broker_id}/partition-replicas": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; broker_id: number };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ReplicaData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConsumerGroupData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}": {
+    get: {
+      parameters: { path: { cluster_id: string; consumer_group_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConsumerGroupData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/consumers": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; consumer_group_id: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConsumerData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/consumers/{consumer_id}": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; consumer_group_id: string; consumer_id: string };
+        query?: never;
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConsumerData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/consumers/{consumer_id}/assignments": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; consumer_group_id: string; consumer_id: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConsumerAssignmentData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/consumers/{consumer_id}/assignments/{topic_name}/partitions/{partition_id}": {
+    get: {
+      parameters: {
+        path: {
+          cluster_id: string;
+          consumer_group_id: string;
+          consumer_id: string;
+          topic_name: string;
+          partition_id: number;
+        };
+        query?: never;
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConsumerAssignmentData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/lag-summary": {
+    get: {
+      parameters: { path: { cluster_id: string; consumer_group_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConsumerGroupLagSummaryData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/lags": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; consumer_group_id: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConsumerLagData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/consumer-groups/{consumer_group_id}/lags/{topic_name}/partitions/{partition_id}": {
+    get: {
+      parameters: {
+        path: {
+          cluster_id: string;
+          consumer_group_id: string;
+          topic_name: string;
+          partition_id: number;
+        };
+        query?: never;
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConsumerLagData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/groups/{group_id}/configs": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; group_id: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConfigData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/groups/{group_id}/configs/{name}": {
+    get: {
+      parameters: { path: { cluster_id: string; group_id: string; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConfigData"] } } };
+    };
+    put: {
+      parameters: { path: { cluster_id: string; group_id: string; name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["UpdateConfigRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+    delete: {
+      parameters: { path: { cluster_id: string; group_id: string; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/groups/{group_id}/configs:alter": {
+    post: {
+      parameters: { path: { cluster_id: string; group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["AlterConfigBatchRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ShareGroupData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}": {
+    get: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ShareGroupData"] } } };
+    };
+    delete: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/acknowledge": {
+    post: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["AcknowledgeRequest"] } };
+      responses: {
+        200: { content: { "application/json": Schemas["AcknowledgeResponse"] } };
+        207: { content: { "application/json": Schemas["AcknowledgeResponse"] } };
+      };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/dead-letters": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; share_group_id: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_DeadLetterData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/partitions": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; share_group_id: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_SharePartitionData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/receive": {
+    post: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["ReceiveRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["ReceiveResponse"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/redrive": {
+    post: {
+      parameters: { path: { cluster_id: string; share_group_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["RedriveRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["RedriveResponse"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/topics/{topic_name}/partitions/{partition_id}/records": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; share_group_id: string; topic_name: string; partition_id: number };
+        query?: { page_size?: number; page_token?: string; state?: Schemas["UnfinishedState"] };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_UnfinishedRecord"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_TopicData"] } } };
+    };
+    post: {
+      parameters: { path: { cluster_id: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["CreateTopicRequestData"] } };
+      responses: {
+        200: { content: { "application/json": Schemas["TopicData"] } };
+        201: { content: { "application/json": Schemas["TopicData"] } };
+      };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/-/configs": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConfigData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/-/partitions/-/reassignment": {
+    get: {
+      parameters: { path: { cluster_id: string }; query?: { page_size?: number; page_token?: string } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ReassignmentData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string };
+        query?: { include_authorized_operations?: boolean };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["TopicData"] } } };
+    };
+    delete: {
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+    patch: {
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["UpdatePartitionCountRequestData"] } };
+      responses: { 200: { content: { "application/json": Schemas["TopicData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/configs": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ConfigData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/configs/{name}": {
+    get: {
+      parameters: { path: { cluster_id: string; topic_name: string; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ConfigData"] } } };
+    };
+    put: {
+      parameters: { path: { cluster_id: string; topic_name: string; name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["UpdateConfigRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+    delete: {
+      parameters: { path: { cluster_id: string; topic_name: string; name: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/configs:alter": {
+    post: {
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["AlterConfigBatchRequestData"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_PartitionData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/-/reassignment": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ReassignmentData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}": {
+    get: {
+      parameters: { path: { cluster_id: string; topic_name: string; partition_id: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["PartitionData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/offset": {
+    get: {
+      parameters: { path: { cluster_id: string; topic_name: string; partition_id: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["PartitionWithOffsetsData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/reassignment": {
+    get: {
+      parameters: { path: { cluster_id: string; topic_name: string; partition_id: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ReassignmentData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/records": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string; partition_id: number };
+        query?: { offset?: Int64; limit?: number };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_RecordData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/replicas": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string; partition_id: number };
+        query?: { page_size?: number; page_token?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["List_ReplicaData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/replicas/{broker_id}": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string; partition_id: number; broker_id: number };
+        query?: never;
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ReplicaData"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/records": {
+    post: {
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["ProduceRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["ProduceResponse"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/records:batch": {
+    post: {
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["ProduceBatchRequest"] } };
+      responses: { 207: { content: { "application/json": Schemas["ProduceBatchResponse"] } } };
+    };
+  };
+}
+
+export interface components { schemas: Schemas }
+
+interface Schemas {
+  AccessDecision: {
+    acl?: Schemas["AclBinding"] | null;
+    allowed: boolean;
+    enforced: boolean;
+    host: string;
+    reason: string;
+  };
+  AcknowledgeAction: "accept" | "release" | "reject" | "renew";
+  AcknowledgeRequest: { acknowledgements: Array<Schemas["Acknowledgement"]> };
+  AcknowledgeResponse: { results: Array<Schemas["AcknowledgeResult"]> };
+  AcknowledgeResult: { error?: Schemas["Problem"] | null; receipt: string };
+  Acknowledgement: {
+    action?: Schemas["AcknowledgeAction"] | null;
+    delay_ms?: number | null;
+    lock_ms?: number | null;
+    reason?: string | null;
+    receipt: string;
+  };
+  AclBinding: {
+    host: string;
+    operation: string;
+    pattern_type: string;
+    permission: string;
+    principal: string;
+    resource_name: string;
+    resource_type: string;
+  };
+  AclData: (Schemas["AclBinding"]) & ({ cluster_id: string; kind: string; metadata: Schemas["Metadata"] });
+  AlterConfigBatchRequestData: { data: Array<Schemas["ConfigChange"]>; validate_only?: boolean | null };
+  AuditPage: {
+    entries: Array<Schemas["ListedAuditEntry"]>;
+    next?: string | null;
+    unavailable: Array<Schemas["UnavailableAuditLog"]>;
+  };
+  AuditVerification: {
+    intact: boolean;
+    logs: Array<Schemas["VerifiedAuditLog"]>;
+    unavailable: Array<Schemas["UnavailableAuditLog"]>;
+  };
+  BalancerModeChange: { mode: string };
+  BalancerMove: {
+    bytes: Int64;
+    copied_bytes: Int64;
+    from: Array<number>;
+    goal: string;
+    partition: number;
+    to: Array<number>;
+    topic: string;
+  };
+  BalancerPlan: {
+    brokers: Array<Schemas["BrokerLoadChange"]>;
+    bytes: Int64;
+    duration_ms: Int64;
+    move_count: number;
+    moves: Array<Schemas["PlannedMove"]>;
+    obstacles: Array<string>;
+  };
+  BalancerStatus: {
+    advised: number;
+    bytes_per_second: Int64;
+    completed: Int64;
+    controller: number;
+    copied_bytes: Int64;
+    mode: string;
+    moves: Array<Schemas["BalancerMove"]>;
+    obstacles: Array<string>;
+    pending: number;
+    reason: string;
+    running: number;
+    state: string;
+  };
+  BlockingTransaction: {
+    coordinator_epoch: number;
+    first_offset: Int64;
+    owner?: Schemas["Transaction"] | null;
+    ownership: Schemas["Ownership"];
+    partition: number;
+    producer_epoch: number;
+    producer_id: Int64;
+    topic: string;
+    unstable_records: Int64;
+  };
+  BlockingTransactions: { transactions: Array<Schemas["BlockingTransaction"]>; unchecked_partitions: number };
+  BrokerData: {
+    broker_id: number;
+    cluster_id: string;
+    configs: Schemas["Link"];
+    host?: string | null;
+    kind: string;
+    metadata: Schemas["Metadata"];
+    partition_replicas: Schemas["Link"];
+    port?: number | null;
+    rack?: string | null;
+  };
+  BrokerLoad: {
+    leader_bytes_per_second: Int64;
+    leaders: Int64;
+    replicas: Int64;
+    stored_bytes: Int64;
+    written_bytes_per_second: Int64;
+  };
+  BrokerLoadChange: {
+    after: Schemas["BrokerLoad"];
+    before: Schemas["BrokerLoad"];
+    broker_id: number;
+    capacity_bytes?: Int64 | null;
+  };
+  BrokerPage: { brokers: Array<Schemas["BrokerState"]>; next?: string | null };
+  BrokerPart: { epoch?: Int64 | null; id: number; incarnation?: string | null };
+  BrokerState: (Schemas["BrokerSummary"]) & ({ maintenance_until?: string | null; troubles: Array<string>; unreachable: boolean });
+  BrokerSummary: {
+    cordoned: boolean;
+    epoch: Int64;
+    fenced: boolean;
+    leads: number;
+    listeners: Array<string>;
+    node_id: number;
+    peer_address: string;
+    rack?: string | null;
+    replicas: number;
+    shutting_down: boolean;
+  };
+  CanStop: {
+    breaks_quorum: boolean;
+    broker_id: number;
+    can_stop: boolean;
+    partition_count: number;
+    partitions: Array<Schemas["PartitionBelowMinIsr"]>;
+    summary: string;
+  };
+  ClusterData: {
+    acls: Schemas["Link"];
+    broker_configs: Schemas["Link"];
+    brokers: Schemas["Link"];
+    cluster_id: string;
+    consumer_groups: Schemas["Link"];
+    controller?: Schemas["Link"] | null;
+    kind: string;
+    metadata: Schemas["Metadata"];
+    partition_reassignments: Schemas["Link"];
+    topics: Schemas["Link"];
+  };
+  ClusterHealth: {
+    checks: Array<Schemas["HealthCheck"]>;
+    node_id: number;
+    status: Schemas["HealthStatus"];
+  };
+  ClusterStatus: (Schemas["ClusterView"]) & ({ unreachable: Array<number> });
+  ClusterView: {
+    brokers: Array<Schemas["BrokerSummary"]>;
+    cluster_id?: string | null;
+    gossip: Array<Schemas["GossipSummary"]>;
+    node_id: number;
+    partitions: Schemas["PartitionSummary"];
+    quorum: Schemas["QuorumSummary"];
+    state: string;
+  };
+  ConfigChange: { name: string; operation?: Schemas["ConfigOperation"] | null; value?: string | null };
+  ConfigData: {
+    broker_id?: number | null;
+    cluster_id: string;
+    config_type?: string | null;
+    group_id?: string | null;
+    is_default: boolean;
+    is_read_only: boolean;
+    is_sensitive: boolean;
+    kind: string;
+    metadata: Schemas["Metadata"];
+    name: string;
+    source: string;
+    synonyms: Array<Schemas["ConfigSynonymData"]>;
+    topic_name?: string | null;
+    value?: string | null;
+  };
+  ConfigOperation: "SET" | "DELETE";
+  ConfigPart: { after?: string | null; before?: string | null; name: string; of: string };
+  ConfigSynonymData: { name: string; source: string; value?: string | null };
+  ConsumerAssignmentData: {
+    cluster_id: string;
+    consumer_group_id: string;
+    consumer_id: string;
+    kind: string;
+    lag: Schemas["Link"];
+    metadata: Schemas["Metadata"];
+    partition: Schemas["Link"];
+    partition_id: number;
+    topic_name: string;
+  };
+  ConsumerData: {
+    assignments: Schemas["Link"];
+    client_id: string;
+    cluster_id: string;
+    consumer_group_id: string;
+    consumer_id: string;
+    instance_id?: string | null;
+    kind: string;
+    metadata: Schemas["Metadata"];
+  };
+  ConsumerGroupData: {
+    cluster_id: string;
+    consumer_group_id: string;
+    consumers: Schemas["Link"];
+    coordinator: Schemas["Link"];
+    is_mixed_consumer_group: boolean;
+    is_simple: boolean;
+    kind: string;
+    lag_summary: Schemas["Link"];
+    metadata: Schemas["Metadata"];
+    partition_assignor: string;
+    state: string;
+    type: string;
+  };
+  ConsumerGroupLagSummaryData: {
+    cluster_id: string;
+    consumer_group_id: string;
+    kind: string;
+    max_lag: Int64;
+    max_lag_client_id: string;
+    max_lag_consumer: Schemas["Link"];
+    max_lag_consumer_id: string;
+    max_lag_instance_id?: string | null;
+    max_lag_partition: Schemas["Link"];
+    max_lag_partition_id: number;
+    max_lag_topic_name: string;
+    metadata: Schemas["Metadata"];
+    total_lag: Int64;
+  };
+  ConsumerLagData: {
+    client_id: string;
+    cluster_id: string;
+    consumer_group_id: string;
+    consumer_id: string;
+    current_offset: Int64;
+    instance_id?: string | null;
+    kind: string;
+    lag: Int64;
+    log_end_offset: Int64;
+    metadata: Schemas["Metadata"];
+    partition_id: number;
+    topic_name: string;
+  };
+  ControllerSummary: { node_id: number };
+  CreateAclRequestDataList: { data: Array<Schemas["AclBinding"]> };
+  CreateTopicRequestData: {
+    configs?: Array<Schemas["TopicConfig"]> | null;
+    partitions_count?: number | null;
+    replicas_assignments?: Schemas["ReplicasAssignments"] | null;
+    replication_factor?: number | null;
+    topic_name: string;
+    validate_only?: boolean | null;
+  };
+  Data: { data: string; type: string };
+  DataDirectory: {
+    broker_id: number;
+    error?: string | null;
+    path?: string | null;
+    replica_bytes: Int64;
+    replicas: number;
+    total_bytes?: Int64 | null;
+    usable_bytes?: Int64 | null;
+  };
+  DeadLetterData: {
+    cause: string;
+    delivery_count: number;
+    headers: Array<Schemas["RecordHeaderData"]>;
+    is_copy: boolean;
+    key?: Schemas["Data"] | null;
+    offset: Int64;
+    partition_id: number;
+    source: Schemas["DeadLetterSource"];
+    timestamp?: string | null;
+    topic_name: string;
+    value?: Schemas["Data"] | null;
+  };
+  DeadLetterSource: { offset: Int64; partition_id: number; topic_name: string };
+  DeletedAcls: { data: Array<Schemas["AclData"]> };
+  DirectoryPart: { after?: string | null; before?: string | null; id: string };
+  Drain: { begun: number; broker_id: number; replicas: number };
+  DrainToBegin: { bytes_per_second?: Int64 | null };
+  ElectedPartition: { leader?: number | null; partition: number; topic: string };
+  ElectionOutcome: {
+    elected: Array<Schemas["ElectedPartition"]>;
+    refused: Array<Schemas["RefusedPartition"]>;
+  };
+  EmbeddedFormat: "BINARY" | "JSON" | "STRING";
+  EntityQuotas: { entity: Record<string, string | null>; limits: Record<string, number> };
+  EventPage: { events: Array<Schemas["EventView"]>; next: Int64; oldest?: Int64 | null };
+  EventView: {
+    because: string;
+    broker?: Schemas["BrokerPart"] | null;
+    configs?: Array<Schemas["ConfigPart"]>;
+    controller: number;
+    directories?: Array<Schemas["DirectoryPart"]>;
+    kind: string;
+    more?: number;
+    number: Int64;
+    offset: Int64;
+    partitions?: Array<Schemas["PartitionPart"]>;
+    term: Int64;
+    time: string;
+    topics?: Array<string>;
+    what: string;
+  };
+  FeatureStatus: { finalized: number; latest: number; name: string };
+  GossipSummary: { node_id: number; state: string };
+  HangingTransaction: { first_offset: Int64; partition: number; topic: string };
+  Health: { reasons?: Array<string>; status: string; warnings?: Array<string> };
+  HealthCheck: {
+    found: string;
+    name: string;
+    repair?: string | null;
+    status: Schemas["HealthStatus"];
+    topics: Array<string>;
+  };
+  HealthStatus: "healthy" | "at_risk" | "degraded" | "unavailable";
+  LeadersToElect: { partition?: number | null; topic?: string | null; unclean?: boolean };
+  Link: { related: string };
+  ListMetadata: { next?: string | null; self: string };
+  List_AclData: {
+    data: Array<(Schemas["AclBinding"]) & ({ cluster_id: string; kind: string; metadata: Schemas["Metadata"] })>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_BrokerData: {
+    data: Array<{
+      broker_id: number;
+      cluster_id: string;
+      configs: Schemas["Link"];
+      host?: string | null;
+      kind: string;
+      metadata: Schemas["Metadata"];
+      partition_replicas: Schemas["Link"];
+      port?: number | null;
+      rack?: string | null;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ClusterData: {
+    data: Array<{
+      acls: Schemas["Link"];
+      broker_configs: Schemas["Link"];
+      brokers: Schemas["Link"];
+      cluster_id: string;
+      consumer_groups: Schemas["Link"];
+      controller?: Schemas["Link"] | null;
+      kind: string;
+      metadata: Schemas["Metadata"];
+      partition_reassignments: Schemas["Link"];
+      topics: Schemas["Link"];
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ConfigData: {
+    data: Array<{
+      broker_id?: number | null;
+      cluster_id: string;
+      config_type?: string | null;
+      group_id?: string | null;
+      is_default: boolean;
+      is_read_only: boolean;
+      is_sensitive: boolean;
+      kind: string;
+      metadata: Schemas["Metadata"];
+      name: string;
+      source: string;
+      synonyms: Array<Schemas["ConfigSynonymData"]>;
+      topic_name?: string | null;
+      value?: string | null;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ConsumerAssignmentData: {
+    data: Array<{
+      cluster_id: string;
+      consumer_group_id: string;
+      consumer_id: string;
+      kind: string;
+      lag: Schemas["Link"];
+      metadata: Schemas["Metadata"];
+      partition: Schemas["Link"];
+      partition_id: number;
+      topic_name: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ConsumerData: {
+    data: Array<{
+      assignments: Schemas["Link"];
+      client_id: string;
+      cluster_id: string;
+      consumer_group_id: string;
+      consumer_id: string;
+      instance_id?: string | null;
+      kind: string;
+      metadata: Schemas["Metadata"];
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ConsumerGroupData: {
+    data: Array<{
+      cluster_id: string;
+      consumer_group_id: string;
+      consumers: Schemas["Link"];
+      coordinator: Schemas["Link"];
+      is_mixed_consumer_group: boolean;
+      is_simple: boolean;
+      kind: string;
+      lag_summary: Schemas["Link"];
+      metadata: Schemas["Metadata"];
+      partition_assignor: string;
+      state: string;
+      type: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ConsumerLagData: {
+    data: Array<{
+      client_id: string;
+      cluster_id: string;
+      consumer_group_id: string;
+      consumer_id: string;
+      current_offset: Int64;
+      instance_id?: string | null;
+      kind: string;
+      lag: Int64;
+      log_end_offset: Int64;
+      metadata: Schemas["Metadata"];
+      partition_id: number;
+      topic_name: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_DeadLetterData: {
+    data: Array<{
+      cause: string;
+      delivery_count: number;
+      headers: Array<Schemas["RecordHeaderData"]>;
+      is_copy: boolean;
+      key?: Schemas["Data"] | null;
+      offset: Int64;
+      partition_id: number;
+      source: Schemas["DeadLetterSource"];
+      timestamp?: string | null;
+      topic_name: string;
+      value?: Schemas["Data"] | null;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_PartitionData: {
+    data: Array<{
+      cluster_id: string;
+      kind: string;
+      leader?: Schemas["Link"] | null;
+      metadata: Schemas["Metadata"];
+      partition_id: number;
+      reassignment: Schemas["Link"];
+      replicas: Schemas["Link"];
+      topic_name: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ReassignmentData: {
+    data: Array<{
+      adding_replicas: Array<number>;
+      cluster_id: string;
+      kind: string;
+      metadata: Schemas["Metadata"];
+      partition_id: number;
+      removing_replicas: Array<number>;
+      replicas: Schemas["Link"];
+      topic_name: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_RecordData: {
+    data: Array<{
+      cluster_id: string;
+      headers: Array<Schemas["RecordHeaderData"]>;
+      key?: Schemas["Data"] | null;
+      kind: string;
+      metadata: Schemas["Metadata"];
+      offset: Int64;
+      partition_id: number;
+      timestamp?: string | null;
+      topic_name: string;
+      value?: Schemas["Data"] | null;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ReplicaData: {
+    data: Array<{
+      broker: Schemas["Link"];
+      broker_id: number;
+      cluster_id: string;
+      is_in_sync: boolean;
+      is_leader: boolean;
+      kind: string;
+      metadata: Schemas["Metadata"];
+      partition_id: number;
+      topic_name: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_ShareGroupData: {
+    data: Array<{
+      cluster_id: string;
+      configs: Schemas["Link"];
+      consumer_count: number;
+      consumers: Schemas["Link"];
+      coordinator: Schemas["Link"];
+      dead_letter_topic?: string | null;
+      dead_letters: Schemas["Link"];
+      kind: string;
+      metadata: Schemas["Metadata"];
+      partitions: Schemas["Link"];
+      share_group_id: string;
+      state: string;
+      topic_names: Array<string>;
+      total_lag?: Int64 | null;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_SharePartitionData: {
+    data: Array<{
+      counts?: Schemas["UnfinishedCounts"] | null;
+      dead_letter_error?: string | null;
+      error?: Schemas["Problem"] | null;
+      log_end_offset?: Int64 | null;
+      partition_id: number;
+      read_error?: string | null;
+      records: Schemas["Link"];
+      stall?: string | null;
+      start_offset?: Int64 | null;
+      topic_name: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_TopicData: {
+    data: Array<{
+      authorized_operations?: Array<string> | null;
+      cluster_id: string;
+      configs: Schemas["Link"];
+      durability: string;
+      is_internal: boolean;
+      kind: string;
+      metadata: Schemas["Metadata"];
+      partition_reassignments: Schemas["Link"];
+      partitions: Schemas["Link"];
+      partitions_count: number;
+      replication_factor: number;
+      topic_name: string;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  List_UnfinishedRecord: {
+    data: Array<{
+      blocked_by?: Int64 | null;
+      consumer?: string | null;
+      delivery_count: number;
+      key?: Schemas["Data"] | null;
+      locked_for_ms?: Int64 | null;
+      offset: Int64;
+      partition_id: number;
+      record: Schemas["Link"];
+      remaining_ms?: Int64 | null;
+      state: Schemas["UnfinishedState"];
+      timestamp?: string | null;
+      topic_name: string;
+      value?: Schemas["Data"] | null;
+    }>;
+    kind: string;
+    metadata: Schemas["ListMetadata"];
+  };
+  ListedAuditEntry: {
+    action: string;
+    address: string;
+    count: Int64;
+    detail: string;
+    error: string;
+    kind: string;
+    listener: string;
+    node: number;
+    outcome: string;
+    principal: string;
+    resource: string;
+    sequence: Int64;
+    time: string;
+  };
+  LogLevel: { level: string };
+  LoginMethod: "anonymous" | "basic" | "bearer" | "certificate" | "cookie";
+  MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
+  Metadata: { resource_name: string; self: string };
+  Move: {
+    adding: Array<number>;
+    copied_bytes?: Int64 | null;
+    in_sync: Array<number>;
+    partition: number;
+    removing: Array<number>;
+    to: Array<number>;
+    topic: string;
+    total_bytes?: Int64 | null;
+  };
+  MovePage: { bytes_per_second?: Int64 | null; moves: Array<Schemas["Move"]>; next?: string | null };
+  Moves: { moves: Array<Schemas["Move"]> };
+  MovesToBegin: {
+    bytes_per_second?: Int64 | null;
+    dry_run?: boolean;
+    partitions?: Array<Schemas["PartitionToMove"]>;
+    version?: number;
+  };
+  NewPassword: { iterations?: number | null; password: string };
+  NodeSecurity: {
+    anonymous_clients: Array<string>;
+    authorizer: string;
+    denials: Array<string>;
+    http_authentication: string;
+    peer_security: string;
+  };
+  Ownership: "owned" | "hanging" | "unknown";
+  PartitionBelowMinIsr: { min_insync_replicas: number; partition: number; remaining: number; topic: string };
+  PartitionData: {
+    cluster_id: string;
+    kind: string;
+    leader?: Schemas["Link"] | null;
+    metadata: Schemas["Metadata"];
+    partition_id: number;
+    reassignment: Schemas["Link"];
+    replicas: Schemas["Link"];
+    topic_name: string;
+  };
+  PartitionPart: {
+    elr: Array<number>;
+    isr: Array<number>;
+    isr_before: Array<number>;
+    leader?: number | null;
+    leader_before?: number | null;
+    leader_epoch: number;
+    partition: number;
+    topic: string;
+  };
+  PartitionSummary: {
+    in_trouble: Array<Schemas["PartitionTrouble"]>;
+    offline: number;
+    topics_in_trouble: number;
+    total: number;
+    under_min_isr: number;
+    under_replicated: number;
+    worst_topics: Array<Schemas["TopicTrouble"]>;
+  };
+  PartitionToMove: {
+    log_dirs?: Array<string> | null;
+    partition: number;
+    replicas: Array<number>;
+    topic: string;
+  };
+  PartitionTrouble: {
+    isr: Array<number>;
+    leader?: number | null;
+    partition: number;
+    replicas: Array<number>;
+    topic: string;
+  };
+  PartitionWithOffsetsData: {
+    cluster_id: string;
+    earliest_offset: Int64;
+    kind: string;
+    latest_offset: Int64;
+    metadata: Schemas["Metadata"];
+    partition_id: number;
+    topic_name: string;
+  };
+  PlanToApply: { moves: Array<Schemas["PlannedMove"]> };
+  PlannedMove: {
+    bytes?: Int64;
+    from?: Array<number>;
+    goal: string;
+    partition: number;
+    partition_epoch?: number | null;
+    reason?: string;
+    to: Array<number>;
+    topic: string;
+    topic_id: string;
+  };
+  Problem: {
+    detail: string;
+    error_code: number;
+    kafka_error?: string | null;
+    kafka_error_code?: number | null;
+    message: string;
+    status: number;
+    title: string;
+  };
+  ProduceBatchRequest: { entries: Array<Schemas["ProduceBatchRequestEntry"]> };
+  ProduceBatchRequestEntry: {
+    headers?: Array<Schemas["ProduceRequestHeader"]> | null;
+    id: string;
+    key?: Schemas["ProduceRequestData"] | null;
+    partition_id?: number | null;
+    timestamp?: string | null;
+    value?: Schemas["ProduceRequestData"] | null;
+  };
+  ProduceBatchResponse: {
+    failures: Array<Schemas["ProduceBatchResponseFailureEntry"]>;
+    successes: Array<Schemas["ProduceBatchResponseSuccessEntry"]>;
+  };
+  ProduceBatchResponseFailureEntry: { error_code: number; id: string; message: string };
+  ProduceBatchResponseSuccessEntry: (Schemas["WrittenRecord"]) & ({ id: string });
+  ProduceRequest: {
+    headers?: Array<Schemas["ProduceRequestHeader"]> | null;
+    key?: Schemas["ProduceRequestData"] | null;
+    partition_id?: number | null;
+    timestamp?: string | null;
+    value?: Schemas["ProduceRequestData"] | null;
+  };
+  ProduceRequestData: { data: unknown; type: Schemas["EmbeddedFormat"] };
+  ProduceRequestHeader: { name: string; value?: string | null };
+  ProduceResponse: {
+    cluster_id?: string;
+    error_code: number;
+    key?: Schemas["ProduceResponseData"] | null;
+    message?: string;
+    offset?: Int64;
+    partition_id?: number;
+    timestamp?: string;
+    topic_name?: string;
+    value?: Schemas["ProduceResponseData"] | null;
+  };
+  ProduceResponseData: { size: number; type: Schemas["EmbeddedFormat"] };
+  QuorumInfo: {
+    high_watermark: Int64;
+    leader: number;
+    log_end_offset: Int64;
+    observers: Array<Schemas["QuorumReplica"]>;
+    term: number;
+    voters: Array<Schemas["QuorumReplica"]>;
+  };
+  QuorumReplica: {
+    directory_id: string;
+    lag: Int64;
+    last_caught_up_time?: string | null;
+    last_fetch_time?: string | null;
+    log_end_offset: Int64;
+    node_id: number;
+  };
+  QuorumSummary: {
+    applied_index: Int64;
+    controller?: Schemas["ControllerSummary"] | null;
+    has_majority?: boolean | null;
+    term: Int64;
+    voter_states: Array<Schemas["VoterSummary"]>;
+    voters: Array<string>;
+  };
+  QuotaChanges: {
+    entity: Record<string, string | null>;
+    limits: Record<string, number | null>;
+    validate_only?: boolean | null;
+  };
+  QuotaPage: { next?: string | null; quotas: Array<Schemas["EntityQuotas"]> };
+  Rate: { bytes_per_second: Int64 };
+  Reason: { event?: Int64 | null; text: string; time?: string | null };
+  ReassignmentData: {
+    adding_replicas: Array<number>;
+    cluster_id: string;
+    kind: string;
+    metadata: Schemas["Metadata"];
+    partition_id: number;
+    removing_replicas: Array<number>;
+    replicas: Schemas["Link"];
+    topic_name: string;
+  };
+  ReceiveRequest: {
+    consumer?: string | null;
+    lock_ms?: number | null;
+    max_records?: number | null;
+    topics?: Array<string> | null;
+    wait_ms?: number | null;
+  };
+  ReceiveResponse: { records: Array<Schemas["ReceivedRecord"]> };
+  ReceivedRecord: {
+    delivery_count: number;
+    headers: Array<Schemas["RecordHeaderData"]>;
+    key?: Schemas["Data"] | null;
+    lock_ms: Int64;
+    offset: Int64;
+    partition_id: number;
+    receipt: string;
+    timestamp?: string | null;
+    topic_name: string;
+    value?: Schemas["Data"] | null;
+  };
+  RecordData: {
+    cluster_id: string;
+    headers: Array<Schemas["RecordHeaderData"]>;
+    key?: Schemas["Data"] | null;
+    kind: string;
+    metadata: Schemas["Metadata"];
+    offset: Int64;
+    partition_id: number;
+    timestamp?: string | null;
+    topic_name: string;
+    value?: Schemas["Data"] | null;
+  };
+  RecordHeaderData: { name: string; value?: string | null };
+  RedriveRequest: {
+    max_records?: number | null;
+    republish_to?: string | null;
+    skip?: boolean | null;
+    until?: string | null;
+  };
+  RedriveResponse: {
+    blocked?: Schemas["Problem"] | null;
+    done: boolean;
+    redriven: number;
+    republished: number;
+    skipped: number;
+    until: string;
+  };
+  RefusedPartition: { detail: string; kafka_error?: string | null; partition: number; topic: string };
+  ReplicaData: {
+    broker: Schemas["Link"];
+    broker_id: number;
+    cluster_id: string;
+    is_in_sync: boolean;
+    is_leader: boolean;
+    kind: string;
+    metadata: Schemas["Metadata"];
+    partition_id: number;
+    topic_name: string;
+  };
+  ReplicasAssignment: { broker_ids: Array<number>; partition_id: number };
+  ReplicasAssignments: Record<string, Array<number>> | Array<Schemas["ReplicasAssignment"]>;
+  ReplicationFactorChange: {
+    bytes_per_second?: Int64 | null;
+    dry_run?: boolean;
+    replication_factor: number;
+    topics?: Array<string>;
+  };
+  SecurityStatus: { nodes: Record<string, Schemas["NodeSecurity"]>; unchecked_nodes: Array<number> };
+  ShareGroupData: {
+    cluster_id: string;
+    configs: Schemas["Link"];
+    consumer_count: number;
+    consumers: Schemas["Link"];
+    coordinator: Schemas["Link"];
+    dead_letter_topic?: string | null;
+    dead_letters: Schemas["Link"];
+    kind: string;
+    metadata: Schemas["Metadata"];
+    partitions: Schemas["Link"];
+    share_group_id: string;
+    state: string;
+    topic_names: Array<string>;
+    total_lag?: Int64 | null;
+  };
+  SharePartitionData: {
+    counts?: Schemas["UnfinishedCounts"] | null;
+    dead_letter_error?: string | null;
+    error?: Schemas["Problem"] | null;
+    log_end_offset?: Int64 | null;
+    partition_id: number;
+    read_error?: string | null;
+    records: Schemas["Link"];
+    stall?: string | null;
+    start_offset?: Int64 | null;
+    topic_name: string;
+  };
+  StorageView: {
+    directories: Array<Schemas["DataDirectory"]>;
+    more: number;
+    next?: string | null;
+    replicas: Array<Schemas["StoredReplica"]>;
+  };
+  StoredReplica: {
+    broker_id: number;
+    is_future: boolean;
+    offset_lag: Int64;
+    partition: number;
+    size_bytes: Int64;
+    topic: string;
+  };
+  TopicConfig: { name: string; value?: string | null };
+  TopicData: {
+    authorized_operations?: Array<string> | null;
+    cluster_id: string;
+    configs: Schemas["Link"];
+    durability: string;
+    is_internal: boolean;
+    kind: string;
+    metadata: Schemas["Metadata"];
+    partition_reassignments: Schemas["Link"];
+    partitions: Schemas["Link"];
+    partitions_count: number;
+    replication_factor: number;
+    topic_name: string;
+  };
+  TopicTrouble: {
+    offline: number;
+    partitions: number;
+    topic: string;
+    under_min_isr: number;
+    under_replicated: number;
+  };
+  Transaction: {
+    age_ms?: Int64 | null;
+    coordinator: number;
+    partitions: Record<string, Array<number>>;
+    producer_epoch: number;
+    producer_id: Int64;
+    state: string;
+    timeout_ms: number;
+    transactional_id: string;
+  };
+  TransactionPage: { next?: string | null; transactions: Array<Schemas["Transaction"]> };
+  UnavailableAuditLog: { error: string; node: number };
+  UnfinishedCounts: {
+    available: number;
+    backing_off: number;
+    blocked: number;
+    dead_lettering: number;
+    delayed: number;
+    locked: number;
+    unread: Int64;
+  };
+  UnfinishedRecord: {
+    blocked_by?: Int64 | null;
+    consumer?: string | null;
+    delivery_count: number;
+    key?: Schemas["Data"] | null;
+    locked_for_ms?: Int64 | null;
+    offset: Int64;
+    partition_id: number;
+    record: Schemas["Link"];
+    remaining_ms?: Int64 | null;
+    state: Schemas["UnfinishedState"];
+    timestamp?: string | null;
+    topic_name: string;
+    value?: Schemas["Data"] | null;
+  };
+  UnfinishedState: "unread" | "available" | "locked" | "delayed" | "backing_off" | "blocked" | "dead_lettering";
+  UpdateConfigRequestData: { value?: string | null };
+  UpdatePartitionCountRequestData: { partitions_count: number };
+  UpgradeState: "blocked" | "ready" | "finalized";
+  UpgradeStatus: {
+    features: Array<Schemas["FeatureStatus"]>;
+    outdated_nodes: Array<number>;
+    state: Schemas["UpgradeState"];
+    topics_to_compact?: Array<string>;
+    unreachable_voters: Array<number>;
+  };
+  User: { mechanisms: Record<string, number>; name: string };
+  UserPage: { next?: string | null; users: Array<Schemas["User"]> };
+  VerifiedAuditLog: {
+    anchored_sequence?: Int64 | null;
+    first_sequence?: Int64 | null;
+    last_sequence?: Int64 | null;
+    node?: number | null;
+    problems: Array<string>;
+  };
+  VoterSummary: { node_id: number; state: string };
+  VoterToAdd: { node_id: number; peer_address?: string | null };
+  VoterToRemove: { node_id: number };
+  WhoAmI: {
+    address: string;
+    cluster_operations: Array<string>;
+    expires_at?: string | null;
+    method: Schemas["LoginMethod"];
+    principal: string;
+  };
+  Why: {
+    applied_index: Int64;
+    because: Array<Schemas["Reason"]>;
+    healthy: boolean;
+    last_event?: Schemas["EventView"] | null;
+    node_id: number;
+    subject: string;
+    summary: string;
+    waiting_for?: string | null;
+    what_to_do?: string | null;
+  };
+  WrittenRecord: {
+    cluster_id: string;
+    key?: Schemas["ProduceResponseData"] | null;
+    offset: Int64;
+    partition_id: number;
+    timestamp: string;
+    topic_name: string;
+    value?: Schemas["ProduceResponseData"] | null;
+  };
+}
