@@ -1,6 +1,7 @@
 // JSON that keeps 64-bit integers exact. An integer beyond 2^53 is a bigint; all else is as usual.
 
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** An escape, a quote or a number. Matching whole strings would overflow the stack on long ones. */
+const TOKEN = /\\["\\]|"|-?\d[\d.eE+-]*/g;
 /** Marks an integer that passes through the native functions as a string. No record can guess it. */
 const MARK = `${crypto.getRandomValues(new Uint32Array(4)).join("-")}:`;
 
@@ -10,9 +11,12 @@ const MARK = `${crypto.getRandomValues(new Uint32Array(4)).join("-")}:`;
  */
 export function parseJson(text) {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
-  const marked = text.replace(STRING_OR_NUMBER, (token) =>
-    /^-?[1-9]\d*$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${MARK}${token}"` : token,
-  );
+  let inString = false;
+  const marked = text.replace(TOKEN, (token) => {
+    if (token === '"') inString = !inString;
+    const isLarge = !inString && /^-?[1-9]\d*$/.test(token) && !Number.isSafeInteger(Number(token));
+    return isLarge ? `"${MARK}${token}"` : token;
+  });
   return JSON.parse(marked, (_, value) =>
     typeof value === "string" && value.startsWith(MARK) ? BigInt(value.slice(MARK.length)) : value,
   );

@@ -1,4 +1,4 @@
-// Modal dialogs. The browser's <dialog> confines the focus, closes on Escape and restores the focus.
+// Modal dialogs. The browser's <dialog> confines and restores the focus, and closes on Escape.
 
 import { html, nothing, onFrame, redraw, render } from "../html.js";
 import { reloadAll } from "../resource.js";
