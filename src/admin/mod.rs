@@ -10,6 +10,7 @@
 //! | `/v3/…/share-groups` | `v3`, `queues` | receive, acknowledge, inspect and redrive |
 //! | `/health`, `/metrics`, `/admin/v1` | `v1` | this node, [`why`], [`events`], voter changes |
 //! | `/admin/v1/quorum` | `quorum` | each node's position in the metadata log |
+//! | `/admin/v1/topics` | `topics` | health, sizes and traffic of topics and partitions |
 //! | `/admin/v1/storage` | `storage` | disk usage of the brokers |
 //! | `/admin/v1/health` | `health` | what has failed, and what would not survive a failure |
 //! | `/admin/v1/live` | `live` | the state of nodes and replication, for polling |
@@ -70,6 +71,7 @@ pub(crate) mod security;
 mod segment;
 mod storage;
 mod time;
+mod topics;
 mod transactions;
 mod upgrade;
 mod v1;

@@ -158,6 +158,8 @@ mod storage_kill;
 #[cfg(feature = "rocksdb")]
 mod terminal;
 #[cfg(feature = "rocksdb")]
+mod topic_summaries;
+#[cfg(feature = "rocksdb")]
 mod unclean;
 #[cfg(feature = "rocksdb")]
 mod upgrade;

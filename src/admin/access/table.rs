@@ -76,6 +76,8 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("POST", "transactions/{transactional_id}/abort") => AsCaller(&[Transaction(Write)]),
         ("GET", "users" | "acls/check" | "acls/effective") => AsCaller(&[Cluster(Describe)]),
         ("PUT" | "DELETE", "users/{user}") => AsCaller(&[Cluster(Alter)]),
+        ("GET", "topics") => FILTERED,
+        ("GET", "topics/{topic_name}") => AsCaller(&[Topic(Describe)]),
         ("GET", "quotas") => AsCaller(&[Cluster(DescribeConfigs)]),
         ("POST", "quotas") => AsCaller(&[Cluster(AlterConfigs)]),
         _ => return None,

@@ -7,6 +7,7 @@ mod history;
 mod login;
 mod matrix;
 mod records;
+mod topics;
 
 use crate::harness::{Cluster, Role};
 use base64::Engine;

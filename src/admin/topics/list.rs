@@ -1,0 +1,123 @@
+//! Lists topic summaries. It fetches sizes only for the page, unless the list is sorted by size.
+
+use super::sizes::LogSizes;
+use super::summary::{ReplicationHealth, TopicSummary, replication_factor};
+use crate::admin::history;
+use crate::admin::pages::{Listing, SortKey, SummaryQuery};
+use crate::admin::{Api, Caller, Problem};
+use crate::security::acl::Action;
+use axum::Json;
+use axum::extract::State;
+use rookery_protocol::topics::is_internal;
+use rookery_raft::image::{MetadataImage, TopicImage};
+use rookery_raft::record::AclOperation::{Create, Describe};
+use rookery_raft::record::ResourceType;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::{IntoParams, ToSchema};
+
+#[derive(Clone, Copy, Default, Deserialize, IntoParams)]
+#[serde(default, deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct TopicFilter {
+    /// `name` (default), `partitions`, `replication_factor`, `health`, `size_bytes`, `bytes_in`,
+    /// `bytes_out` or `records_in`.
+    #[param(value_type = Option<String>)]
+    sort: TopicSort,
+    /// Include internal topics.
+    internal: bool,
+    /// Only topics with a partition that is not healthy.
+    unhealthy: bool,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum TopicSort {
+    #[default]
+    Name,
+    Partitions,
+    ReplicationFactor,
+    Health,
+    SizeBytes,
+    BytesIn,
+    BytesOut,
+    RecordsIn,
+}
+
+/// A page of the topics that the caller may describe.
+#[derive(Serialize, ToSchema)]
+pub struct TopicSummaryPage {
+    topics: Vec<TopicSummary>,
+    /// The number of matching topics on all pages.
+    total: usize,
+    /// Whether there is a name under which the caller may create a topic.
+    may_create: bool,
+}
+
+/// List topics with their health, size and traffic
+#[utoipa::path(
+    get,
+    path = "/admin/v1/topics",
+    params(SummaryQuery, TopicFilter),
+    responses((status = 200, body = TopicSummaryPage))
+)]
+pub(super) async fn list_topic_summaries(
+    caller: Caller,
+    State(api): State<Api>,
+    listing: Listing<TopicFilter>,
+) -> Result<Json<TopicSummaryPage>, Problem> {
+    let image = caller.image();
+    let selection = tokio::task::spawn_blocking({
+        let caller = caller.clone();
+        let image = image.clone();
+        move || (select(&caller, &image, &listing), listing)
+    });
+    let rates = history::topic_rates(&caller, &api.memory).await?;
+    let (topics, Listing { query, filter }) =
+        selection.await.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let all_sizes = match filter.sort {
+        TopicSort::SizeBytes => Some(LogSizes::fetch(&caller, &api.memory, &topics).await?),
+        _ => None,
+    };
+    let total = topics.len();
+    let ranked = (0..).zip(topics).map(|(position, topic)| {
+        let rank = match filter.sort {
+            TopicSort::Name => Some(position),
+            TopicSort::Partitions => Some(topic.partitions.len() as i64),
+            TopicSort::ReplicationFactor => Some(replication_factor(&topic) as i64),
+            TopicSort::Health => Some(ReplicationHealth::of_topic(&image, &topic) as i64),
+            TopicSort::SizeBytes => all_sizes.as_ref().and_then(|sizes| sizes.of_topic(&topic.name)),
+            TopicSort::BytesIn => rates.of(&topic).map(|rates| thousandths(rates.bytes_in)),
+            TopicSort::BytesOut => rates.of(&topic).map(|rates| thousandths(rates.bytes_out)),
+            TopicSort::RecordsIn => rates.of(&topic).map(|rates| thousandths(rates.records_in)),
+        };
+        (rank, topic)
+    });
+    let page = query.page(ranked.collect(), |(rank, _)| rank.map(SortKey::Number));
+    let page: Vec<_> = page.into_iter().map(|(_, topic)| topic).collect();
+    let sizes = match all_sizes {
+        Some(sizes) => sizes,
+        None => LogSizes::fetch(&caller, &api.memory, &page).await?,
+    };
+    let topics = page
+        .iter()
+        .map(|topic| TopicSummary::new(&caller, &image, topic, sizes.of_topic(&topic.name), rates.of(topic)));
+    let may_create = caller.may(Action::cluster(Create)) || caller.may_on_any(Create, ResourceType::Topic);
+    Ok(Json(TopicSummaryPage { topics: topics.collect(), total, may_create }))
+}
+
+/// The matching topics, sorted by name. With many topics and ACLs this is the slow step.
+fn select(caller: &Caller, image: &MetadataImage, listing: &Listing<TopicFilter>) -> Vec<Arc<TopicImage>> {
+    let Listing { query, filter } = listing;
+    let matching = image.topics.iter_by_name().filter(|topic| {
+        query.matches(&topic.name)
+            && (filter.internal || !is_internal(&topic.name))
+            && (!filter.unhealthy || ReplicationHealth::of_topic(image, topic) != ReplicationHealth::Healthy)
+            && caller.may(Action::topic(Describe, &topic.name))
+    });
+    matching.cloned().collect()
+}
+
+fn thousandths(rate: f32) -> i64 {
+    (rate * 1000.0) as i64
+}

@@ -1,0 +1,76 @@
+//! The sizes of partitions, from one DescribeLogDirs request to each broker that hosts them.
+
+use crate::admin::memory::{Held, Memory};
+use crate::admin::{Caller, Problem};
+use futures_util::future::join_all;
+use rookery_protocol::codec::SmolStr;
+use rookery_protocol::messages::DescribeLogDirsRequest;
+use rookery_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
+use rookery_raft::ids::NodeId;
+use rookery_raft::image::TopicImage;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The other replicas stand in for a broker that takes longer.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
+/// For more topics, the brokers list all their replicas.
+const NAMED_TOPICS_MAX: usize = 1000;
+/// The memory for one replica, encoded and decoded.
+const REPLICA_BYTES: usize = 96;
+
+/// For each partition, the size of its largest replica on a broker that responded.
+pub struct LogSizes {
+    topics: HashMap<Arc<str>, Vec<Option<i64>>>,
+    _memory: Held,
+}
+
+impl LogSizes {
+    /// Checks no ACL, because DescribeLogDirs would need Describe on the whole cluster.
+    pub async fn fetch(caller: &Caller, memory: &Memory, topics: &[Arc<TopicImage>]) -> Result<Self, Problem> {
+        let image = caller.image();
+        let mut brokers = BTreeSet::<NodeId>::new();
+        let mut replicas = 0;
+        for partition in topics.iter().flat_map(|topic| topic.partitions.iter()) {
+            brokers.extend(partition.replicas.iter().copied());
+            replicas += partition.replicas.len();
+        }
+        brokers.retain(|id| image.cluster.broker(*id).is_some_and(|broker| !broker.fenced));
+        let named = (topics.len() <= NAMED_TOPICS_MAX).then(|| topics.iter().map(|topic| all_of(topic)).collect());
+        let request = DescribeLogDirsRequest { topics: named };
+        if request.topics.is_none() {
+            replicas = image.topics.partitions().map(|(_, partition)| partition.replicas.len()).sum();
+        }
+        let mut sizes = Self {
+            _memory: memory.take(replicas * REPLICA_BYTES)?,
+            topics: topics.iter().map(|topic| (topic.name.clone(), vec![None; topic.partitions.len()])).collect(),
+        };
+        let node = caller.acting_as_node();
+        let calls: Vec<_> =
+            brokers.into_iter().map(|id| timeout(BROKER_TIMEOUT, node.kafka().log_dirs(id, &request))).collect();
+        let responses = join_all(calls).await.into_iter().filter_map(|response| response.ok()?.ok());
+        for topic in responses.flatten().flat_map(|directory| directory.topics) {
+            let Some(partitions) = sizes.topics.get_mut(topic.name.as_str()) else { continue };
+            for replica in topic.partitions {
+                if let Some(size) = partitions.get_mut(replica.partition_index as usize) {
+                    *size = (*size).max(Some(replica.partition_size));
+                }
+            }
+        }
+        Ok(sizes)
+    }
+
+    pub fn of_partition(&self, topic: &str, partition: i32) -> Option<i64> {
+        *self.topics.get(topic)?.get(partition as usize)?
+    }
+
+    pub fn of_topic(&self, topic: &str) -> Option<i64> {
+        self.topics.get(topic)?.iter().try_fold(0_i64, |sum, &size| sum.checked_add(size?))
+    }
+}
+
+fn all_of(topic: &TopicImage) -> DescribableLogDirTopic {
+    let partitions = topic.iter().map(|(number, _)| number).collect();
+    DescribableLogDirTopic { topic: SmolStr::new(&topic.name), partitions }
+}
