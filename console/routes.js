@@ -26,6 +26,7 @@ export const ROUTES = {
 
   users: () => import("./views/access/users.js"),
   acls: () => import("./views/access/acls.js"),
+  "acls/principal": () => import("./views/access/principal.js"),
   quotas: () => import("./views/access/quotas.js"),
   audit: () => import("./views/access/audit.js"),
   security: () => import("./views/access/security.js"),

@@ -1,0 +1,129 @@
+// The changes to a whole topic: add partitions, change the replication factor, delete.
+
+import { api } from "../../lib/api.js";
+import * as format from "../../lib/format.js";
+import { html, nothing } from "../../lib/html.js";
+import { href, navigate } from "../../lib/router.js";
+import { mayOnCluster } from "../../lib/session.js";
+import { confirmDestructive, dialog, field, menu, notice, toast } from "../../lib/ui.js";
+
+/** @typedef {import("../../lib/api.js").Schema<"Move">} Move */
+/** @typedef {import("../../lib/api.js").Schema<"TopicDetails">} TopicDetails */
+/** @typedef {import("../../lib/api.js").Schema<"TopicSummary">} TopicSummary */
+
+const TOPIC = "/v3/clusters/{cluster_id}/topics/{topic_name}";
+
+/**
+ * A menu of what the user may do. Growing or deleting an internal topic would lose the state of
+ * groups or transactions, so the console does not offer that.
+ * @param {TopicDetails} details
+ */
+export function topicActions(details) {
+  const { topic, authorized_operations, may_delete } = details;
+  /** @type {Parameters<typeof menu>[1]} */
+  const items = [];
+  if (authorized_operations.includes("ALTER") && !topic.is_internal) {
+    items.push({ label: "Add partitions", icon: "plus", onClick: () => addPartitions(topic) });
+  }
+  if (mayOnCluster("ALTER")) {
+    items.push({ label: "Change replication factor", icon: "move", onClick: () => changeReplicationFactor(topic) });
+  }
+  if (mayOnCluster("DESCRIBE")) {
+    items.push(
+      { label: "Show events", icon: "event", onClick: () => navigate(href(["events"], { topic: topic.name })) },
+      { label: "Show ACLs", icon: "shield", onClick: () => navigate(href(["acls"], { topic: topic.name })) },
+    );
+  }
+  if (may_delete && !topic.is_internal) {
+    items.push({ label: "Delete topic", icon: "trash", danger: true, onClick: () => deleteTopic(topic.name) });
+  }
+  return menu("Manage", items, "wrench");
+}
+
+/** @param {TopicSummary} topic */
+function addPartitions({ name, partitions }) {
+  const least = partitions + 1;
+  const hint = `The topic has ${format.plural(partitions, "partition")}.`;
+  const warning = `Partitions cannot be removed again. Existing records stay where they are, so new records of a key
+    may go to another partition and be read out of order.`;
+  return dialog({
+    title: `Add partitions to ${name}`,
+    submit: "Add partitions",
+    body: () => [
+      field({ label: "New total", name: "total", type: "number", min: least, value: least, required: true, hint }),
+      notice("warn", warning),
+    ],
+    async onSubmit(form) {
+      const partitions_count = Number(form.text("total"));
+      await api.patch(TOPIC, { path: { topic_name: name }, body: { partitions_count } });
+      toast(`${name} now has ${format.plural(partitions_count, "partition")}`);
+    },
+  });
+}
+
+/**
+ * The first submission of a factor only previews its plan.
+ * @param {TopicSummary} topic
+ */
+function changeReplicationFactor(topic) {
+  let factor = topic.replication_factor;
+  /** @type {{ factor: number, moves: Move[] } | undefined} */
+  let preview;
+  const moves = () => (preview?.factor === factor ? preview.moves : undefined);
+  const onInput = (/** @type {string} */ text) => {
+    factor = Number(text);
+  };
+  const input = { label: "Replication factor", name: "factor", type: "number", min: 1, value: factor, onInput };
+  return dialog({
+    title: `Change the replication factor of ${topic.name}`,
+    submit: () => (moves() ? "Start reassignment" : "Preview"),
+    canSubmit: () => moves()?.length !== 0,
+    body: () => [field({ ...input, required: true }), describePlan(topic, factor, moves())],
+    async onSubmit() {
+      const body = { topics: [topic.name], replication_factor: factor, dry_run: !moves() };
+      const response = await api.post("/admin/v1/reassignments/replication-factor", { body });
+      if (body.dry_run) preview = { factor: body.replication_factor, moves: response.moves };
+      else toast(`Reassigning ${format.plural(response.moves.length, "partition")}`);
+      return !body.dry_run;
+    },
+  });
+}
+
+/**
+ * @param {TopicSummary} topic
+ * @param {number} factor
+ * @param {Move[] | undefined} moves
+ */
+function describePlan({ size_bytes, partitions }, factor, moves) {
+  if (!moves) return nothing;
+  if (moves.length === 0) return notice("info", `Every partition already has ${format.plural(factor, "replica")}.`);
+  const added = moves.flatMap((move) => move.adding).length;
+  const removed = moves.flatMap((move) => move.removing).length;
+  const copies = size_bytes ? `, which copies about ${format.bytes((Number(size_bytes) * added) / partitions)}` : "";
+  const risk = factor === 1 ? "One failed disk will lose records." : "The topic will survive fewer broker failures.";
+  return [
+    added ? notice("info", `Adds ${format.plural(added, "replica")}${copies}. The topic stays available.`) : nothing,
+    removed ? notice("warn", `Deletes ${format.plural(removed, "replica")}. ${risk}`) : nothing,
+  ];
+}
+
+/** @param {string} name */
+async function deleteTopic(name) {
+  const path = { topic_name: name };
+  const { topic, records } = await api.get("/admin/v1/topics/{topic_name}", { path, query: { limit: 1 } });
+  const amount = records
+    ? `about ${format.plural(records, "record")} (${format.bytes(topic.size_bytes)})`
+    : "all records";
+  await confirmDestructive({
+    title: `Delete ${name}?`,
+    loses: html`This deletes <strong>${amount}</strong> in ${format.plural(topic.partitions, "partition")}, the topic's
+      configs, and every group's offsets for it. It cannot be undone.`,
+    action: "Delete topic",
+    typeName: name,
+    async onConfirm() {
+      await api.delete(TOPIC, { path });
+      toast(`Deleted ${name}`);
+      navigate(href(["topics"]));
+    },
+  });
+}

@@ -1,0 +1,102 @@
+// A topic's traffic, and the replicas, offsets and size of each partition.
+
+import { api } from "../../lib/api.js";
+import { chart } from "../../lib/chart.js";
+import * as format from "../../lib/format.js";
+import { html, nothing, stylesheet } from "../../lib/html.js";
+import { href } from "../../lib/router.js";
+import { listState, show, stats, table } from "../../lib/ui.js";
+import { topicFrame } from "./frame.js";
+import { partitionHealth } from "./health.js";
+
+/** @typedef {import("../../lib/api.js").Schema<"TopicDetails">} TopicDetails */
+/** @typedef {import("../../lib/api.js").Schema<"TopicPartitionRow">} TopicPartitionRow */
+
+await stylesheet(new URL("./partitions.css", import.meta.url));
+
+/** @type {import("../../lib/page.js").View} */
+export default function partitions(page) {
+  const list = listState(page, { sort: "partition" });
+  const frame = topicFrame(page, list.query);
+  const history = page.load(
+    (signal) => api.get("/admin/v1/history/topics", { query: { name: [frame.name] }, signal }),
+    {
+      every: 10_000,
+    },
+  );
+
+  /** @param {TopicPartitionRow} row */
+  function recordsCell({ partition, records }) {
+    if (!records || !frame.may("READ")) return format.integer(records);
+    return html`<a href=${href(["topics", frame.name, "records"], { partition })}>${format.integer(records)}</a>`;
+  }
+
+  /** @type {import("../../lib/ui.js").Column<TopicPartitionRow>[]} */
+  const columns = [
+    { label: "Partition", sort: "partition", cell: (row) => row.partition },
+    { label: "Health", sort: "health", cell: (row) => partitionHealth(frame.name, row) },
+    { label: "Replicas", sort: "leader", cell: (row) => row.replicas.map((broker) => replica(row, broker)) },
+    { label: "Start offset", numeric: true, wide: true, cell: (row) => format.integer(row.start_offset) },
+    { label: "End offset", numeric: true, wide: true, cell: (row) => format.integer(row.end_offset) },
+    { label: "Records", sort: "records", numeric: true, wide: true, cell: recordsCell },
+    { label: "Size", sort: "size_bytes", numeric: true, cell: (row) => format.bytes(row.size_bytes) },
+  ];
+
+  const traffic = () =>
+    show(history, ({ window, topics: [topic] }) => {
+      if (!topic) return nothing;
+      const series = [
+        { label: "In", values: topic.bytes_in },
+        { label: "Out", values: topic.bytes_out },
+      ];
+      return chart({ title: "Throughput", window, format: format.byteRate, series });
+    });
+
+  return () =>
+    frame.render((details) => [
+      figures(details),
+      table({ label: "Partitions", list, columns, rows: details.partitions, key: (row) => row.partition }),
+      legend(details.partitions),
+      list.pager(details.total),
+      traffic(),
+    ]);
+}
+
+/** @param {TopicDetails} details */
+function figures({ topic: { rates, size_bytes }, records }) {
+  return stats([
+    { label: "Records", value: format.integer(records), hint: "estimated from offsets" },
+    { label: "Size", value: format.bytes(size_bytes), hint: "before replication" },
+    { label: "In", value: format.byteRate(rates?.bytes_in), hint: `${format.compact(rates?.records_in)} records/s` },
+    { label: "Out", value: format.byteRate(rates?.bytes_out), hint: `${format.compact(rates?.records_out)} records/s` },
+  ]);
+}
+
+/**
+ * @param {TopicPartitionRow} row
+ * @param {number} broker
+ */
+function roleOf({ leader, isr, adding, removing }, broker) {
+  if (broker === leader) return "leader";
+  if (adding.includes(broker)) return "joining";
+  if (!isr.includes(broker) || leader === null) return "out of sync";
+  return removing.includes(broker) ? "leaving" : "in sync";
+}
+
+/**
+ * @param {TopicPartitionRow} row
+ * @param {number} broker
+ */
+function replica(row, broker) {
+  const role = roleOf(row, broker);
+  return html`<span class="replica-chip" data-role=${role} role="img" title="Broker ${broker}: ${role}">${broker}</span>`;
+}
+
+/** @param {TopicPartitionRow[]} rows */
+function legend(rows) {
+  const roles = new Set(rows.flatMap((row) => row.replicas.map((broker) => roleOf(row, broker))));
+  return html`<p class="replica-legend row muted small" aria-hidden="true">
+    Replicas by broker id:
+    ${[...roles].map((role) => html`<span><span class="replica-chip" data-role=${role}></span>${role}</span>`)}
+  </p>`;
+}
