@@ -19,6 +19,8 @@ export const ROUTES = {
   transactions: () => import("./views/transactions/list.js"),
 
   brokers: () => import("./views/operations/brokers.js"),
+  "brokers/quorum": () => import("./views/operations/quorum.js"),
+  "brokers/configs": () => import("./views/operations/cluster-configs.js"),
   "brokers/:broker/:tab?": () => import("./views/operations/broker.js"),
   reassignments: () => import("./views/operations/reassignments.js"),
   balancer: () => import("./views/operations/balancer.js"),

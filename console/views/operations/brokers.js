@@ -1,0 +1,108 @@
+// The list of brokers. Disks load separately, so a broker that hangs does not delay the list.
+
+import { api } from "../../lib/api.js";
+import * as format from "../../lib/format.js";
+import { html, nothing } from "../../lib/html.js";
+import { badge, listState, menu, show, stats, status, table } from "../../lib/ui.js";
+import { whyLink } from "../../lib/why.js";
+import { brokerActions } from "./broker-actions.js";
+import { diskMeter, diskUse, statesOf } from "./broker-state.js";
+import { brokersFrame } from "./brokers-frame.js";
+import { electPreferredLeaders } from "./election.js";
+import { brokerLink, operatorButton } from "./parts.js";
+
+/** @typedef {import("../../lib/api.js").Schema<"BrokerState">} BrokerState */
+
+/** @type {import("../../lib/page.js").View} */
+export default function brokers(page) {
+  const list = listState(page, { sort: "id" });
+  const registered = page.load((signal) => api.get("/admin/v1/brokers", { query: { limit: 10_000 }, signal }), {
+    every: 2000,
+  });
+  const storage = page.load((signal) => api.get("/admin/v1/storage", { query: { limit: 1 }, signal }), {
+    every: 15_000,
+  });
+  const quorum = page.load((signal) => api.get("/admin/v1/quorum", { signal }), { every: 5000 });
+
+  /** @param {BrokerState} broker */
+  const diskOf = (broker) => storage.data?.directories.find((disk) => disk.broker_id === broker.node_id && !disk.error);
+  const controller = () => (quorum.error ? undefined : quorum.data?.leader);
+
+  /** @param {BrokerState[]} all */
+  function summary(all) {
+    const up = all.filter((broker) => !broker.fenced && !broker.unreachable).length;
+    const sum = (/** @type {(broker: BrokerState) => unknown} */ value) =>
+      all.reduce((total, broker) => total + Number(value(broker) ?? 0), 0);
+    return stats([
+      { label: "Brokers up", value: `${up} of ${all.length}`, tone: up < all.length ? "bad" : "neutral" },
+      { label: "Racks", value: new Set(all.flatMap((broker) => broker.rack ?? [])).size },
+      { label: "Replicas", value: format.integer(sum((broker) => broker.replicas)) },
+      { label: "Log size", value: format.bytes(storage.data && sum((broker) => diskOf(broker)?.replica_bytes)) },
+    ]);
+  }
+
+  /** @param {BrokerState[]} all */
+  function listing(all) {
+    const { rows, total } = list.apply(all, {
+      text: (row) => `broker ${row.node_id} ${row.rack ?? ""} ${row.listeners}`,
+      sort: {
+        id: (row) => row.node_id,
+        rack: (row) => row.rack,
+        leaders: (row) => row.leads,
+        replicas: (row) => row.replicas,
+        size: (row) => diskOf(row)?.replica_bytes,
+        disk: (row) => diskUse(diskOf(row)),
+      },
+    });
+    const shown = table({
+      label: "Brokers",
+      list,
+      rows,
+      key: (row) => row.node_id,
+      empty: "No broker is registered",
+      columns: [
+        { label: "Broker", sort: "id", cell: (row) => nameCell(row, controller()) },
+        { label: "State", cell: stateCell },
+        { label: "Rack", sort: "rack", wide: true, cell: (row) => row.rack ?? "–" },
+        { label: "Leaders", sort: "leaders", numeric: true, cell: (row) => format.integer(row.leads) },
+        { label: "Replicas", sort: "replicas", numeric: true, wide: true, cell: (row) => format.integer(row.replicas) },
+        {
+          label: "Log size",
+          sort: "size",
+          numeric: true,
+          wide: true,
+          cell: (row) => format.bytes(diskOf(row)?.replica_bytes),
+        },
+        { label: "Disk", sort: "disk", wide: true, cell: (row) => diskMeter(diskOf(row)) },
+        {
+          label: "Actions",
+          actions: true,
+          cell: (row) => menu(`Actions for broker ${row.node_id}`, brokerActions(row)),
+        },
+      ],
+    });
+    return html`<div class="toolbar">${list.search("Filter by id, rack or host")}</div>${shown}${list.pager(total)}`;
+  }
+
+  return () => [
+    brokersFrame(operatorButton({ label: "Elect preferred leaders", icon: "crown", onClick: electPreferredLeaders })),
+    show(registered, (data) => [summary(data.brokers), listing(data.brokers)]),
+  ];
+}
+
+/**
+ * @param {BrokerState} broker
+ * @param {number} [controller]
+ */
+function nameCell({ node_id, listeners }, controller) {
+  return html`<div class="row">${brokerLink(node_id)} ${node_id === controller ? badge("Controller") : nothing}</div>
+    <div class="mono muted small wide-only">${listeners[0]?.split("://")[1]}</div>`;
+}
+
+/** @param {BrokerState} broker */
+function stateCell(broker) {
+  return html`<div class="row">
+    ${statesOf(broker).map((state) => status(...state))}
+    ${broker.troubles.length > 0 ? whyLink({ broker: broker.node_id }) : nothing}
+  </div>`;
+}

@@ -1,0 +1,217 @@
+// The running reassignments, with their progress, throttle and cancellation.
+
+import { api } from "../../lib/api.js";
+import * as format from "../../lib/format.js";
+import { html, nothing } from "../../lib/html.js";
+import { reloadAll } from "../../lib/resource.js";
+import { href } from "../../lib/router.js";
+import {
+  confirmDestructive,
+  dialog,
+  empty,
+  listState,
+  notice,
+  pageHeader,
+  show,
+  stats,
+  table,
+  toast,
+} from "../../lib/ui.js";
+import { whyLink } from "../../lib/why.js";
+import {
+  byteMeter,
+  movedReplicas,
+  operatorButton,
+  partitionColumn,
+  partitionName,
+  throttleField,
+  throttleOf,
+} from "./parts.js";
+import { reassignPartition } from "./reassign.js";
+
+/** @typedef {import("../../lib/api.js").Schema<"Move">} Move */
+/** @typedef {import("../../lib/api.js").Schema<"MovePage">} MovePage */
+/** @typedef {{ at: number, remaining: number }} Sample */
+
+/** The time left is estimated from this number of polls. */
+const SAMPLES_MAX = 15;
+
+/** @type {import("../../lib/page.js").View} */
+export default function reassignments(page) {
+  const list = listState(page);
+  /** @type {Sample[]} */
+  let samples = [];
+  const running = page.load(
+    async (signal) => {
+      const data = await api.get("/admin/v1/reassignments", { signal });
+      const isComplete = !data.next && data.moves.every((move) => move.total_bytes !== undefined);
+      const remaining = sum(data.moves, "total_bytes") - sum(data.moves, "copied_bytes");
+      samples = isComplete && remaining > 0 ? [...samples, { at: Date.now(), remaining }].slice(-SAMPLES_MAX) : [];
+      return data;
+    },
+    { every: 2000 },
+  );
+
+  /**
+   * After a change, the earlier samples no longer predict the rate.
+   * @param {Promise<boolean>} change
+   */
+  async function restartEstimate(change) {
+    if (await change) samples = [];
+  }
+
+  /** @param {MovePage} data */
+  function progress(data) {
+    const { rows, total } = list.apply(data.moves, { text: partitionName });
+    const cancelButton = (/** @type {Move} */ move) =>
+      operatorButton({
+        label: `Cancel ${partitionName(move)}`,
+        icon: "close",
+        iconOnly: true,
+        kind: "quiet",
+        small: true,
+        onClick: () => restartEstimate(cancelOne(move)),
+      });
+    return [
+      summary(data, samples),
+      html`<div class="toolbar">
+        ${list.search("Filter partitions")}<span class="spacer"></span>
+        ${operatorButton({ label: "Throttle", icon: "gauge", onClick: () => restartEstimate(changeThrottle(data)) })}
+        ${operatorButton({ label: "Cancel all", kind: "danger", onClick: () => cancelAll(data) })}
+      </div>`,
+      table({
+        label: "Reassignments",
+        list,
+        rows,
+        key: partitionName,
+        columns: [
+          partitionColumn,
+          { label: "Replicas", cell: movedReplicas },
+          { label: "Progress", cell: progressCell },
+          { label: "Actions", actions: true, cell: cancelButton },
+        ],
+      }),
+      list.pager(total),
+    ];
+  }
+
+  return () => [
+    pageHeader({
+      title: "Reassignments",
+      actions: operatorButton({
+        label: "Reassign a partition",
+        kind: "primary",
+        onClick: () => restartEstimate(reassignPartition()),
+      }),
+    }),
+    show(running, (data) => (data.total > 0 ? progress(data) : idle(data))),
+  ];
+}
+
+/**
+ * @param {Move[]} moves
+ * @param {"copied_bytes" | "total_bytes"} field
+ */
+function sum(moves, field) {
+  return moves.reduce((total, move) => total + Number(move[field] ?? 0), 0);
+}
+
+/**
+ * @param {MovePage} data
+ * @param {Sample[]} samples
+ */
+function summary({ moves, total, next, bytes_per_second }, samples) {
+  const first = samples[0];
+  const last = samples.at(-1);
+  const rate = first && last ? (1000 * (first.remaining - last.remaining)) / (last.at - first.at) : 0;
+  return stats([
+    {
+      label: "Partitions",
+      value: format.integer(total),
+      hint: next && `Showing the first ${format.integer(moves.length)}`,
+    },
+    {
+      label: "Copied",
+      value: format.bytes(sum(moves, "copied_bytes")),
+      hint: `of ${format.bytes(sum(moves, "total_bytes"))}`,
+    },
+    last && rate > 0
+      ? {
+          label: "Time left",
+          value: format.duration(1000 * Math.ceil(last.remaining / rate)),
+          hint: `at ${format.byteRate(rate)}`,
+        }
+      : { label: "Time left", value: "–", hint: samples.length === SAMPLES_MAX && "Not catching up" },
+    {
+      label: "Throttle",
+      value: bytes_per_second ? format.byteRate(bytes_per_second) : "None",
+      hint: bytes_per_second ? "per receiving broker" : "The balancer limits its own moves",
+    },
+  ]);
+}
+
+/** @param {Move} move */
+function progressCell({ topic, partition, copied_bytes, total_bytes }) {
+  if (total_bytes) return byteMeter({ value: copied_bytes ?? 0, max: total_bytes, label: "Copied" });
+  return html`<div class="row">Waiting ${whyLink({ topic, partition })}</div>`;
+}
+
+/** @param {MovePage} data */
+function idle({ bytes_per_second }) {
+  const leftover = html`<div class="row">
+    A throttle of ${format.byteRate(bytes_per_second)} is still set, and can delay a replica's recovery.
+    ${operatorButton({ label: "Remove throttle", small: true, onClick: () => setThrottle(null).then(reloadAll) })}
+  </div>`;
+  return [
+    bytes_per_second ? notice("warn", leftover) : nothing,
+    empty({
+      title: "No partition is moving",
+      icon: "move",
+      text: "Reassignments appear here while they run, whether you, a drain or the balancer started them.",
+      action: html`<a class="button" href=${href(["events"], { kind: "assignment_changed" })}>Past reassignments</a>`,
+    }),
+  ];
+}
+
+/** @param {number | null} bytes_per_second */
+async function setThrottle(bytes_per_second) {
+  if (bytes_per_second) await api.post("/admin/v1/reassignments/throttle", { body: { bytes_per_second } });
+  else await api.delete("/admin/v1/reassignments/throttle");
+  toast(bytes_per_second ? "Throttle set" : "Throttle removed");
+}
+
+/** @param {MovePage} data */
+function changeThrottle({ bytes_per_second }) {
+  return dialog({
+    title: "Throttle the reassignments",
+    body: () => throttleField(bytes_per_second),
+    submit: "Save",
+    onSubmit: (form) => setThrottle(throttleOf(form)),
+  });
+}
+
+/** @param {MovePage} data */
+function cancelAll({ moves, total }) {
+  return confirmCancel(format.plural(total, "partition"), moves, () => api.delete("/admin/v1/reassignments"));
+}
+
+/** @param {Move} move */
+function cancelOne(move) {
+  const request = () => api.delete("/admin/v1/reassignments/{topic}/{partition}", { path: move });
+  return confirmCancel(partitionName(move), [move], request);
+}
+
+/**
+ * @param {string} subject
+ * @param {Move[]} moves
+ * @param {() => Promise<{ moves: Move[] }>} request
+ */
+function confirmCancel(subject, moves, request) {
+  return confirmDestructive({
+    title: `Cancel the reassignment of ${subject}`,
+    loses: html`The new copies (${format.bytes(sum(moves, "copied_bytes"))} so far) are deleted, and the original
+      replicas stay. Cancelling a move of an applied balancer plan also drops the plan's waiting moves.`,
+    action: "Discard the copies",
+    onConfirm: async () => toast(`Cancelled ${format.plural((await request()).moves.length, "reassignment")}`),
+  });
+}
