@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Prints the notices and licence texts of the libraries that are linked into the binary.
 
-The texts come from the sources that cargo has fetched. A library without one is an error, unless
-it offers Apache-2.0, whose text names no copyright holder.
+The texts come from console/vendor and the sources that cargo has fetched. A library without one is
+an error, unless it offers Apache-2.0, whose text names no copyright holder.
 """
 
 import json
@@ -39,9 +39,20 @@ def read_notice(path: Path) -> str:
     return text
 
 
+def console_notices() -> Iterator[tuple[str, str]]:
+    """Reads the table of vendored libraries, which scripts/check-licences keeps complete."""
+    vendor = ROOT / "console/vendor"
+    for line in (vendor / "README.md").read_text().splitlines():
+        if line.startswith("| `"):
+            directory, packages, licence = (cell.strip() for cell in line.replace("`", "").split("|")[1:4])
+            for path in sorted((vendor / directory).glob("LICENSE*")):
+                yield f"{packages}, from npm ({licence})", read_notice(path)
+
+
 def notices() -> Iterator[tuple[str, str]]:
     """Yields each library's title with each of its texts."""
     yield "The Rust standard library (MIT OR Apache-2.0)", APACHE
+    yield from console_notices()
     tree = cargo("tree", "--package=rookery", "--edges=normal,no-proc-macro", "--prefix=none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     for crate in json.loads(cargo("metadata", "--format-version=1"))["packages"]:
