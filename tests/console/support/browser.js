@@ -59,7 +59,8 @@ export async function loaded(page) {
 }
 
 /** Runs axe's WCAG A and AA rules and best practices. Leaves the page in the light theme. */
-export async function expectAccessible(page) {
+export async function accessibilityViolations(page) {
+  const found = [];
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
   // The themes differ only in their colours.
   const rules = { dark: { runOnly: ["color-contrast", "link-in-text-block"] }, light: {} };
@@ -72,8 +73,25 @@ export async function expectAccessible(page) {
       const result = await window.axe.run({ ...options, preload: false, resultTypes: ["violations"] });
       return result.violations.map(({ id, nodes: [first] }) => `${id}: ${first.target}: ${first.failureSummary}`);
     }, options);
-    expect.soft(violations, `accessibility of ${page.url()} in the ${colorScheme} theme`).toEqual([]);
+    found.push(...violations.map((violation) => `${colorScheme} theme: ${violation}`));
   }
+  return found;
+}
+
+export async function expectAccessible(page) {
+  expect.soft(await accessibilityViolations(page), `accessibility of ${page.url()}`).toEqual([]);
+}
+
+/** Elements that look clickable, but neither are nor contain a control that Tab reaches. */
+export function mouseOnlyControls(page) {
+  return page.evaluate(() => {
+    const control = ':is(a[href], button, input, select, textarea, summary, label, [tabindex]):not([tabindex="-1"])';
+    const isClickable = (element) => getComputedStyle(element).cursor === "pointer";
+    return [...document.querySelectorAll("body *")]
+      .filter((element) => isClickable(element) && !isClickable(element.parentElement))
+      .filter((element) => !element.matches(control) && !element.querySelector(control))
+      .map((element) => element.outerHTML.slice(0, 200));
+  });
 }
 
 /** The pixels by which the page scrolls sideways. Tables may scroll inside their own boxes. */
