@@ -259,6 +259,7 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
     ] {
         all.push(("POST", "/admin/v1/groups/g/reset/preview", body));
     }
+    all.push(("DELETE", "/admin/v1/groups/g?dry_run=true", json!({})));
     for changes in [json!([]), json!([{ "topic": "orders", "partition": 0, "new_offset": i64::MIN }])] {
         all.push(("POST", "/admin/v1/groups/g/reset", json!({ "changes": changes })));
     }

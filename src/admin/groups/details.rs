@@ -69,6 +69,8 @@ struct GroupPartition {
 }
 
 /// Get a group with its members and its lag in each partition
+///
+/// As in Kafka, a group that is not classic also needs Describe on each topic of its members.
 #[utoipa::path(get, path = "/admin/v1/groups/{group}", responses((status = 200, body = GroupDetails)))]
 pub async fn get_group_details(
     State(api): State<Api>,

@@ -16,12 +16,13 @@ mod list;
 mod reset;
 pub(crate) mod rpc;
 
+use super::moves::refuse_query;
 use super::{Api, Caller, Problem, named};
 use crate::client::group_description::{GroupDescription, GroupType};
 use crate::client::{ClientError, check, groups};
 use crate::security::acl::Action;
-use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::DeleteGroupsRequest;
@@ -90,7 +91,12 @@ impl Group {
 ///
 /// Discards its committed offsets, or the delivery state of a share group.
 #[utoipa::path(delete, path = "/admin/v1/groups/{group}", responses((status = 204, description = "The group is deleted")))]
-async fn delete_group(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+async fn delete_group(
+    caller: Caller,
+    id: Result<Path<String>, PathRejection>,
+    query: RawQuery,
+) -> Result<StatusCode, Problem> {
+    refuse_query(query)?;
     let group = Group::find(&caller, id).await?;
     delete(&caller, group.coordinator, &group.id).await
 }

@@ -11,6 +11,7 @@
 //! 4. It is recorded in the audit log with the old and the new offsets, or refused.
 
 use super::{Group, PARTITION_BYTES};
+use crate::admin::moves::refuse_query;
 use crate::admin::positions::{PartialOffsets, partial_offsets};
 use crate::admin::{Api, Caller, Problem, named};
 use crate::client::groups::NAMED_TOPICS_VERSION_MAX;
@@ -20,7 +21,7 @@ use crate::client::{ClientError, EARLIEST, LATEST};
 use crate::security::acl::Action;
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, PathRejection};
-use axum::extract::{Path, State};
+use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{AlterShareGroupOffsetsRequest, OffsetCommitRequest};
@@ -152,8 +153,10 @@ pub async fn reset_offsets(
     State(api): State<Api>,
     caller: Caller,
     id: Result<Path<String>, PathRejection>,
+    query: RawQuery,
     body: Result<Json<ResetRequest>, JsonRejection>,
 ) -> Result<StatusCode, Problem> {
+    refuse_query(query)?;
     let Json(ResetRequest { mut changes }) = body?;
     let image = caller.image();
     let mut selected = BTreeSet::new();
