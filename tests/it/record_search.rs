@@ -75,6 +75,10 @@ fn a_cursor_survives_new_records_deletions_and_a_lost_leader() {
     assert_eq!(values(&first), [0, 1]);
     produce(&api, 0, 8);
     let boundaries = json!([{ "partition_id": 0, "before_offset": 3 }, { "partition_id": 1, "before_offset": 99 }]);
+    assert_eq!(
+        api.ask("POST", "/topics/t/records:delete?dry_run=true", &json!({ "partitions": boundaries }).to_string()).0,
+        400
+    );
     let deleted = post(&api, "/topics/t/records:delete", &json!({ "partitions": boundaries }));
     assert_eq!(deleted["partitions"], json!([boundaries[0]]));
     assert_eq!(deleted["errors"][0]["error"]["kafka_error"], "OFFSET_OUT_OF_RANGE");

@@ -3,10 +3,12 @@
 use super::super::scope::Scope;
 use super::leaders::{self, PartitionResults, RecordsError, on_leaders};
 use crate::admin::kafka::Kafka;
+use crate::admin::moves::refuse_query;
 use crate::admin::named::in_range;
 use crate::admin::{Api, Problem};
 use crate::client::{ClientError, check};
 use axum::Json;
+use axum::extract::RawQuery;
 use axum::extract::rejection::JsonRejection;
 use rookery_protocol::messages::DeleteRecordsRequest;
 use rookery_protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -57,8 +59,10 @@ struct RecordDeletionResult {
 )]
 async fn delete_records(
     scope: Scope,
+    query: RawQuery,
     request: Result<Json<RecordDeletion>, JsonRejection>,
 ) -> Result<Json<RecordDeletionResult>, Problem> {
+    refuse_query(query)?;
     let Json(request) = request?;
     let topic = scope.topic()?;
     let partitions: Vec<_> = request.partitions.iter().map(|boundary| boundary.partition_id).collect();

@@ -28,8 +28,9 @@ use rookery_protocol::messages::fetch::PartitionData;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::Instant;
-use tokio::sync::Semaphore;
+use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 const READS_PER_ROUND: usize = 4;
 /// A page ends with the record that exceeds this size.
@@ -39,6 +40,7 @@ const BUFFERED_BYTES_MAX: usize = 2 << 20;
 /// A window aims at this part of a fetch, so that somewhat larger records still fit.
 const WINDOW_FILL: f64 = 0.85;
 const WINDOW_GROWTH_MAX: f64 = 16.0;
+const FILTER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The partitions of one topic.
 pub trait RecordSource: Sync {
@@ -189,8 +191,7 @@ impl Merger<'_> {
             scan.unread.window = ((covered * growth) as u32).max(1);
         }
         let query = self.query.clone();
-        let thread =
-            if query.matcher.is_some() { self.filter_threads.clone().acquire_owned().await.ok() } else { None };
+        let thread = if query.matcher.is_some() { Some(self.filter_thread().await?) } else { None };
         let chunk = blocking(move || {
             let _thread = thread;
             Chunk::scan(plain, partition, offsets, &query)
@@ -199,6 +200,12 @@ impl Merger<'_> {
         memory.add(chunk.match_bytes)?;
         scan.buffer = Some(chunk);
         Ok(read_bytes)
+    }
+
+    async fn filter_thread(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let permit = timeout(FILTER_WAIT_MAX, self.filter_threads.clone().acquire_owned()).await;
+        let busy = || Problem::unavailable("this node is busy with other searches: retry, or use another node");
+        permit.ok().and_then(Result::ok).ok_or_else(busy)
     }
 }
 
