@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncReadExt, AsyncWrite};
 
-/// For the TLS handshake and SASL together.
-pub(super) const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
+/// For the TLS handshake and SASL together. A JVM with little CPU can need over 10 s, and would
+/// start again each time. Eviction, not this limit, keeps stalled logins from locking others out.
+pub(super) const LOGIN_TIME_MAX: Duration = Duration::from_secs(60);
 /// The record type and major version with which a TLS handshake begins.
 const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
 

@@ -177,6 +177,14 @@ async fn a_failed_login_gets_one_delayed_error_and_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_with_little_cpu_can_log_in() {
+    let f = Fixture::new(&[]).unwrap();
+    let mut client = connect(&f);
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(client.plain(2, "user", PASSWORD).await.error_code, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_login_has_bounded_time_and_bytes() {
     let f = Fixture::new(&[("sasl.server.max.receive.size", "1000")]).unwrap();
     for (length, lifetime) in [(1000, LOGIN_TIME_MAX), (1001, Duration::ZERO), (u32::MAX, Duration::ZERO)] {
