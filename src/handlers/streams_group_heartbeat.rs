@@ -1,10 +1,14 @@
 //! StreamsGroupHeartbeat (key 88), which also creates the application's internal topics.
 
-use super::Handlers;
 use super::authorization::in_handler;
 use super::context::RequestContext;
+use super::errors::controller_code;
 use super::groups::client_host;
+use super::throttling::mutations::{EXCEEDED, MutationQuota};
+use super::{Handlers, auditing};
 use crate::coordinator::group::{GroupError, GroupType};
+use crate::security::audit::AuditOutcome;
+use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, NewTopic};
 use std::time::Duration;
@@ -40,23 +44,42 @@ async fn heartbeat(
 }
 
 /// Returns the errors. As in Kafka, it creates no topic unless the caller may create them all.
-async fn create_topics(handlers: &Handlers, context: &RequestContext, topics: Vec<NewTopic>) -> Vec<String> {
-    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+async fn create_topics(handlers: &Handlers, context: &RequestContext, mut topics: Vec<NewTopic>) -> Vec<String> {
+    let names: Vec<_> = topics.iter().map(|topic| SmolStr::new(&topic.name)).collect();
     let denied = names.iter().filter(|name| !in_handler::may_create_topic(handlers, context, name));
     let denied: Vec<_> = denied.map(|name| format!("{name} (not authorized to create it)")).collect();
     if !denied.is_empty() {
         return denied;
     }
-    let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false });
-    match handlers.broker.ask_controller(request, CREATE_TIMEOUT).await {
-        Ok(ControllerResponse::CreateTopics(results)) => {
-            let errors = names.iter().zip(results).filter_map(|(name, result)| match result {
-                Ok(_) | Err(ControllerError::TopicAlreadyExists(_)) => None,
-                Err(error) => Some(format!("{name} ({error})")),
-            });
-            errors.collect()
-        }
-        Ok(_) => vec!["unexpected response from the controller".to_owned()],
-        Err(error) => vec![error.to_string()],
+    let mut quota = MutationQuota::new(context);
+    let admitted =
+        topics.iter().take_while(|topic| quota.admit(usize::try_from(topic.partitions).unwrap_or(1))).count();
+    topics.truncate(admitted);
+    let (names, throttled) = names.split_at(admitted);
+    let mut errors: Vec<_> = throttled.iter().map(|name| format!("{name} ({})", EXCEEDED.name())).collect();
+    if names.is_empty() {
+        return errors;
     }
+    let mut change = match auditing::begin_auto_creation(handlers, context, names) {
+        Ok(change) => change,
+        Err(error) => return vec![error.to_string()],
+    };
+    let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false });
+    let results = match handlers.broker.ask_controller(request, CREATE_TIMEOUT).await {
+        Ok(ControllerResponse::CreateTopics(results)) => results,
+        Ok(_) => return vec!["unexpected response from the controller".to_owned()],
+        Err(error) => return vec![error.to_string()],
+    };
+    quota.refund_failed(results.iter().map(|result| result.as_ref().err().map_or(0, |e| controller_code(e).code())));
+    for (index, (name, result)) in names.iter().zip(results).enumerate() {
+        let Err(error) = result else {
+            change.set_outcome(index, AuditOutcome::Success, "");
+            continue;
+        };
+        change.set_outcome(index, AuditOutcome::Failure, controller_code(&error).name());
+        if !matches!(error, ControllerError::TopicAlreadyExists(_)) {
+            errors.push(format!("{name} ({error})"));
+        }
+    }
+    errors
 }

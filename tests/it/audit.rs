@@ -2,7 +2,10 @@
 
 use crate::harness::{Cluster, Role, ask_on, rookery};
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::{CreateDelegationTokenRequest, RenewDelegationTokenRequest};
+use rookery_protocol::messages::streams_group_heartbeat::{Subtopology, TopicInfo, Topology};
+use rookery_protocol::messages::{
+    CreateDelegationTokenRequest, FindCoordinatorRequest, RenewDelegationTokenRequest, StreamsGroupHeartbeatRequest,
+};
 use serde_json::Value;
 use std::fs;
 
@@ -111,4 +114,39 @@ fn expired_delegation_tokens_are_removed() {
         (ask_on(&mut admin, 2, &renew).error_code == ErrorCode::DelegationTokenNotFound.code()).then_some(())
     });
     assert!(run(&cluster, "audit list --kind change --outcome success").contains(token.token_id.as_str()));
+}
+
+#[test]
+fn the_internal_topics_of_a_streams_group_are_audited_and_count_as_mutations() {
+    let mut cluster = planned(&[Role::Both]);
+    cluster.launch_all();
+    run(&cluster, "topic create input --partitions 1");
+    run(&cluster, "quota set --user admin controller_mutation_rate=0.001");
+    let changelog = |name: &str| TopicInfo { name: name.into(), ..Default::default() };
+    let subtopology = Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["input".into()],
+        state_changelog_topics: vec![changelog("changelog-a"), changelog("changelog-b")],
+        ..Default::default()
+    };
+    let join = StreamsGroupHeartbeatRequest {
+        group_id: "app".into(),
+        member_id: "member".into(),
+        process_id: Some("process".into()),
+        rebalance_timeout_ms: 300_000,
+        topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        ..Default::default()
+    };
+    let mut admin = cluster.login(0, "admin", &cluster.admin_password());
+    cluster.until("the second changelog exceeds the quota", || {
+        ask_on(&mut admin, 3, &FindCoordinatorRequest { key: "app".into(), ..Default::default() });
+        format!("{:?}", ask_on(&mut admin, 0, &join).status).contains("THROTTLING_QUOTA_EXCEEDED").then_some(())
+    });
+    for command in ["topic list", "audit list --kind change"] {
+        let listed = run(&cluster, command);
+        assert!(listed.contains("changelog-a") && !listed.contains("changelog-b"), "{listed}");
+    }
 }

@@ -57,8 +57,9 @@ impl<'a> MutationQuota<'a> {
 
 impl Drop for MutationQuota<'_> {
     fn drop(&mut self) {
-        // A producer's Metadata request shares its connection with writes to other topics.
-        if self.must_pause && self.context.api != Some(ApiKey::Metadata) {
+        // A producer's Metadata request shares its connection with writes to other topics, and
+        // a paused heartbeat could end its member's session.
+        if self.must_pause && !matches!(self.context.api, Some(ApiKey::Metadata | ApiKey::StreamsGroupHeartbeat)) {
             charge(self.context, Mutation, 0.0);
         }
     }
