@@ -59,17 +59,22 @@ impl History {
         let mut partitions = BTreeSet::new();
         let mut offsets = 0;
         let deadline = Instant::now() + TIMEOUT;
-        'shards: for shard in led_shards(&image, self.node) {
+        for shard in led_shards(&image, self.node) {
+            // Reading further shards would cost much and add little.
+            if sample.is_truncated && offsets > self.limits.offsets / 2 {
+                break;
+            }
             let Ok(Ok(listed)) = timeout_at(deadline, groups.summaries(shard, None)).await else {
                 sample.is_incomplete = true;
                 continue;
             };
             for group in listed.into_iter().filter(|g| !g.topics.is_empty() && !g.id.starts_with(CURSOR_PREFIX)) {
-                offsets += group.topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>();
-                if offsets > self.limits.offsets {
+                let count = group.topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>();
+                if offsets + count > self.limits.offsets {
                     sample.is_truncated = true;
-                    break 'shards;
+                    continue;
                 }
+                offsets += count;
                 partitions.extend(progress(&group, &image).map(|(id, _)| id));
                 summaries.push(group);
             }

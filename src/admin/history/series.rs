@@ -140,6 +140,11 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
         self.entries.iter().map(|(key, entry)| (key, &entry.series))
     }
 
+    /// Drops the series that hold only zeros and gaps.
+    pub fn drop_zeros(&mut self) {
+        self.entries.retain(|_, entry| entry.series.rows.as_flattened().iter().any(|value| *value > 0.0));
+    }
+
     /// Adds one sample. The series that it omits get a gap.
     pub fn record(&mut self, slot: Slot, sample: impl IntoIterator<Item = (K, [f32; N])>) {
         self.entries.retain(|_, entry| {

@@ -126,6 +126,7 @@ impl Store {
 
     fn record_traffic(&mut self, slot: Slot, mut traffic: BTreeMap<TopicId, TrafficRow>) {
         self.current_traffic = Some(traffic.clone().into_iter().collect());
+        self.topics.drop_zeros();
         for (topic, _) in self.topics.iter() {
             traffic.entry(*topic).or_default();
         }

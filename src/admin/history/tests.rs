@@ -84,6 +84,15 @@ fn an_idle_topic_is_zero_and_an_evicted_one_is_unknown() {
 }
 
 #[test]
+fn a_topic_that_was_idle_for_an_hour_frees_its_series() {
+    let mut store = small_store(1);
+    store.record(NOW - HOUR, sample(&[(1, 5.0)]));
+    (NOW - HOUR + 1..NOW + 3).for_each(|slot| store.record(slot, sample(&[])));
+    assert_eq!(store.topics.iter().count(), 0);
+    assert_eq!(first_column(&store.topic(topic(1), THREE)), [Some(0.0); 3]);
+}
+
+#[test]
 fn a_partition_without_a_leader_leaves_a_gap_in_the_sums_of_lag() {
     let mut store = small_store(1);
     let id = |partition| TopicIdPartition { topic_id: topic(1), partition };

@@ -37,7 +37,7 @@ pub(crate) struct LiveState {
     node: NodeId,
     gossip: Box<dyn Fn() -> Arc<MembershipView> + Send + Sync>,
     pings: Pings,
-    last: Mutex<Option<(Observation, Bytes)>>,
+    last: Arc<Mutex<Option<(Observation, Bytes)>>>,
 }
 
 /// Everything that a response depends on.
@@ -53,7 +53,7 @@ struct Observation {
 impl LiveState {
     /// `gossip` returns the current membership, which is empty while gossip does not run.
     pub(crate) fn new(node: NodeId, gossip: impl Fn() -> Arc<MembershipView> + Send + Sync + 'static) -> Self {
-        Self { node, gossip: Box::new(gossip), pings: Pings::default(), last: Mutex::default() }
+        Self { node, gossip: Box::new(gossip), pings: Pings::default(), last: Arc::default() }
     }
 
     fn observe(&self, image: &MetadataImage, controller: Option<NodeId>, peers: &PeerPool) -> Observation {
@@ -92,22 +92,21 @@ impl Observation {
 #[utoipa::path(get, path = "/admin/v1/live", responses((status = 200, body = LiveCluster)))]
 async fn live_cluster(caller: Caller) -> Result<impl IntoResponse, Problem> {
     let live = caller.live_state()?;
-    // Concurrent requests wait for one scan instead of starting their own.
-    let mut last = live.last.lock().await;
+    // Concurrent requests wait for one scan, which keeps the lock even if its client leaves.
+    let mut last = live.last.clone().lock_owned().await;
     let image = caller.image();
     let observation = live.observe(&image, caller.view().controller(), caller.peers()?);
-    let current = match last.take().filter(|(before, _)| *before == observation) {
-        Some(unchanged) => unchanged,
+    let json = match (*last).clone().filter(|(before, _)| *before == observation) {
+        Some((_, json)) => json,
         None => {
             let scene = observation.scene(live.node, image);
             let scan = tokio::task::spawn_blocking(move || {
                 let json = serde_json::to_vec(&LiveCluster::of(&scene, &observation.gossip));
-                (observation, Bytes::from(json.expect("the response is plain data")))
+                last.insert((observation, json.expect("the response is plain data").into())).1.clone()
             });
             scan.await.map_err(|error| Problem::unavailable(error.to_string()))?
         }
     };
-    let json = last.insert(current).1.clone();
     Ok(([(header::CONTENT_TYPE, "application/json")], json))
 }
 
