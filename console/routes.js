@@ -48,7 +48,7 @@ export const WHY_PANEL = () => import("./views/why/panel.js");
 
 /** @type {Destination[]} */
 export const NAVIGATION = [
-  { section: "", path: "", label: "Overview", icon: "overview", needs: "DESCRIBE" },
+  { section: "", path: "", label: "Overview", icon: "overview" },
   { section: "Data", path: "topics", label: "Topics", icon: "topic" },
   { section: "Data", path: "groups", label: "Groups", icon: "group" },
   { section: "Data", path: "queues", label: "Queues", icon: "queue" },

@@ -3,7 +3,6 @@
 import { drawNow, html, keyed } from "../lib/html.js";
 import { Page } from "../lib/page.js";
 import { matchPath, parseHref } from "../lib/router.js";
-import { mayOnCluster } from "../lib/session.js";
 import { dialog, empty, failure, loading, pageHeader } from "../lib/ui.js";
 import { ROUTES, WHY_PANEL } from "../routes.js";
 
@@ -71,7 +70,6 @@ export function drawScreen() {
 
 /** Starts and ends views so that they match the link. */
 export function followLink() {
-  if (!parseHref().path && !mayOnCluster("DESCRIBE")) history.replaceState(null, "", "#/topics");
   const { path, query } = parseHref();
   if (screen?.key !== path) {
     const isFirst = !screen;
