@@ -147,13 +147,14 @@ pub(super) async fn get_topic_details(
         LogSizes::fetch(&caller, &api.memory, std::slice::from_ref(topic)),
         history::topic_rates(&caller, &api.memory),
     );
-    let logs = Logs { starts, ends, sizes: sizes? };
+    let logs = Logs { starts, ends, sizes };
+    let rates = rates.ok().and_then(|rates| rates.of(topic));
     let partitions = ids.iter().zip(topic.partitions.iter());
     let mut rows: Vec<_> = partitions.map(|(id, state)| TopicPartitionRow::new(&image, id, state, &logs)).collect();
     let records = rows.iter().try_fold(0_i64, |sum, row| sum.checked_add(row.records?));
     rows.retain(|row| query.matches(&row.partition.to_string()));
     Ok(Json(TopicDetails {
-        topic: TopicSummary::new(&caller, &image, topic, logs.sizes.of_topic(&name), rates?.of(topic)),
+        topic: TopicSummary::new(&caller, &image, topic, logs.sizes.of_topic(&name), rates),
         authorized_operations: authorized_operations(&caller, ResourceType::Topic, &name),
         may_delete: caller.may(Action::topic(Delete, &name)) || caller.may(Action::cluster(Delete)),
         records,

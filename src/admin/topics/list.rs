@@ -2,7 +2,7 @@
 
 use super::sizes::LogSizes;
 use super::summary::{ReplicationHealth, TopicSummary, replication_factor};
-use crate::admin::history;
+use crate::admin::history::{self, Rates, TopicRates};
 use crate::admin::pages::{Listing, SortKey, SummaryQuery};
 use crate::admin::{Api, Caller, Problem};
 use crate::security::acl::Action;
@@ -66,56 +66,83 @@ pub(super) async fn list_topic_summaries(
     State(api): State<Api>,
     listing: Listing<TopicFilter>,
 ) -> Result<Json<TopicSummaryPage>, Problem> {
-    let image = caller.image();
-    let selection = tokio::task::spawn_blocking({
-        let caller = caller.clone();
-        let image = image.clone();
-        move || (select(&caller, &image, &listing), listing)
-    });
-    let rates = history::topic_rates(&caller, &api.memory).await?;
-    let (topics, Listing { query, filter }) =
-        selection.await.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let Listing { query, filter } = listing;
+    let rates = history::topic_rates(&caller, &api.memory).await.ok();
+    let list = Arc::new(TopicList { image: caller.image(), caller, query, filter, rates });
+    let topics = list.off_runtime(TopicList::select).await?;
+    let total = topics.len();
     let all_sizes = match filter.sort {
-        TopicSort::SizeBytes => Some(LogSizes::fetch(&caller, &api.memory, &topics).await?),
+        TopicSort::SizeBytes => Some(LogSizes::fetch(&list.caller, &api.memory, &topics).await),
         _ => None,
     };
-    let total = topics.len();
-    let ranked = (0..).zip(topics).map(|(position, topic)| {
-        let rank = match filter.sort {
-            TopicSort::Name => Some(position),
-            TopicSort::Partitions => Some(topic.partitions.len() as i64),
-            TopicSort::ReplicationFactor => Some(replication_factor(&topic) as i64),
-            TopicSort::Health => Some(ReplicationHealth::of_topic(&image, &topic) as i64),
-            TopicSort::SizeBytes => all_sizes.as_ref().and_then(|sizes| sizes.of_topic(&topic.name)),
-            TopicSort::BytesIn => rates.of(&topic).map(|rates| thousandths(rates.bytes_in)),
-            TopicSort::BytesOut => rates.of(&topic).map(|rates| thousandths(rates.bytes_out)),
-            TopicSort::RecordsIn => rates.of(&topic).map(|rates| thousandths(rates.records_in)),
-        };
-        (rank, topic)
-    });
-    let page = query.page(ranked.collect(), |(rank, _)| rank.map(SortKey::Number));
-    let page: Vec<_> = page.into_iter().map(|(_, topic)| topic).collect();
+    let (page, all_sizes) = list.off_runtime(move |list| (list.page(topics, all_sizes.as_ref()), all_sizes)).await?;
     let sizes = match all_sizes {
         Some(sizes) => sizes,
-        None => LogSizes::fetch(&caller, &api.memory, &page).await?,
+        None => LogSizes::fetch(&list.caller, &api.memory, &page).await,
     };
-    let topics = page
-        .iter()
-        .map(|topic| TopicSummary::new(&caller, &image, topic, sizes.of_topic(&topic.name), rates.of(topic)));
-    let may_create = caller.may(Action::cluster(Create)) || caller.may_on_any(Create, ResourceType::Topic);
-    Ok(Json(TopicSummaryPage { topics: topics.collect(), total, may_create }))
+    list.off_runtime(move |list| Json(list.summarize(&page, &sizes, total))).await
 }
 
-/// The matching topics, sorted by name. With many topics and ACLs this is the slow step.
-fn select(caller: &Caller, image: &MetadataImage, listing: &Listing<TopicFilter>) -> Vec<Arc<TopicImage>> {
-    let Listing { query, filter } = listing;
-    let matching = image.topics.iter_by_name().filter(|topic| {
-        query.matches(&topic.name)
-            && (filter.internal || !is_internal(&topic.name))
-            && (!filter.unhealthy || ReplicationHealth::of_topic(image, topic) != ReplicationHealth::Healthy)
-            && caller.may(Action::topic(Describe, &topic.name))
-    });
-    matching.cloned().collect()
+/// One request for the list. Each of its steps can visit every partition of the cluster.
+struct TopicList {
+    caller: Caller,
+    image: Arc<MetadataImage>,
+    query: SummaryQuery,
+    filter: TopicFilter,
+    rates: Option<TopicRates>,
+}
+
+impl TopicList {
+    async fn off_runtime<T: Send + 'static>(
+        self: &Arc<Self>,
+        step: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, Problem> {
+        let list = self.clone();
+        tokio::task::spawn_blocking(move || step(&list)).await.map_err(|error| Problem::unavailable(error.to_string()))
+    }
+
+    /// The matching topics, sorted by name.
+    fn select(&self) -> Vec<Arc<TopicImage>> {
+        let Self { caller, image, query, filter, .. } = self;
+        let matching = image.topics.iter_by_name().filter(|topic| {
+            query.matches(&topic.name)
+                && (filter.internal || !is_internal(&topic.name))
+                && (!filter.unhealthy || ReplicationHealth::of_topic(image, topic) != ReplicationHealth::Healthy)
+                && caller.may(Action::topic(Describe, &topic.name))
+        });
+        matching.cloned().collect()
+    }
+
+    fn page(&self, topics: Vec<Arc<TopicImage>>, sizes: Option<&LogSizes>) -> Vec<Arc<TopicImage>> {
+        let ranked = (0..).zip(topics).map(|(position, topic)| {
+            let rank = match self.filter.sort {
+                TopicSort::Name => Some(position),
+                TopicSort::Partitions => Some(topic.partitions.len() as i64),
+                TopicSort::ReplicationFactor => Some(replication_factor(&topic) as i64),
+                TopicSort::Health => Some(ReplicationHealth::of_topic(&self.image, &topic) as i64),
+                TopicSort::SizeBytes => sizes.and_then(|sizes| sizes.of_topic(&topic.name)),
+                TopicSort::BytesIn => self.rates(&topic).map(|rates| thousandths(rates.bytes_in)),
+                TopicSort::BytesOut => self.rates(&topic).map(|rates| thousandths(rates.bytes_out)),
+                TopicSort::RecordsIn => self.rates(&topic).map(|rates| thousandths(rates.records_in)),
+            };
+            (rank, topic)
+        });
+        let page = self.query.page(ranked.collect(), |(rank, _)| rank.map(SortKey::Number));
+        page.into_iter().map(|(_, topic)| topic).collect()
+    }
+
+    fn summarize(&self, page: &[Arc<TopicImage>], sizes: &LogSizes, total: usize) -> TopicSummaryPage {
+        let Self { caller, image, .. } = self;
+        let topics = page
+            .iter()
+            .map(|topic| TopicSummary::new(caller, image, topic, sizes.of_topic(&topic.name), self.rates(topic)));
+        let may_create = caller.may(Action::cluster(Create)) || caller.may_on_any(Create, ResourceType::Topic);
+        TopicSummaryPage { topics: topics.collect(), total, may_create }
+    }
+
+    fn rates(&self, topic: &TopicImage) -> Option<Rates> {
+        self.rates.as_ref()?.of(topic)
+    }
 }
 
 fn thousandths(rate: f32) -> i64 {

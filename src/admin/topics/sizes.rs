@@ -1,7 +1,7 @@
 //! The sizes of partitions, from one DescribeLogDirs request to each broker that hosts them.
 
-use crate::admin::memory::{Held, Memory};
-use crate::admin::{Caller, Problem};
+use crate::admin::Caller;
+use crate::admin::memory::Memory;
 use futures_util::future::join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::DescribeLogDirsRequest;
@@ -21,14 +21,15 @@ const NAMED_TOPICS_MAX: usize = 1000;
 const REPLICA_BYTES: usize = 96;
 
 /// For each partition, the size of its largest replica on a broker that responded.
+#[derive(Default)]
 pub struct LogSizes {
     topics: HashMap<Arc<str>, Vec<Option<i64>>>,
-    _memory: Held,
 }
 
 impl LogSizes {
-    /// Checks no ACL, because DescribeLogDirs would need Describe on the whole cluster.
-    pub async fn fetch(caller: &Caller, memory: &Memory, topics: &[Arc<TopicImage>]) -> Result<Self, Problem> {
+    /// Checks no ACL, because DescribeLogDirs would need Describe on the whole cluster. Without
+    /// free memory, no size is known.
+    pub async fn fetch(caller: &Caller, memory: &Memory, topics: &[Arc<TopicImage>]) -> Self {
         let image = caller.image();
         let mut brokers = BTreeSet::<NodeId>::new();
         let mut replicas = 0;
@@ -42,8 +43,8 @@ impl LogSizes {
         if request.topics.is_none() {
             replicas = image.topics.partitions().map(|(_, partition)| partition.replicas.len()).sum();
         }
+        let Ok(_memory) = memory.take(replicas * REPLICA_BYTES) else { return Self::default() };
         let mut sizes = Self {
-            _memory: memory.take(replicas * REPLICA_BYTES)?,
             topics: topics.iter().map(|topic| (topic.name.clone(), vec![None; topic.partitions.len()])).collect(),
         };
         let node = caller.acting_as_node();
@@ -58,7 +59,7 @@ impl LogSizes {
                 }
             }
         }
-        Ok(sizes)
+        sizes
     }
 
     pub fn of_partition(&self, topic: &str, partition: i32) -> Option<i64> {
