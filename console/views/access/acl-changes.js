@@ -9,7 +9,10 @@ import { labelled, OPERATIONS, principalOf, resourceText } from "./acl-terms.js"
 import { loadUsers } from "./users.js";
 
 /** @typedef {import("../../lib/api.js").Schema<"AclBinding">} AclBinding */
-/** @typedef {Omit<AclBinding, "operation"> & { operations: string[] }} Rule ACLs that differ only in their operation. */
+/**
+ * ACLs that differ only in their operation.
+ * @typedef {Omit<AclBinding, "operation"> & { operations: string[] }} Rule
+ */
 
 await stylesheet(new URL("./acl-changes.css", import.meta.url));
 
@@ -37,7 +40,13 @@ export async function addAcls(principal) {
     }
     const onInput = (/** @type {string} */ type) => Object.assign(choice, { type });
     return html`<div class="fields">
-        ${field({ label: "Resource type", name: "type", value: choice.type, options: labelled(OPERATIONS.keys()), onInput })}
+        ${field({
+          label: "Resource type",
+          name: "type",
+          value: choice.type,
+          options: labelled(OPERATIONS.keys()),
+          onInput,
+        })}
         ${field({ label: "Permission", name: "permission", value: "ALLOW", options: labelled(["ALLOW", "DENY"]) })}
       </div>
       ${choice.type === "CLUSTER" ? nothing : patternFields(choice.type, true)}
@@ -48,11 +57,23 @@ export async function addAcls(principal) {
     title: "Add ACLs",
     submit: "Add",
     body: () => html`<div class="fields">
-        ${field({ label: "Principal", name: "principal", value: principal, suggestions, required: true, hint: "User:* is every user." })}
+        ${field({
+          label: "Principal",
+          name: "principal",
+          value: principal,
+          suggestions,
+          required: true,
+          hint: "User:* is every user.",
+        })}
         ${field({ label: "Host", name: "host", value: "*", required: true, hint: "An address, a CIDR range or *." })}
       </div>
       <div class="row">
-        ${segmented({ label: "Role", value: choice.role, options: [...ROLES.keys(), "Custom"], onChange: (role) => Object.assign(choice, { role }) })}
+        ${segmented({
+          label: "Role",
+          value: choice.role,
+          options: [...ROLES.keys(), "Custom"],
+          onChange: (role) => Object.assign(choice, { role }),
+        })}
       </div>
       ${keyed(choice.role, grantFields())}`,
     onSubmit(form) {

@@ -74,7 +74,13 @@ export default function audit(page) {
   function entryTable({ entries: rows, next, unavailable }) {
     const none = empty({ title: "No entries match", text: next && "Older entries have not been searched yet." });
     return html`${unavailable.map(unreadLog)}
-      ${table({ label: "Audit entries", rows, columns: COLUMNS, key: (row) => `${row.node} ${row.sequence}`, empty: none })}
+      ${table({
+        label: "Audit entries",
+        rows,
+        columns: COLUMNS,
+        key: (row) => `${row.node} ${row.sequence}`,
+        empty: none,
+      })}
       <div class="pager">
         ${page.query("after") ? html`<a class="button" href=${hrefWith({ after: null })}>Newest</a>` : nothing}
         ${next ? html`<a class="button" href=${hrefWith({ after: next })}>Older</a>` : nothing}
@@ -88,12 +94,13 @@ export default function audit(page) {
   ];
   return () => {
     if (entries.error instanceof ApiError && entries.error.status === 409) {
-      const text = html`It needs <code>cluster.secret.file</code>, and <code>audit.log.enable</code> must not be false.`;
+      const text = html`It needs <code>cluster.secret.file</code> and <code>audit.log.enable</code>.`;
       return [pageHeader(header), empty({ title: "The audit log is off", icon: "audit", text }), setupGuide()];
     }
     return html`${pageHeader({ ...header, actions: mayOnCluster("ALTER") && actions })}
       <div class="toolbar">
-        ${filter("principal")} ${filter("resource")} ${filter("kind", KINDS)} ${filter("outcome", Object.keys(OUTCOMES))}
+        ${filter("principal")} ${filter("resource")}
+        ${filter("kind", KINDS)} ${filter("outcome", Object.keys(OUTCOMES))}
       </div>
       ${show(entries, entryTable)}`;
   };

@@ -94,13 +94,19 @@ function operationCheck(page) {
     panel(
       { title: "Check one operation", description: "Shows the ACL that decides." },
       html`<div class="toolbar">
-          ${select({ label: "Operation", value: query().operation, options: labelled(operations()), onChange: setOperation })}
+          ${select({
+            label: "Operation",
+            value: query().operation,
+            options: labelled(operations()),
+            onChange: setOperation,
+          })}
           ${select({ label: "Resource type", value: type(), options: labelled(OPERATIONS.keys()), onChange: setType })}
           ${type() === "CLUSTER" ? nothing : queryBox(page, "name", "Resource name")}
         </div>
         ${show(decision, (found) => {
           if (!found) return nothing;
-          const text = html`<strong>${found.allowed ? "Allowed" : "Denied"}.</strong> ${format.sentence(found.reason)}.`;
+          const text = html`<strong>${found.allowed ? "Allowed" : "Denied"}.</strong>
+            ${format.sentence(found.reason)}.`;
           return html`<div role="status">${notice(found.allowed ? "ok" : "bad", text)}</div>`;
         })}`,
     );

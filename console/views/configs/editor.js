@@ -82,7 +82,11 @@ export function configEditor(page, owner, mayAlter) {
 
   return () => html`
     <div class="toolbar">
-      ${searchBox({ label: "Filter configs", value: page.query("config"), onInput: (config) => page.setQuery({ config }) })}
+      ${searchBox({
+        label: "Filter configs",
+        value: page.query("config"),
+        onInput: (config) => page.setQuery({ config }),
+      })}
       ${checkbox({
         label: "Show Kafka configs that have no effect",
         checked: Boolean(page.query("unused")),

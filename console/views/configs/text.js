@@ -21,7 +21,8 @@ export function fallbackOf({ synonyms }) {
 export function valueText(config, value = config.value) {
   if (!value) return html`<span class="muted">${config.is_sensitive ? "hidden" : "not set"}</span>`;
   const readable = value !== "0" && withUnit(config.name, value);
-  return html`<span class="mono">${value}</span>${readable ? html` <span class="muted nowrap">(${readable})</span>` : nothing}`;
+  const note = readable ? html` <span class="muted nowrap">(${readable})</span>` : nothing;
+  return html`<span class="mono">${value}</span>${note}`;
 }
 
 /**

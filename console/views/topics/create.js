@@ -29,9 +29,21 @@ export function createTopic() {
       </div>
       <div class="fields">
         ${field({ label: "Cleanup", name: "cleanup.policy", options: POLICIES })}
-        ${field({ label: "Retention", name: "retention.ms", placeholder: DEFAULT, hint: "12 h, 30 d, or -1 to keep all." })}
+        ${field({
+          label: "Retention",
+          name: "retention.ms",
+          placeholder: DEFAULT,
+          hint: "12 h, 30 d, or -1 to keep all.",
+        })}
       </div>
-      ${field({ label: "Other configs", name: "configs", type: "textarea", rows: 2, mono: true, hint: "One name=value per line." })}`,
+      ${field({
+        label: "Other configs",
+        name: "configs",
+        type: "textarea",
+        rows: 2,
+        mono: true,
+        hint: "One name=value per line.",
+      })}`,
     async onSubmit(form) {
       const topic_name = form.text("name").trim();
       const body = {

@@ -1,8 +1,7 @@
 // How the topic screens show replication health.
 
 import * as format from "../../lib/format.js";
-import { html, nothing } from "../../lib/html.js";
-import { mayOnCluster } from "../../lib/session.js";
+import { html } from "../../lib/html.js";
 import { status } from "../../lib/ui.js";
 import { whyLink } from "../../lib/why.js";
 
@@ -50,5 +49,5 @@ export function partitionHealth(topic, { partition, health, error, adding, remov
  * @param {number} partition
  */
 function explained(warning, topic, partition) {
-  return html`<span class="row">${warning} ${mayOnCluster("DESCRIBE") ? whyLink({ topic, partition }) : nothing}</span>`;
+  return html`<span class="row">${warning} ${whyLink({ topic, partition })}</span>`;
 }

@@ -5,7 +5,7 @@ import { chart } from "../../lib/chart.js";
 import * as format from "../../lib/format.js";
 import { html, nothing, stylesheet } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
-import { listState, show, stats, table } from "../../lib/ui.js";
+import { listState, panel, show, stats, table } from "../../lib/ui.js";
 import { topicFrame } from "./frame.js";
 import { partitionHealth } from "./health.js";
 
@@ -49,7 +49,7 @@ export default function partitions(page) {
         { label: "In", values: topic.bytes_in },
         { label: "Out", values: topic.bytes_out },
       ];
-      return chart({ title: "Throughput", window, format: format.byteRate, series });
+      return panel({}, chart({ title: "Throughput", window, format: format.byteRate, series, partial: topic.partial }));
     });
 
   return () =>
@@ -89,7 +89,8 @@ function roleOf({ leader, isr, adding, removing }, broker) {
  */
 function replica(row, broker) {
   const role = roleOf(row, broker);
-  return html`<span class="replica-chip" data-role=${role} role="img" title="Broker ${broker}: ${role}">${broker}</span>`;
+  return html`<span class="replica-chip" data-role=${role} role="img"
+    title="Broker ${broker}: ${role}">${broker}</span>`;
 }
 
 /** @param {TopicPartitionRow[]} rows */
