@@ -1,0 +1,163 @@
+// Saves the results of a search. Records are read again in full. A file that lacks any of them is
+// saved only after the user has seen why, and has "partial" in its name.
+
+import { toJson } from "../../lib/api.js";
+import * as format from "../../lib/format.js";
+import { html, nothing, redraw } from "../../lib/html.js";
+import { messageOf } from "../../lib/ui/toast.js";
+import { button, dialog, field, notice, toast } from "../../lib/ui.js";
+import { describeErrors, idOf, isBlocked, search } from "./search.js";
+
+/** @import { Data } from "./bytes.js" */
+/** @import { FoundRecord, Search } from "./search.js" */
+
+const FILE_BYTES_MAX = 256 * 1024 * 1024;
+const PAGE_RECORDS = 1000;
+const FORMATS = Object.entries({ jsonl: "JSON lines (exact)", csv: "CSV (for spreadsheets)" });
+const CSV_HEADING = "\ufeffpartition,offset,timestamp,key,key_encoding,value,value_encoding,headers\r\n";
+/** Where a formula could start, also for a spreadsheet that splits cells at semicolons or tabs. */
+const FORMULA_START = /(^|[;\t\r\n])(?=[["\s\p{Cc}]--[\t\r\n]]*[=+\-@＝＋－＠])/gv;
+
+/**
+ * @param {string} name
+ * @param {Data | null} [data]
+ */
+function jsonField(name, data) {
+  return { [data?.type === "BINARY" ? `${name}_base64` : name]: data?.data ?? null };
+}
+
+/** @param {FoundRecord} record */
+function jsonHeaders(record) {
+  return record.headers.map(({ name, value }) => ({ name, ...jsonField("value", value) }));
+}
+
+/**
+ * The format that `rookery produce --input json` reads.
+ * @param {FoundRecord} record
+ */
+function jsonLine(record) {
+  const position = { partition: record.partition_id, offset: record.offset, timestamp: record.timestamp_ms };
+  const content = { ...jsonField("key", record.key), ...jsonField("value", record.value) };
+  return `${toJson({ ...position, ...content, headers: jsonHeaders(record) })}\n`;
+}
+
+/** @param {FoundRecord} record */
+function csvLine(record) {
+  const { partition_id, offset, timestamp_ms, key, value } = record;
+  const time = timestamp_ms < 0 ? "" : (new Date(Number(timestamp_ms)).toJSON() ?? timestamp_ms);
+  const content = [key, value].flatMap((part) =>
+    part ? [part.data, part.type === "BINARY" ? "base64" : "text"] : ["", "null"],
+  );
+  const cells = [partition_id, offset, time, ...content, toJson(jsonHeaders(record))];
+  return `${cells.map((cell) => `"${String(cell).replace(FORMULA_START, "$1'").replaceAll('"', '""')}"`).join(",")}\r\n`;
+}
+
+class ExportFile {
+  records = 0;
+  scannedBytes = 0;
+  isReading = true;
+  /** @type {Set<string>} Why the file lacks records. */
+  gaps = new Set();
+
+  /** @param {string} extension */
+  constructor(extension) {
+    this.extension = extension;
+    this.content = new Blob(extension === "csv" ? [CSV_HEADING] : []);
+  }
+
+  /**
+   * @param {string} topic
+   * @param {Search} request
+   * @param {number} limit
+   * @param {AbortSignal} signal
+   */
+  async read(topic, request, limit, signal) {
+    try {
+      let { cursor } = request;
+      do {
+        const page = await search(
+          topic,
+          { ...request, cursor, limit: Math.min(limit - this.records, PAGE_RECORDS) },
+          signal,
+        );
+        const cut = page.records.find((record) => record.is_truncated);
+        if (cut) throw new Error(`Record ${idOf(cut)} has too many headers to export.`);
+        this.content = new Blob([
+          this.content,
+          page.records.map(this.extension === "csv" ? csvLine : jsonLine).join(""),
+        ]);
+        this.records += page.records.length;
+        this.scannedBytes += Number(page.scanned_bytes);
+        cursor = page.cursor;
+        redraw();
+        if (page.deleted_offsets) this.gaps.add("Some records were deleted during the export.");
+        const isFull = cursor && (this.records >= limit || this.content.size >= FILE_BYTES_MAX);
+        if (isFull) this.gaps.add("It reached its limit before the end of the topic.");
+        if (isFull || isBlocked(page)) {
+          if (page.errors.length > 0) this.gaps.add(describeErrors(page.errors));
+          break;
+        }
+      } while (cursor);
+    } catch (error) {
+      this.gaps.add(signal.aborted ? "You stopped it." : messageOf(error));
+    }
+    this.isReading = false;
+  }
+
+  /** @param {string} topic */
+  save(topic) {
+    const href = URL.createObjectURL(new Blob([this.content], { type: "application/octet-stream" }));
+    const download = `${topic}${this.gaps.size > 0 ? "-partial" : ""}.${this.extension}`;
+    Object.assign(document.createElement("a"), { href, download }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+    toast(`Exported ${format.plural(this.records, "record")}`);
+  }
+}
+
+/**
+ * @param {string} topic
+ * @param {Search} request
+ * @param {AbortSignal} signal
+ */
+export function exportRecords(topic, request, signal) {
+  const order = request.order === "OLDEST" ? "OLDEST" : "NEWEST";
+  const reading = new AbortController();
+  const stop = () => reading.abort();
+  /** @type {ExportFile | undefined} */
+  let file;
+
+  /** @param {AbortSignal} closed */
+  function body(closed) {
+    closed.addEventListener("abort", stop);
+    if (!file) {
+      return html`<p>Exports whole records with the current partition, position and search, ${order.toLowerCase()} first,
+          up to ${format.bytes(FILE_BYTES_MAX)}.</p>
+        <div class="fields">
+          ${field({ label: "Format", name: "format", value: "jsonl", options: FORMATS })}
+          ${field({ label: "Maximum records", name: "limit", type: "number", min: 1, placeholder: "All" })}
+        </div>`;
+    }
+    return html`<div class="row" role="status">
+        <b>${format.plural(file.records, "record")}, ${format.bytes(file.content.size)}</b>
+        <span class="muted spacer">· read ${format.bytes(file.scannedBytes)}</span>
+        ${file.isReading ? button({ label: "Stop", icon: "stop", small: true, onClick: stop }) : nothing}
+      </div>
+      ${file.gaps.size > 0 ? notice("warn", ["The export is incomplete.", ...file.gaps].join(" ")) : nothing}`;
+  }
+
+  return dialog({
+    title: "Export records",
+    signal,
+    body,
+    submit: () => (file && !file.isReading ? "Save partial export" : "Export"),
+    async onSubmit(form) {
+      if (!file) {
+        file = new ExportFile(form.text("format"));
+        await file.read(topic, { ...request, order }, Number(form.text("limit")) || Infinity, reading.signal);
+        if (file.gaps.size > 0) return false;
+      }
+      file.save(topic);
+      return true;
+    },
+  });
+}

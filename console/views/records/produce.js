@@ -1,0 +1,147 @@
+// The dialog that produces a record, new or edited. What the user leaves alone keeps its bytes.
+
+import { api } from "../../lib/api.js";
+import { html, nothing, repeat } from "../../lib/html.js";
+import { button, dialog, field, notice, select, toast } from "../../lib/ui.js";
+import { base64, bytesOf, hex, utf8 } from "./bytes.js";
+import { indentJson } from "./json.js";
+import { partitionChoices } from "./query.js";
+import { SHOWN_BYTES } from "./viewer.js";
+
+/** In base64, this fits the 2 MiB that the API accepts for a record. */
+export const PRODUCED_BYTES_MAX = 1_500_000;
+const HEADERS_MAX = 200;
+const EMPTY = { type: "STRING", data: "" };
+
+/** @type {Record<string, import("./bytes.js").Notation>} */
+const NOTATIONS = {
+  Text: {
+    read: utf8.read,
+    write(bytes) {
+      if (bytes.includes(13) || bytes.includes(0)) throw new RangeError("A text field loses these characters.");
+      return utf8.write(bytes);
+    },
+  },
+  Hex: hex,
+  Base64: base64,
+};
+
+/** Edits bytes in a notation of the user's choice. */
+class BytesEditor {
+  notation = "Null";
+  text = "";
+  problem = "";
+
+  /**
+   * @param {string} label
+   * @param {import("./bytes.js").Data | null} [data]
+   */
+  constructor(label, data) {
+    this.label = label;
+    if (!data) return;
+    this.notation = "Base64";
+    this.text = base64.write(bytesOf(data));
+    this.convert("Text");
+    if (this.problem) this.convert(this.text.length > SHOWN_BYTES ? "Base64" : "Hex");
+  }
+
+  /** @param {string} notation */
+  convert(notation) {
+    try {
+      this.text = NOTATIONS[notation]?.write(NOTATIONS[this.notation]?.read(this.text) ?? new Uint8Array()) ?? "";
+      this.notation = notation;
+      this.problem = "";
+    } catch {
+      this.problem = `This cannot be converted to ${notation.toLowerCase()} without changing it.`;
+    }
+  }
+
+  toBase64() {
+    try {
+      const bytes = NOTATIONS[this.notation]?.read(this.text);
+      return bytes ? base64.write(bytes) : null;
+    } catch {
+      throw new Error(`${this.label} is not valid ${this.notation.toLowerCase()}.`);
+    }
+  }
+
+  toData() {
+    const data = this.toBase64();
+    return data === null ? null : { type: /** @type {const} */ ("BINARY"), data };
+  }
+
+  draw(rows = 1) {
+    const { label, notation, text } = this;
+    const isBrokenJson = /^\s*[{[]/.test(text) && text.length <= SHOWN_BYTES && !indentJson(text);
+    const hint = this.problem || (isBrokenJson ? "This is not valid JSON. It is sent as typed." : nothing);
+    const placeholder = notation === "Null" ? "null" : "empty";
+    const onInput = (/** @type {string} */ typed) => {
+      if (this.notation === "Null") this.notation = "Text";
+      this.text = typed;
+      this.problem = "";
+    };
+    const options = [...Object.keys(NOTATIONS), "Null"];
+    return html`<div class="bytes-editor">
+      ${field({ label, name: label, type: "textarea", mono: true, value: text, rows, placeholder, hint, onInput })}
+      ${select({ label: `${label} format`, value: notation, options, onChange: (choice) => this.convert(choice) })}
+    </div>`;
+  }
+}
+
+/**
+ * @param {string} topic
+ * @param {number} partitions
+ * @param {AbortSignal} signal
+ * @param {import("./search.js").FoundRecord} [original] Must not be truncated.
+ */
+export function produce(topic, partitions, signal, original) {
+  /** @param {import("../../lib/api.js").Schema<"FoundHeader">} [from] */
+  const newHeader = (from) => ({
+    name: from?.name ?? "",
+    value: new BytesEditor("Header value", from ? from.value : EMPTY),
+  });
+  const key = new BytesEditor("Key", original?.key);
+  const value = new BytesEditor("Value", original ? original.value : EMPTY);
+  const headers = original?.headers.map(newHeader) ?? [];
+  if (headers.length > HEADERS_MAX) throw new Error("This record has too many headers to edit. Use the command line.");
+  const choices = partitionChoices(partitions, "By key, or any without a key");
+
+  /** @param {ReturnType<typeof newHeader>} header */
+  function drawHeader(header) {
+    const hint = header.name.includes("\ufffd") ? "The original name may not be UTF-8, and is not kept." : nothing;
+    const onInput = (/** @type {string} */ name) => Object.assign(header, { name });
+    const onClick = () => headers.splice(headers.indexOf(header), 1);
+    return html`<div class="header-editor">
+      ${field({ label: "Header name", name: "header", mono: true, value: header.name, hint, onInput })}
+      ${header.value.draw()}
+      ${button({ label: "Remove header", icon: "close", kind: "quiet", iconOnly: true, onClick })}
+    </div>`;
+  }
+
+  return dialog({
+    title: `${original ? "Resend" : "Produce"} to ${topic}`,
+    wide: true,
+    signal,
+    body: () => html`
+      ${original && html`<p class="muted">This appends a new record with the current time. The original stays.</p>`}
+      ${key.draw()}
+      ${value.draw(9)}
+      ${value.notation === "Null" ? notice("warn", "In a compacted topic, a null value deletes its key.") : nothing}
+      ${repeat(headers, (header) => header, drawHeader)}
+      <div>${button({ label: "Add header", icon: "plus", small: true, onClick: () => headers.push(newHeader()) })}</div>
+      ${field({ label: "Partition", name: "partition", value: original?.partition_id, options: choices })}`,
+    submit: "Produce record",
+    async onSubmit(form) {
+      const body = {
+        partition_id: form.text("partition") ? Number(form.text("partition")) : null,
+        key: key.toData(),
+        value: value.toData(),
+        headers: headers.map(({ name, value }) => ({ name, value: value.toBase64() })),
+      };
+      const path = { topic_name: topic };
+      const result = await api.post("/v3/clusters/{cluster_id}/topics/{topic_name}/records", { path, body });
+      if (result.error_code !== 200) throw new Error(result.message);
+      toast(`Produced to partition ${result.partition_id} at offset ${result.offset}`);
+    },
+  });
+}
