@@ -20,6 +20,23 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["AccessDecision"] } } };
     };
   };
+  "/admin/v1/acls/effective": {
+    get: {
+      parameters: {
+        path?: never;
+        query: {
+          principal: string;
+          host?: string;
+          search?: string;
+          order?: string;
+          offset?: number;
+          limit?: number;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["EffectiveAccess"] } } };
+    };
+  };
   "/admin/v1/audit": {
     get: {
       parameters: {
@@ -127,6 +144,16 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/brokers/{broker}/replicas": {
+    get: {
+      parameters: {
+        path: { broker: number };
+        query?: { search?: string; order?: string; offset?: number; limit?: number; sort?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["HostedReplicaPage"] } } };
+    };
+  };
   "/admin/v1/brokers/{broker}/restore": {
     post: {
       parameters: { path: { broker: number }; query?: never };
@@ -156,6 +183,51 @@ export interface paths {
       };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["EventPage"] } } };
+    };
+  };
+  "/admin/v1/groups": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          search?: string;
+          order?: string;
+          offset?: number;
+          limit?: number;
+          sort?: string;
+          topic?: string;
+          type?: string;
+          state?: string;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["GroupList"] } } };
+    };
+  };
+  "/admin/v1/groups/{group}": {
+    get: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["GroupDetails"] } } };
+    };
+    delete: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/groups/{group}/reset": {
+    post: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["ResetRequest"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/groups/{group}/reset/preview": {
+    post: {
+      parameters: { path: { group: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["ResetPreviewRequest"] } };
+      responses: { 200: { content: { "application/json": Schemas["ResetPreview"] } } };
     };
   };
   "/admin/v1/health": {
@@ -274,6 +346,13 @@ export interface paths {
       responses: { 204: { content?: never } };
     };
   };
+  "/admin/v1/reassignments/{topic}/{partition}": {
+    delete: {
+      parameters: { path: { topic: string; partition: number }; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["Moves"] } } };
+    };
+  };
   "/admin/v1/scrub": {
     get: {
       parameters: { path?: never; query?: never };
@@ -305,7 +384,7 @@ export interface paths {
   };
   "/admin/v1/transactions": {
     get: {
-      parameters: { path?: never; query?: { after?: string; limit?: number } };
+      parameters: { path?: never; query?: { open?: boolean; after?: string; limit?: number } };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["TransactionPage"] } } };
     };
@@ -930,6 +1009,16 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["List_RecordData"] } } };
     };
   };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/records:download": {
+    get: {
+      parameters: {
+        path: { cluster_id: string; topic_name: string; partition_id: number };
+        query: { offset: Int64; key?: boolean };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/octet-stream": string } } };
+    };
+  };
   "/v3/clusters/{cluster_id}/topics/{topic_name}/partitions/{partition_id}/replicas": {
     get: {
       parameters: {
@@ -962,6 +1051,20 @@ export interface paths {
       parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
       requestBody: { content: { "application/json": Schemas["ProduceBatchRequest"] } };
       responses: { 207: { content: { "application/json": Schemas["ProduceBatchResponse"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/records:delete": {
+    post: {
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["RecordDeletion"] } };
+      responses: { 200: { content: { "application/json": Schemas["RecordDeletionResult"] } } };
+    };
+  };
+  "/v3/clusters/{cluster_id}/topics/{topic_name}/records:search": {
+    post: {
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      requestBody: { content: { "application/json": Schemas["RecordSearch"] } };
+      responses: { 200: { content: { "application/json": Schemas["RecordSearchPage"] } } };
     };
   };
 }
@@ -1131,6 +1234,7 @@ interface Schemas {
     broker_id?: number | null;
     cluster_id: string;
     config_type?: string | null;
+    documentation?: string | null;
     group_id?: string | null;
     is_default: boolean;
     is_read_only: boolean;
@@ -1245,9 +1349,18 @@ interface Schemas {
   };
   DeadLetterSource: { offset: Int64; partition_id: number; topic_name: string };
   DeletedAcls: { data: Array<Schemas["AclData"]> };
+  DeletionBoundary: { before_offset: Int64; partition_id: number };
   DirectoryPart: { after?: string | null; before?: string | null; id: string };
   Drain: { begun: number; broker_id: number; replicas: number };
   DrainToBegin: { bytes_per_second?: Int64 | null };
+  EffectiveAccess: {
+    allows_without_acl: boolean;
+    enforced: boolean;
+    host: string;
+    is_super_user: boolean;
+    resources: Array<Schemas["ResourceAccess"]>;
+    total: number;
+  };
   ElectedPartition: { leader?: number | null; partition: number; topic: string };
   ElectionOutcome: {
     elected: Array<Schemas["ElectedPartition"]>;
@@ -1273,7 +1386,61 @@ interface Schemas {
     what: string;
   };
   FeatureStatus: { finalized: number; latest: number; name: string };
+  FoundData: { data: string; size: number; type: string };
+  FoundHeader: { name: string; value?: Schemas["FoundData"] | null };
+  FoundRecord: {
+    header_count: number;
+    headers: Array<Schemas["FoundHeader"]>;
+    is_truncated: boolean;
+    key?: Schemas["FoundData"] | null;
+    offset: Int64;
+    partition_id: number;
+    timestamp_ms: Int64;
+    value?: Schemas["FoundData"] | null;
+  };
   GossipSummary: { node_id: number; state: string };
+  GroupDetails: {
+    assignor: string;
+    authorized_operations: Array<string>;
+    coordinator: number;
+    dead_letter_topic?: string | null;
+    members: Array<Schemas["GroupMember"]>;
+    name: string;
+    partitions: Array<Schemas["GroupPartition"]>;
+    protocol_type: string;
+    state: string;
+    type: Schemas["GroupProtocol"];
+  };
+  GroupList: { errors: Array<string>; groups: Array<Schemas["GroupRow"]>; total: number };
+  GroupMember: {
+    assignment: Record<string, Array<number>>;
+    client_host: string;
+    client_id: string;
+    instance_id?: string | null;
+    is_reconciling: boolean;
+    member_id: string;
+  };
+  GroupPartition: {
+    error?: string | null;
+    high_watermark?: Int64 | null;
+    lag?: Int64 | null;
+    log_start_offset?: Int64 | null;
+    offset?: Int64 | null;
+    partition: number;
+    topic: string;
+  };
+  GroupProtocol: "CLASSIC" | "CONSUMER" | "STREAMS" | "SHARE";
+  GroupRow: {
+    error?: string | null;
+    lag?: Int64 | null;
+    members: number;
+    name: string;
+    protocol_type: string;
+    state: string;
+    topic_count: number;
+    topics: Array<string>;
+    type: Schemas["GroupProtocol"];
+  };
   HangingTransaction: { first_offset: Int64; partition: number; topic: string };
   Health: { reasons?: Array<string>; status: string; warnings?: Array<string> };
   HealthCheck: {
@@ -1284,6 +1451,16 @@ interface Schemas {
     topics: Array<string>;
   };
   HealthStatus: "healthy" | "at_risk" | "degraded" | "unavailable";
+  HostedReplica: {
+    partition: number;
+    replicas: Array<number>;
+    role: Schemas["HostedReplicaRole"];
+    size_bytes?: Int64 | null;
+    topic: string;
+  };
+  HostedReplicaPage: { replicas: Array<Schemas["HostedReplica"]>; total: number };
+  HostedReplicaRole: "offline" | "out_of_sync" | "copying" | "leader" | "follower";
+  JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "LESS";
   LeadersToElect: { partition?: number | null; topic?: string | null; unclean?: boolean };
   Link: { related: string };
   ListMetadata: { next?: string | null; self: string };
@@ -1328,6 +1505,7 @@ interface Schemas {
       broker_id?: number | null;
       cluster_id: string;
       config_type?: string | null;
+      documentation?: string | null;
       group_id?: string | null;
       is_default: boolean;
       is_read_only: boolean;
@@ -1586,7 +1764,12 @@ interface Schemas {
     topic: string;
     total_bytes?: Int64 | null;
   };
-  MovePage: { bytes_per_second?: Int64 | null; moves: Array<Schemas["Move"]>; next?: string | null };
+  MovePage: {
+    bytes_per_second?: Int64 | null;
+    moves: Array<Schemas["Move"]>;
+    next?: string | null;
+    total: number;
+  };
   Moves: { moves: Array<Schemas["Move"]> };
   MovesToBegin: {
     bytes_per_second?: Int64 | null;
@@ -1601,6 +1784,15 @@ interface Schemas {
     denials: Array<string>;
     http_authentication: string;
     peer_security: string;
+  };
+  OffsetChange: {
+    current_offset?: Int64 | null;
+    new_offset: Int64;
+    partition: number;
+    replayed?: Int64 | null;
+    requested_offset?: Int64 | null;
+    skipped?: Int64 | null;
+    topic: string;
   };
   Ownership: "owned" | "hanging" | "unknown";
   PartitionBelowMinIsr: { min_insync_replicas: number; partition: number; remaining: number; topic: string };
@@ -1786,7 +1978,44 @@ interface Schemas {
     topic_name: string;
     value?: Schemas["Data"] | null;
   };
+  RecordDeletion: { partitions: Array<Schemas["DeletionBoundary"]> };
+  RecordDeletionResult: { errors: Array<Schemas["RecordsError"]>; partitions: Array<Schemas["DeletionBoundary"]> };
+  RecordFilter: {
+    ignore_case?: boolean | null;
+    mode?: Schemas["RecordFilterMode"] | null;
+    operator?: Schemas["JsonOperator"] | null;
+    parts?: Array<Schemas["RecordPart"]> | null;
+    path?: string | null;
+    text: string;
+  };
+  RecordFilterMode: "SUBSTRING" | "REGEX" | "JSON";
   RecordHeaderData: { name: string; value?: string | null };
+  RecordOrder: "NEWEST" | "OLDEST" | "TAIL";
+  RecordPart: "KEY" | "VALUE" | "HEADERS";
+  RecordSearch: {
+    cursor?: string | null;
+    filter?: Schemas["RecordFilter"] | null;
+    limit?: number | null;
+    max_bytes?: number | null;
+    max_time_ms?: number | null;
+    offset?: Int64 | null;
+    order?: Schemas["RecordOrder"] | null;
+    partitions?: Array<number> | null;
+    read_uncommitted?: boolean | null;
+    timestamp_ms?: Int64 | null;
+    truncate_bytes?: number | null;
+  };
+  RecordSearchPage: {
+    cursor?: string | null;
+    deleted_offsets: Int64;
+    errors: Array<Schemas["RecordsError"]>;
+    partitions: Array<Schemas["SearchedPartition"]>;
+    records: Array<Schemas["FoundRecord"]>;
+    remaining_offsets: Int64;
+    scanned_bytes: number;
+    scanned_records: number;
+  };
+  RecordsError: { error: Schemas["Problem"]; partition_id: number };
   RedriveRequest: {
     max_records?: number | null;
     republish_to?: string | null;
@@ -1821,6 +2050,28 @@ interface Schemas {
     replication_factor: number;
     topics?: Array<string>;
   };
+  ResetError: { error: string; partition: number; topic: string };
+  ResetPreview: {
+    changes: Array<Schemas["OffsetChange"]>;
+    errors: Array<Schemas["ResetError"]>;
+    members: number;
+  };
+  ResetPreviewRequest: {
+    partitions?: Array<number> | null;
+    to: Schemas["ResetStrategy"];
+    topic?: string | null;
+    value?: Int64 | null;
+  };
+  ResetRequest: { changes: Array<Schemas["OffsetChange"]> };
+  ResetStrategy: "earliest" | "latest" | "time" | "offset" | "shift";
+  ResourceAccess: {
+    allowed: Array<string>;
+    denied: Array<string>;
+    pattern_type: string;
+    resource_name: string;
+    resource_type: string;
+  };
+  SearchedPartition: { end_offset: Int64; partition_id: number; remaining_offsets: Int64; start_offset: Int64 };
   SecurityStatus: { nodes: Record<string, Schemas["NodeSecurity"]>; unchecked_nodes: Array<number> };
   ShareGroupData: {
     cluster_id: string;
@@ -1896,7 +2147,11 @@ interface Schemas {
     timeout_ms: number;
     transactional_id: string;
   };
-  TransactionPage: { next?: string | null; transactions: Array<Schemas["Transaction"]> };
+  TransactionPage: {
+    abortable: Array<string>;
+    next?: string | null;
+    transactions: Array<Schemas["Transaction"]>;
+  };
   UnavailableAuditLog: { error: string; node: number };
   UnfinishedCounts: {
     available: number;
