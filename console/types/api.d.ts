@@ -237,11 +237,46 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["ClusterHealth"] } } };
     };
   };
+  "/admin/v1/history": {
+    get: {
+      parameters: { path?: never; query?: { since?: Int64 } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["ClusterHistory"] } } };
+    };
+  };
+  "/admin/v1/history/groups": {
+    get: {
+      parameters: { path?: never; query?: { name?: Array<string>; since?: Int64 } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["GroupHistory"] } } };
+    };
+  };
+  "/admin/v1/history/partitions": {
+    get: {
+      parameters: { path?: never; query: { group: string; topic?: string; since?: Int64 } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["PartitionHistory"] } } };
+    };
+  };
+  "/admin/v1/history/topics": {
+    get: {
+      parameters: { path?: never; query?: { name?: Array<string>; since?: Int64 } };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["TopicHistory"] } } };
+    };
+  };
   "/admin/v1/leaders/elect": {
     post: {
       parameters: { path?: never; query?: never };
       requestBody: { content: { "application/json": Schemas["LeadersToElect"] } };
       responses: { 200: { content: { "application/json": Schemas["ElectionOutcome"] } } };
+    };
+  };
+  "/admin/v1/live": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["LiveCluster"] } } };
     };
   };
   "/admin/v1/log/level": {
@@ -380,6 +415,34 @@ export interface paths {
       };
       requestBody?: never;
       responses: { 200: { content: { "application/json": Schemas["StorageView"] } } };
+    };
+  };
+  "/admin/v1/topics": {
+    get: {
+      parameters: {
+        path?: never;
+        query?: {
+          search?: string;
+          order?: string;
+          offset?: number;
+          limit?: number;
+          sort?: string;
+          internal?: boolean;
+          unhealthy?: boolean;
+        };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["TopicSummaryPage"] } } };
+    };
+  };
+  "/admin/v1/topics/{topic_name}": {
+    get: {
+      parameters: {
+        path: { topic_name: string };
+        query?: { search?: string; order?: string; offset?: number; limit?: number; sort?: string };
+      };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["TopicDetails"] } } };
     };
   };
   "/admin/v1/transactions": {
@@ -1181,6 +1244,7 @@ interface Schemas {
   };
   BrokerPage: { brokers: Array<Schemas["BrokerState"]>; next?: string | null };
   BrokerPart: { epoch?: Int64 | null; id: number; incarnation?: string | null };
+  BrokerSeries: (Schemas["LoadSeries"]) & ({ node_id: number });
   BrokerState: (Schemas["BrokerSummary"]) & ({ maintenance_until?: string | null; troubles: Array<string>; unreachable: boolean });
   BrokerSummary: {
     cordoned: boolean;
@@ -1218,6 +1282,11 @@ interface Schemas {
     checks: Array<Schemas["HealthCheck"]>;
     node_id: number;
     status: Schemas["HealthStatus"];
+  };
+  ClusterHistory: {
+    brokers: Array<Schemas["BrokerSeries"]>;
+    cluster: Schemas["LoadSeries"];
+    window: Schemas["HistoryWindow"];
   };
   ClusterStatus: (Schemas["ClusterView"]) & ({ unreachable: Array<number> });
   ClusterView: {
@@ -1385,6 +1454,8 @@ interface Schemas {
     topics?: Array<string>;
     what: string;
   };
+  FaultyPartition: { partition: number; topic: string };
+  FaultyPartitions: { count: number; examples: Array<Schemas["FaultyPartition"]> };
   FeatureStatus: { finalized: number; latest: number; name: string };
   FoundData: { data: string; size: number; type: string };
   FoundHeader: { name: string; value?: Schemas["FoundData"] | null };
@@ -1411,6 +1482,7 @@ interface Schemas {
     state: string;
     type: Schemas["GroupProtocol"];
   };
+  GroupHistory: { groups: Array<Schemas["GroupSeries"]>; window: Schemas["HistoryWindow"] };
   GroupList: { errors: Array<string>; groups: Array<Schemas["GroupRow"]>; total: number };
   GroupMember: {
     assignment: Record<string, Array<number>>;
@@ -1441,6 +1513,7 @@ interface Schemas {
     topics: Array<string>;
     type: Schemas["GroupProtocol"];
   };
+  GroupSeries: { lag: Array<number | null>; name: string };
   HangingTransaction: { first_offset: Int64; partition: number; topic: string };
   Health: { reasons?: Array<string>; status: string; warnings?: Array<string> };
   HealthCheck: {
@@ -1451,6 +1524,15 @@ interface Schemas {
     topics: Array<string>;
   };
   HealthStatus: "healthy" | "at_risk" | "degraded" | "unavailable";
+  HistoryLimits: { groups: number; offsets: number; partitions: number; topics: number };
+  HistoryWindow: {
+    limits: Schemas["HistoryLimits"];
+    missing_nodes: Array<number>;
+    points: number;
+    start_ms: Int64;
+    step_ms: number;
+    truncated: boolean;
+  };
   HostedReplica: {
     partition: number;
     replicas: Array<number>;
@@ -1750,6 +1832,44 @@ interface Schemas {
     sequence: Int64;
     time: string;
   };
+  LiveCluster: {
+    controller?: number | null;
+    has_majority: boolean;
+    link_count: number;
+    links: Array<Schemas["ReplicationLink"]>;
+    node_id: number;
+    nodes: Array<Schemas["LiveNode"]>;
+    partitions: Schemas["LivePartitions"];
+    topics: number;
+  };
+  LiveNode: {
+    address: string;
+    cordoned: boolean;
+    gossip?: string | null;
+    is_broker: boolean;
+    is_voter: boolean;
+    leaders: number;
+    maintenance: boolean;
+    node_id: number;
+    out_of_sync: number;
+    rack?: string | null;
+    replicas: number;
+    state: Schemas["LiveNodeState"];
+  };
+  LiveNodeState: "down" | "fenced" | "stopping" | "disk_trouble" | "suspect" | "up";
+  LivePartitions: {
+    offline: Schemas["FaultyPartitions"];
+    reassigning: number;
+    total: number;
+    under_min_isr: Schemas["FaultyPartitions"];
+    under_replicated: Schemas["FaultyPartitions"];
+  };
+  LoadSeries: (Schemas["TrafficSeries"]) & ({
+    lag: Array<number | null>;
+    produce_p50_ms: Array<number | null>;
+    produce_p95_ms: Array<number | null>;
+    produce_p99_ms: Array<number | null>;
+  });
   LogLevel: { level: string };
   LoginMethod: "anonymous" | "basic" | "bearer" | "certificate" | "cookie";
   MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
@@ -1806,6 +1926,7 @@ interface Schemas {
     replicas: Schemas["Link"];
     topic_name: string;
   };
+  PartitionHistory: { partitions: Array<Schemas["PartitionSeries"]>; window: Schemas["HistoryWindow"] };
   PartitionPart: {
     elr: Array<number>;
     isr: Array<number>;
@@ -1816,6 +1937,7 @@ interface Schemas {
     partition: number;
     topic: string;
   };
+  PartitionSeries: { lag: Array<number | null>; partition: number; topic: string };
   PartitionSummary: {
     in_trouble: Array<Schemas["PartitionTrouble"]>;
     offline: number;
@@ -1935,6 +2057,7 @@ interface Schemas {
   };
   QuotaPage: { next?: string | null; quotas: Array<Schemas["EntityQuotas"]> };
   Rate: { bytes_per_second: Int64 };
+  Rates: { bytes_in: number; bytes_out: number; records_in: number; records_out: number };
   Reason: { event?: Int64 | null; text: string; time?: string | null };
   ReassignmentData: {
     adding_replicas: Array<number>;
@@ -2050,6 +2173,8 @@ interface Schemas {
     replication_factor: number;
     topics?: Array<string>;
   };
+  ReplicationHealth: "healthy" | "under_replicated" | "under_min_isr" | "offline";
+  ReplicationLink: { follower: number; leader: number; out_of_sync: number; partitions: number };
   ResetError: { error: string; partition: number; topic: string };
   ResetPreview: {
     changes: Array<Schemas["OffsetChange"]>;
@@ -2130,12 +2255,58 @@ interface Schemas {
     replication_factor: number;
     topic_name: string;
   };
+  TopicDetails: {
+    authorized_operations: Array<string>;
+    may_delete: boolean;
+    partitions: Array<Schemas["TopicPartitionRow"]>;
+    records?: Int64 | null;
+    topic: Schemas["TopicSummary"];
+    total: number;
+  };
+  TopicHistory: { topics: Array<Schemas["TopicSeries"]>; window: Schemas["HistoryWindow"] };
+  TopicPartitionRow: {
+    adding: Array<number>;
+    end_offset?: Int64 | null;
+    error?: string | null;
+    health: Schemas["ReplicationHealth"];
+    isr: Array<number>;
+    leader?: number | null;
+    partition: number;
+    records?: Int64 | null;
+    removing: Array<number>;
+    replicas: Array<number>;
+    size_bytes?: Int64 | null;
+    start_offset?: Int64 | null;
+  };
+  TopicSeries: (Schemas["TrafficSeries"]) & ({ name: string });
+  TopicSummary: {
+    affected_example?: number | null;
+    affected_partitions: number;
+    health: Schemas["ReplicationHealth"];
+    is_compacted?: boolean | null;
+    is_internal: boolean;
+    may_read: boolean;
+    name: string;
+    partitions: number;
+    rates?: Schemas["Rates"] | null;
+    reassigning_partitions: number;
+    replication_factor: number;
+    size_bytes?: Int64 | null;
+  };
+  TopicSummaryPage: { may_create: boolean; topics: Array<Schemas["TopicSummary"]>; total: number };
   TopicTrouble: {
     offline: number;
     partitions: number;
     topic: string;
     under_min_isr: number;
     under_replicated: number;
+  };
+  TrafficSeries: {
+    bytes_in: Array<number | null>;
+    bytes_out: Array<number | null>;
+    partial: Array<boolean>;
+    records_in: Array<number | null>;
+    records_out: Array<number | null>;
   };
   Transaction: {
     age_ms?: Int64 | null;
@@ -2204,6 +2375,7 @@ interface Schemas {
     address: string;
     cluster_operations: Array<string>;
     expires_at?: string | null;
+    login_enabled: boolean;
     method: Schemas["LoginMethod"];
     principal: string;
   };
