@@ -1,0 +1,124 @@
+// The heading, actions and tabs of one group or queue.
+
+import { api } from "../../lib/api.js";
+import * as format from "../../lib/format.js";
+import { html, nothing } from "../../lib/html.js";
+import { href, hrefWith, navigate } from "../../lib/router.js";
+import { mayOnCluster } from "../../lib/session.js";
+import { badge, button, confirmDestructive, empty, icon, pageHeader, show, tabs, toast } from "../../lib/ui.js";
+import { whyHref } from "../../lib/why.js";
+import { configEditor } from "../configs/editor.js";
+import { membersTab } from "./members.js";
+import { groupHref, stateOf, typeOf } from "./parts.js";
+import { resetOffsets } from "./reset.js";
+
+/** @import { Page } from "../../lib/page.js" */
+/** @import { Group } from "./parts.js" */
+/** @typedef {(page: Page) => (group: Group) => import("../../lib/ui.js").Content} TabView */
+/** @typedef {{ path: string, label: string, view: TabView, needs?: string }} Tab */
+
+/**
+ * @param {Page} page
+ * @param {"groups" | "queues"} section
+ * @param {Tab[]} ownTabs They come before the members and the configs.
+ */
+export function groupFrame(page, section, ownTabs) {
+  const name = page.param("group");
+  const details = page.load(load, { every: 3000 });
+  const may = (/** @type {string} */ operation) => details.data?.authorized_operations.includes(operation) ?? false;
+  const configsTab = () => configEditor(page, { group: name }, () => may("ALTER_CONFIGS"));
+  /** @type {Tab[]} */
+  const allTabs = [
+    ...ownTabs,
+    { path: "members", label: "Members", view: membersTab },
+    { path: "configs", label: "Configs", view: configsTab, needs: "DESCRIBE_CONFIGS" },
+  ];
+  const content = allTabs.find((tab) => tab.path === page.param("tab"))?.view(page);
+
+  /** @param {AbortSignal} signal */
+  async function load(signal) {
+    const group = await api.get("/admin/v1/groups/{group}", { path: { group: name }, signal });
+    // Other screens link to a group without knowing its type.
+    if ((group.type === "SHARE") !== (section === "queues")) {
+      location.replace(hrefWith({ why: page.query("why") }, groupHref(group, page.param("tab"))));
+    }
+    return group;
+  }
+
+  /** @param {Group} group */
+  const heading = (group) => ({
+    badges: badge(...stateOf(group)),
+    description: [
+      `${typeOf(group)} protocol`,
+      group.assignor && `${group.assignor} assignor`,
+      `coordinated by broker ${group.coordinator}`,
+    ]
+      .filter(Boolean)
+      .join(" · "),
+    actions: [
+      whyButton(name),
+      may("READ") ? button({ label: "Reset offsets", icon: "refresh", onClick: () => resetOffsets(group) }) : nothing,
+      may("DELETE") ? deleteButton(group, section) : nothing,
+    ],
+  });
+
+  /** @param {Group} group */
+  const links = (group) =>
+    allTabs
+      .filter((tab) => !tab.needs || may(tab.needs))
+      .map(({ path, label }) => ({
+        label,
+        href: groupHref(group, path),
+        count: path === "members" ? group.members.length : null,
+      }));
+
+  const crumbs = [{ label: format.words(section), href: href([section]) }];
+  return () => html`
+    ${pageHeader({ title: name, crumbs, ...(details.data ? heading(details.data) : { actions: whyButton(name) }) })}
+    ${show(details, (group) => [tabs(links(group)), content ? content(group) : empty({ title: "There is no such tab" })])}`;
+}
+
+/** @param {string} group */
+function whyButton(group) {
+  if (!mayOnCluster("DESCRIBE")) return nothing;
+  return html`<a class="button" href=${whyHref({ group })} aria-haspopup="dialog">${icon("help")}Why?</a>`;
+}
+
+/**
+ * @param {Group} group
+ * @param {string} section
+ */
+function deleteButton(group, section) {
+  const noun = group.type === "SHARE" ? "queue" : "group";
+  async function onConfirm() {
+    await api.delete("/admin/v1/groups/{group}", { path: { group: group.name } });
+    toast(`Deleted ${noun} ${group.name}`);
+    navigate(href([section]));
+  }
+  return button({
+    label: "Delete",
+    icon: "trash",
+    kind: "danger",
+    denied: group.members.length > 0 && "Stop its consumers first",
+    onClick: () =>
+      confirmDestructive({
+        title: `Delete ${noun} ${group.name}?`,
+        loses: losses(group),
+        action: `Delete ${noun}`,
+        onConfirm,
+      }),
+  });
+}
+
+/** @param {Group} group */
+function losses({ type, partitions }) {
+  const topics = [...new Set(partitions.map((row) => row.topic))];
+  const names = topics.length > 5 ? format.plural(topics.length, "topic") : topics.join(", ");
+  const where = names ? html` in <strong>${format.plural(partitions.length, "partition")} of ${names}</strong>` : "";
+  if (type === "SHARE") {
+    return html`The queue forgets which records are finished${where}. Its topics, dead letters and configs stay. Stop
+      its HTTP receivers first: a receive creates the queue again, and can get finished records again.`;
+  }
+  return html`The group loses its committed offsets${where}. Consumers that join it later start according to
+    <code>auto.offset.reset</code>, so they can skip or repeat records.`;
+}

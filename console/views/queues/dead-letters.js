@@ -1,0 +1,68 @@
+// The records that a queue has rejected or failed to process, and that were not redriven yet.
+
+import { api } from "../../lib/api.js";
+import { html, nothing } from "../../lib/html.js";
+import { button, empty, show, time } from "../../lib/ui.js";
+import { amount, clipped, topicLink } from "../groups/parts.js";
+import { forwardPager, nextToken, PAGE_SIZE, REQUESTS_MAX } from "./paging.js";
+import { recordTable } from "./record-table.js";
+import { redrive } from "./redrive.js";
+
+/** @typedef {import("../../lib/api.js").Schema<"DeadLetterData">} DeadLetter */
+
+/** Dead letters arrive whole, so a page of large ones ends early. */
+const PAGE_CHARACTERS = 2 ** 21;
+
+/** @type {import("../../lib/ui.js").Column<DeadLetter>[]} */
+const COLUMNS = [
+  { label: "Cause", wide: true, cell: (letter) => clipped(letter.cause) },
+  { label: "Deliveries", numeric: true, wide: true, cell: (letter) => amount(letter.delivery_count) },
+  { label: "Failed", cell: (letter) => time(letter.timestamp) },
+];
+
+/** @type {import("../groups/frame.js").TabView} */
+export function deadLettersTab(page) {
+  const from = () => page.query("from");
+  const letters = page.load((signal) => loadPage(page.param("group"), from(), signal), { key: from });
+  const draw = recordTable(page, { label: "Dead letters", columns: COLUMNS, source: (letter) => letter.source });
+  return ({ name, dead_letter_topic, authorized_operations }) => {
+    if (!dead_letter_topic) {
+      const text = html`The queue drops records that fail. To keep them, set its config
+        <code>errors.deadletterqueue.topic.name</code>.`;
+      return empty({ title: "No dead-letter topic", icon: "queue", text });
+    }
+    return show(letters, ({ rows, next }) => {
+      const mayRedrive = authorized_operations.includes("READ") && (rows.length > 0 || next);
+      return html`<div class="toolbar">
+          <span class="muted spacer">Kept in ${topicLink(dead_letter_topic)}</span>
+          ${button({ label: "Refresh", icon: "refresh", onClick: letters.reload })}
+          ${mayRedrive ? button({ label: "Redrive all", kind: "primary", onClick: () => redrive(name) }) : nothing}
+        </div>
+        ${draw(rows, empty(next || from() ? { title: "None on this page" } : { title: "No dead letters", icon: "check" }))}
+        ${forwardPager(page, next)}`;
+    });
+  };
+}
+
+/**
+ * @param {string} share_group_id
+ * @param {string} from
+ * @param {AbortSignal} signal
+ */
+async function loadPage(share_group_id, from, signal) {
+  /** @type {DeadLetter[]} */
+  const rows = [];
+  let next = from;
+  for (let requests = 0; requests < REQUESTS_MAX && rows.length < PAGE_SIZE; requests++) {
+    const options = {
+      path: { share_group_id },
+      query: { page_size: PAGE_SIZE - rows.length, page_token: next },
+      signal,
+    };
+    const found = await api.get("/v3/clusters/{cluster_id}/share-groups/{share_group_id}/dead-letters", options);
+    rows.push(...found.data);
+    next = nextToken(found.metadata);
+    if (!next || rows.reduce((total, row) => total + (row.value?.data.length ?? 0), 0) > PAGE_CHARACTERS) break;
+  }
+  return { rows, next };
+}
