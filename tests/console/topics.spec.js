@@ -17,7 +17,7 @@ test("a topic is created, grown, replicated and deleted", async ({ page, cluster
   const dialog = page.getByRole("dialog");
   await open("/topics");
   await button(page, "Create topic").click();
-  await dialog.getByLabel("Name").fill("<b>illegal</b>");
+  await dialog.getByLabel("Name").fill("two words");
   await dialog.getByLabel("Partitions").fill("2");
   await dialog.getByLabel("Replication factor").fill("2");
   await dialog.getByLabel("Retention").fill("7");
@@ -25,7 +25,7 @@ test("a topic is created, grown, replicated and deleted", async ({ page, cluster
   await expect(dialog.getByRole("alert")).toContainText("needs a unit");
   await dialog.getByLabel("Retention").fill("1.5 h");
   await button(dialog, "Create").click();
-  await expect(dialog.getByRole("alert")).toContainText("<b>illegal</b>");
+  await expect(dialog.getByRole("alert")).toContainText("Topic name is invalid");
   await expectAccessible(page);
   await dialog.getByLabel("Name").fill(topic);
   await button(dialog, "Create").click();

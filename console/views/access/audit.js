@@ -19,6 +19,8 @@ import { setupGuide } from "./setup.js";
 const OUTCOMES = { success: "ok", failure: "bad", denied: "bad", would_deny: "warn", partial: "warn", unknown: "warn" };
 const KINDS = ["change", "denial", "login", "access", "log"];
 
+const unbroken = (/** @type {string} */ text) => html`<span class="nowrap">${text}</span>`;
+
 /** @type {(main: Content, ...notes: Content[]) => Content} */
 const withNotes = (main, ...notes) =>
   html`${main}${notes.filter(Boolean).map((note) => html`<div class="muted small">${note}</div>`)}`;
@@ -27,22 +29,18 @@ const withNotes = (main, ...notes) =>
 const COLUMNS = [
   {
     label: "Time",
-    cell: (row) =>
-      withNotes(
-        html`<span class="nowrap">${format.dateTime(row.time)}</span>`,
-        `node ${row.node}, entry ${row.sequence}`,
-      ),
+    cell: (row) => withNotes(unbroken(format.dateTime(row.time)), `node ${row.node}, entry ${row.sequence}`),
   },
   {
     label: "Principal",
-    cell: (row) => withNotes(row.principal, [row.address, row.listener].filter(Boolean).join(" on ")),
+    cell: (row) => withNotes(row.principal, unbroken([row.address, row.listener].filter(Boolean).join(" on "))),
   },
-  { label: "Action", cell: (row) => withNotes(row.action, row.kind) },
-  { label: "Resource", cell: (row) => withNotes(row.resource, row.detail) },
+  { label: "Action", cell: ({ kind, action }) => (kind === "login" ? withNotes("Login", action) : action) },
+  { label: "Details", cell: (row) => withNotes(row.resource, row.detail, row.error) },
   {
     label: "Outcome",
-    cell: ({ outcome, count, error }) =>
-      withNotes(status(format.words(outcome), OUTCOMES[outcome]), count > 1 && format.plural(count, "time"), error),
+    cell: ({ outcome, count }) =>
+      withNotes(status(format.words(outcome), OUTCOMES[outcome]), count > 1 && format.plural(count, "time")),
   },
 ];
 

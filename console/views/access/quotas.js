@@ -46,12 +46,13 @@ const SCOPES = Object.entries({
   ip: "An address",
 });
 
-/** @type {import("../../lib/ui.js").Column<EntityQuotas>[]} */
-const COLUMNS = [
+/** @type {(rows: EntityQuotas[]) => import("../../lib/ui.js").Column<EntityQuotas>[]} */
+const columnsFor = (rows) => [
   { label: "Applies to", cell: (row) => format.sentence(entityText(row)) },
   ...QUOTAS.map(({ name, label, text }) => ({
     label,
     numeric: true,
+    wide: !rows.some((row) => name in row.limits),
     cell: (/** @type {EntityQuotas} */ { limits: { [name]: limit } }) =>
       limit === undefined ? html`<span class="muted">–</span>` : text(limit),
   })),
@@ -74,7 +75,7 @@ export default function quotas(page) {
     ${show(all, (found) => {
       const { rows, total } = list.apply(found, { text: entityText });
       const key = (/** @type {EntityQuotas} */ row) => JSON.stringify(row.entity);
-      return [table({ label: "Quotas", list, rows, columns: COLUMNS, key, empty: none }), list.pager(total)];
+      return [table({ label: "Quotas", list, rows, columns: columnsFor(rows), key, empty: none }), list.pager(total)];
     })}`;
 }
 
@@ -101,6 +102,11 @@ function rowActions(row) {
   ];
 }
 
+/** @param {import("../../lib/ui.js").Content[]} fields */
+function sideBySide(fields) {
+  return fields.length > 0 ? html`<div class="fields">${fields}</div>` : nothing;
+}
+
 /** @param {EntityQuotas} [existing] */
 function editQuotas(existing) {
   let types = existing ? Object.keys(existing.entity) : ["user"];
@@ -118,7 +124,7 @@ function editQuotas(existing) {
   }
   const entityFields = () => [
     field({ label: "Applies to", name: "scope", value: "user", options: SCOPES, onInput }),
-    html`<div class="fields">${types.map(nameField)}</div>`,
+    sideBySide(types.map(nameField)),
   ];
   const limitFields = () =>
     applicable().map(({ name, label, hint }) =>
@@ -127,7 +133,11 @@ function editQuotas(existing) {
   return dialog({
     title: existing ? `Quotas of ${entityText(existing)}` : "Set a quota",
     submit: "Save",
-    body: () => html`${existing ? nothing : entityFields()} <div class="fields">${limitFields()}</div>`,
+    body: () => [
+      existing ? nothing : entityFields(),
+      sideBySide(limitFields().slice(0, 2)),
+      sideBySide(limitFields().slice(2)),
+    ],
     async onSubmit(form) {
       const nameOf = (/** @type {string} */ type) => (form.text(type).trim() === "*" ? null : form.text(type).trim());
       const entity = existing?.entity ?? Object.fromEntries(types.map((type) => [type, nameOf(type)]));

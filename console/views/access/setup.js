@@ -5,11 +5,11 @@ import { html } from "../../lib/html.js";
 import { empty, facts, panel } from "../../lib/ui.js";
 
 export function setupGuide() {
-  const code = (/** @type {string[]} */ ...lines) => html`<pre class="code" tabindex="0">${lines.join("\n")}</pre>`;
+  const code = (/** @type {string[]} */ ...lines) => lines.map((line) => html`<p><code>${line}</code></p>`);
   return panel(
     { title: "Turn security on", description: "One command sets up TLS, logins, ACLs and the audit log." },
     facts([
-      ["On this machine", code("make cluster SECURE=1")],
+      ["To try it", code("make cluster SECURE=1")],
       [
         "A new cluster",
         code(

@@ -17,6 +17,9 @@ const INHERITED = {
   STATIC_BROKER_CONFIG: "Set at startup",
 };
 
+/** The configs that users look for most. They come first. */
+const COMMON = /^(log\.)?(cleanup\.policy|retention\.(ms|bytes)|min\.insync\.replicas|max\.message\.bytes|durability)$/;
+
 /**
  * Loads the configs and returns the function that draws them.
  * @param {import("../../lib/page.js").Page} page
@@ -68,6 +71,7 @@ export function configEditor(page, owner, mayAlter) {
   function sections({ data }) {
     const search = page.query("config").trim().toLowerCase();
     const matching = data.filter((config) => config.name.includes(search));
+    matching.sort((a, b) => Number(COMMON.test(b.name)) - Number(COMMON.test(a.name)));
     const isRelevant = (/** @type {ConfigData} */ config) =>
       page.query("unused") || config.name === search || !config.documentation?.startsWith("No effect");
     const inherited = matching.filter((config) => !isOverride(config) && isRelevant(config));

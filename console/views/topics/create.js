@@ -54,7 +54,9 @@ export function createTopic() {
       };
       await api.post("/v3/clusters/{cluster_id}/topics", { body });
       toast(`Created ${topic_name}`);
-      navigate(href(["topics", topic_name]));
+      // Create does not imply Describe. If this check fails, the user stays on the list.
+      const visible = await api.get("/admin/v1/topics", { query: { search: topic_name } }).catch(() => undefined);
+      if (visible?.topics.some(({ name }) => name === topic_name)) navigate(href(["topics", topic_name]));
     },
   });
 }

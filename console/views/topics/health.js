@@ -34,8 +34,8 @@ export function topicHealth(topic) {
 export function partitionHealth(topic, { partition, health, error, adding, removing }) {
   const { label, tone } = HEALTH[health];
   // A dead leader stays in the metadata until a controller fences it.
-  if (error && health !== "offline") {
-    return explained(html`<span title=${error}>${status("Leader unavailable", "bad")}</span>`, topic, partition);
+  if (error && health === "healthy") {
+    return explained(html`<span title=${error}>${status("Offsets unavailable", "warn")}</span>`, topic, partition);
   }
   if (health !== "healthy") {
     return explained(status(label.charAt(0).toUpperCase() + label.slice(1), tone), topic, partition);

@@ -18,7 +18,12 @@ const TREND_MS = 15 * 60_000;
 export default function topicList(page) {
   const list = listState(page, { sort: "name" });
   const isOn = (/** @type {string} */ name) => page.query(name) === "true";
-  const query = () => ({ ...list.query(), internal: isOn("internal"), unhealthy: isOn("unhealthy") });
+  // An unhealthy internal topic affects every client, so that filter never hides one.
+  const query = () => ({
+    ...list.query(),
+    internal: isOn("internal") || isOn("unhealthy"),
+    unhealthy: isOn("unhealthy"),
+  });
   const topics = page.load((signal) => api.get("/admin/v1/topics", { query: query(), signal }), {
     key: query,
     every: 5000,
