@@ -10,7 +10,8 @@ import { amount, clipped, partitionList, partitionName, topicLink } from "../gro
 import { abortHanging, abortTransaction } from "./abort.js";
 
 /** @import { Schema } from "../../lib/api.js" */
-/** @import { Column, ListState } from "../../lib/ui.js" */
+/** @import { Column } from "../../lib/ui.js" */
+/** @import { ListState } from "../../lib/ui/table.js" */
 
 /** As in the health check: the default `transaction.timeout.ms`. */
 const OVERDUE_MS = 60_000;
