@@ -83,24 +83,21 @@ impl TopicRates {
         let is_complete = topic.iter().all(|(_, p)| !p.has_leader() || self.reported.contains(&p.leader));
         is_complete.then_some(Rates { bytes_in, bytes_out, records_in, records_out })
     }
-
-    async fn gather(gathering: &mut Gathering) -> Result<Self, Problem> {
-        let mut rates = Self { reported: BTreeSet::new(), busy: BTreeMap::new() };
-        for (node, topics) in gathering.request::<Option<Vec<(TopicId, TrafficRow)>>>(Request::Rates).await? {
-            let Some(topics) = topics else { continue };
-            rates.reported.insert(node);
-            for (topic, row) in topics {
-                let sum = rates.busy.entry(topic).or_default();
-                *sum = merge::add(*sum, row);
-            }
-        }
-        Ok(rates)
-    }
 }
 
 /// Requests the last sample of every unfenced broker.
 pub(super) async fn topic_rates(caller: &Caller, memory: &Memory) -> Result<TopicRates, Problem> {
-    TopicRates::gather(&mut Gathering::new(caller, memory)?).await
+    let mut gathering = Gathering::new(caller, memory)?;
+    let mut rates = TopicRates { reported: BTreeSet::new(), busy: BTreeMap::new() };
+    for (node, topics) in gathering.request::<Option<Vec<(TopicId, TrafficRow)>>>(Request::Rates).await? {
+        let Some(topics) = topics else { continue };
+        rates.reported.insert(node);
+        for (topic, row) in topics {
+            let sum = rates.busy.entry(topic).or_default();
+            *sum = merge::add(*sum, row);
+        }
+    }
+    Ok(rates)
 }
 
 #[cfg(test)]

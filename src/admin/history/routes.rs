@@ -1,6 +1,5 @@
 //! The routes below `/admin/v1/history`.
 
-use super::TopicRates;
 use super::merge::{self, LoadSeries, Sum, TrafficSeries};
 use super::rpc::{Gathering, NAMES_MAX, PARTITIONS_MAX, Request};
 use super::sampler::SETTLE_MS;
@@ -46,7 +45,7 @@ struct ClusterQuery {
 #[derive(Default, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct NamesQuery {
-    /// Repeat it for up to 100 names. Without it, the ten with the largest current values.
+    /// Repeat it for up to 100 names. Without it, the ten with the largest recent values.
     name: Option<Vec<String>>,
     /// Only points at or after this Unix time in milliseconds (default: one hour ago).
     since: Option<u64>,
@@ -199,8 +198,10 @@ async fn topic_history(State(api): State<Api>, caller: Caller, parameters: Param
     let topics: Vec<Arc<TopicImage>> = match query.name {
         Some(names) => names.iter().filter_map(|name| visible(image.topics.id_of(name)?)).collect(),
         None => {
-            let rates = TopicRates::gather(&mut gathering).await?;
-            let mut busy: Vec<_> = rates.busy.into_iter().map(|(id, row)| (id, row[0] + row[1])).collect();
+            let weights = gathering.request::<Vec<(TopicId, f32)>>(Request::TopicWeights).await?;
+            let mut sums = BTreeMap::<TopicId, f32>::new();
+            weights.into_values().flatten().for_each(|(id, weight)| *sums.entry(id).or_default() += weight);
+            let mut busy = Vec::from_iter(sums);
             busy.sort_by(|a, b| b.1.total_cmp(&a.1));
             busy.into_iter().filter_map(|(id, _)| visible(id)).take(LARGEST).collect()
         }

@@ -35,6 +35,8 @@ pub enum Request {
     HighWatermarks(Vec<(TopicId, i32)>),
     /// The store's `current_traffic`.
     Rates,
+    /// Pairs of a topic and its recent peak of traffic.
+    TopicWeights,
     /// The store's `current_groups`.
     CurrentGroups,
     /// Rows by broker: the broker's own, and its copies of `others`.
@@ -90,6 +92,7 @@ impl History {
                 respond(Vec::from_iter(ends), false)
             }
             Request::Rates => respond(&store.current_traffic, false),
+            Request::TopicWeights => respond(store.topics.weights(), false),
             Request::CurrentGroups => respond(&store.current_groups, false),
             Request::Totals { others, span } => respond(store.totals(&others, span), store.skips_offsets),
             Request::Topics { topics, span } => {

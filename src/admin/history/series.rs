@@ -140,6 +140,11 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
         self.entries.iter().map(|(key, entry)| (key, &entry.series))
     }
 
+    /// How large each series has been recently.
+    pub fn weights(&self) -> Vec<(K, f32)> {
+        self.entries.iter().map(|(key, entry)| (key.clone(), entry.weight)).collect()
+    }
+
     /// Drops the series that hold only zeros and gaps.
     pub fn drop_zeros(&mut self) {
         self.entries.retain(|_, entry| entry.series.rows.as_flattened().iter().any(|value| *value > 0.0));
@@ -162,13 +167,13 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
         let mut heaviest_first = Vec::new();
         if self.is_truncated {
             new.sort_unstable_by(|a, b| weight(&b.1).total_cmp(&weight(&a.1)));
-            heaviest_first = self.entries.iter().map(|(key, entry)| (entry.weight, key.clone())).collect::<Vec<_>>();
-            heaviest_first.sort_unstable_by(|a, b| b.0.total_cmp(&a.0));
+            heaviest_first = self.weights();
+            heaviest_first.sort_unstable_by(|a, b| b.1.total_cmp(&a.1));
         }
         for (key, row) in new {
             if self.entries.len() >= self.capacity {
-                let lightest = heaviest_first.pop_if(|(old, _)| *old * ADMISSION_FACTOR < weight(&row));
-                let Some((_, evicted)) = lightest else { return };
+                let lightest = heaviest_first.pop_if(|(_, old)| *old * ADMISSION_FACTOR < weight(&row));
+                let Some((evicted, _)) = lightest else { return };
                 self.entries.remove(&evicted);
             }
             self.entries.entry(key).or_default().set(slot, row);

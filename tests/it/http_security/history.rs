@@ -10,7 +10,7 @@ fn history_is_filtered_by_acls() {
     let alice = admin.create_alice();
     admin.ok("POST", "~/topics/t/records", record("v"));
     let counts = |client: &Client| {
-        [("topics", "?name=t"), ("groups", ""), ("groups", "?name=g"), ("partitions", "?group=g")].map(
+        [("topics", ""), ("topics", "?name=t"), ("groups", ""), ("groups", "?name=g"), ("partitions", "?group=g")].map(
             |(list, query)| {
                 let response = client.send("GET", &format!("/admin/v1/history/{list}{query}"), "");
                 serde_json::from_str::<serde_json::Value>(&response.text).unwrap()[list].as_array().map_or(0, Vec::len)
@@ -18,9 +18,9 @@ fn history_is_filtered_by_acls() {
         )
     };
     admin.grant(&["DESCRIBE:GROUP:g", "DESCRIBE:TOPIC:t"]);
-    cluster.until("the queue is sampled", || (counts(&alice) == [1; 4]).then_some(()));
+    cluster.until("the queue is sampled", || (counts(&alice) == [1; 5]).then_some(()));
     admin.grant(&["DESCRIBE:GROUP:g"]);
-    assert_eq!(counts(&alice), [0; 4]);
+    assert_eq!(counts(&alice), [0; 5]);
     admin.grant(&["DESCRIBE:TOPIC:t"]);
-    assert_eq!(counts(&alice), [1, 0, 0, 0]);
+    assert_eq!(counts(&alice), [1, 1, 0, 0, 0]);
 }
