@@ -89,7 +89,7 @@ export class Plot {
       legend: { show: false },
       cursor: { y: false, drag: { x: false, setScale: false }, sync: { key: "time" }, points: { size: 7 } },
       scales: { y: { range: (_plot, _min, max) => [0, Math.max(max * 1.1, topMin)] } },
-      series: [{}, ...Array.from({ length: count }, (_, index) => line(index, count))],
+      series: [{}, ...Array.from({ length: count }, (_, index) => line(index))],
       axes: [
         {
           ...axis,
@@ -118,10 +118,9 @@ export class Plot {
 
 /**
  * @param {number} index
- * @param {number} count
  * @returns {uPlot.Series}
  */
-function line(index, count) {
+function line(index) {
   const variable = `--series-${index + 1}`;
   const stroke = () => color(variable);
   // A value between two gaps has no line, so it gets a dot.
@@ -134,7 +133,7 @@ function line(index, count) {
     stroke,
     width: 1.5,
     pxAlign: 0,
-    fill: () => translucent(variable, 0.12 / count),
+    fill: () => translucent(variable, index ? 0 : 0.1),
     points: { show: false, filter: isolated, size: 4, fill: stroke },
   };
 }

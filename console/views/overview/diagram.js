@@ -68,7 +68,7 @@ export function diagram({ controller, links }, racks, marked) {
   const discs = nodes.map(
     (node, index) => svg`<g class="diagram-node" data-node=${node.node_id} data-state=${node.state}
     ?data-marked=${node.node_id === marked} transform="translate(${xy(polar(index / count, orbit))}) scale(${radius / 30})">
-    ${disc(node, node.node_id === controller, radius >= LABELLED_RADIUS_MIN)}
+    ${disc(node, node.node_id === controller, radius >= LABELLED_RADIUS_MIN, index / count)}
   </g>`,
   );
   return html`<svg class="diagram" viewBox="-178 -178 356 356" role="img"
@@ -106,7 +106,7 @@ function sector(name, id, from, to) {
  */
 function arrow({ leader, follower, partitions, out_of_sync }, { from, to, radius, width, isLabelled }) {
   // Each direction bends to its own side. Among many nodes, both also bend toward the centre.
-  const side = toward({ x: 0, y: 0 }, { x: to.y - from.y, y: from.x - to.x }, radius * 0.65);
+  const side = toward({ x: 0, y: 0 }, { x: to.y - from.y, y: from.x - to.x }, radius * 0.75);
   const pull = 0.15 + (0.35 * radius) / NODE_RADIUS_MAX;
   const bend = { x: (from.x + to.x) * pull + side.x, y: (from.y + to.y) * pull + side.y };
   const start = toward(from, bend, radius * 1.25);
@@ -129,14 +129,15 @@ function arrow({ leader, follower, partitions, out_of_sync }, { from, to, radius
  * @param {Schema<"LiveNode">} node
  * @param {boolean} isController
  * @param {boolean} isLabelled
+ * @param {number} turns Its angle. The mark of its role sits on the outer side, clear of the arrows.
  */
-function disc({ node_id, state, leaders, replicas, out_of_sync, is_voter }, isController, isLabelled) {
+function disc({ node_id, state, leaders, replicas, out_of_sync, is_voter }, isController, isLabelled, turns) {
   const inSync = 1 - out_of_sync / replicas;
   const leading = Math.min(leaders / replicas, inSync);
   /** @type {(name: string, from: number, to: number) => import("../../lib/ui.js").Content} */
   const part = (name, from, to) => (to > from ? svg`<path class=${name} d=${arc(from, to, 27)}></path>` : nothing);
-  const role = svg`<g class="role ${isController ? "controller" : ""}" transform="translate(-23 -21)">
-    <circle r="10"></circle><path d=${isController ? "M-4 3.5-5-2-2 0 0-4 2 0 5-2 4 3.5z" : "M-3.5 0-1 2.5 3.5-2.5"}></path>
+  const role = svg`<g class="role ${isController ? "controller" : ""}" transform="translate(${xy(polar(turns + 0.14, 31))})">
+    <circle r="10"></circle><path d=${isController ? "M-4 3.5-5-2-2 0 0-4 2 0 5-2 4 3.5z" : "M-3-3.5 0 4 3-3.5"}></path>
   </g>`;
   return svg`<title>Node ${node_id}: ${format.words(state)}${isController ? ", controller" : is_voter ? ", voter" : ""}</title>
     <circle class="halo" r="33"></circle>

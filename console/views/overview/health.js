@@ -66,7 +66,8 @@ function findings(cluster, health) {
     if (["brokers", "partitions"].includes(name) && status !== "healthy") continue;
     if ((name === "voters" && !votersAreUp) || (isTroubled && status === "healthy")) continue;
     const subject = name === "balancer" ? /** @type {const} */ ({ balancer: true }) : { check: name };
-    all.push({ key: name, status, title: format.sentence(name), detail: format.sentence(found), subject });
+    const detail = format.sentence(found).replaceAll("`", "");
+    all.push({ key: name, status, title: format.sentence(name), detail, subject });
   }
   const order = Object.keys(TONES);
   return all.sort((a, b) => order.indexOf(a.status) - order.indexOf(b.status));

@@ -46,7 +46,7 @@ export function topicRanking(history) {
       ],
       empty: empty({
         title: "No traffic",
-        text: "Topics appear here while clients write or read them.",
+        text: "Topics appear here once clients write or read them.",
         icon: "topic",
       }),
     }),

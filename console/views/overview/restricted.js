@@ -41,15 +41,21 @@ function warning(count) {
   return notice("warn", html`Partitions of ${link} are offline or under-replicated.`);
 }
 
+/**
+ * In name order, so that colours do not change with the ranking.
+ * @type {<T extends { name: string }>(ranked: T[]) => T[]}
+ */
+const charted = (ranked) => ranked.slice(0, ROWS).sort((a, b) => a.name.localeCompare(b.name));
+
 /** @param {Schema<"TopicHistory">} history */
 function producedChart({ window, topics }) {
-  const series = topics.slice(0, ROWS).map(({ name, bytes_in }) => ({ label: name, values: bytes_in }));
+  const series = charted(topics).map(({ name, bytes_in }) => ({ label: name, values: bytes_in }));
   return chart({ title: "Produced", window, format: format.byteRate, series, empty: "Your topics are idle." });
 }
 
 /** @param {Schema<"GroupHistory">} history */
 function lagChart({ window, groups }) {
-  const series = groups.slice(0, ROWS).map(({ name, lag }) => ({ label: name, values: lag }));
+  const series = charted(groups).map(({ name, lag }) => ({ label: name, values: lag }));
   return chart({
     title: "Consumer lag",
     window,
