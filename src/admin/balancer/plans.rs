@@ -237,7 +237,12 @@ async fn apply_balancer_plan(
     }
     let Json(PlanToApply { moves }) = Json::from_bytes(body.get().as_bytes())?;
     let image = caller.image();
-    let moves = moves.iter().map(|planned| planned.proposed(&image)).collect::<Result<_, _>>()?;
-    caller.balancer()?.apply(moves).await?;
-    Ok(StatusCode::NO_CONTENT)
+    let proposed = moves.iter().map(|planned| planned.proposed(&image)).collect::<Result<_, _>>()?;
+    let Err(error) = caller.balancer()?.apply(proposed).await else { return Ok(StatusCode::NO_CONTENT) };
+    let mut problem = Problem::from(error);
+    // The controller knows a deleted topic only by its id.
+    if let Some(planned) = moves.iter().find(|planned| problem.detail.contains(&planned.topic_id)) {
+        problem.detail = problem.detail.replace(&planned.topic_id, &planned.topic);
+    }
+    Err(problem)
 }
