@@ -54,22 +54,23 @@ export default function balancer(page) {
 }
 
 /** @param {BalancerStatus} status */
-function heading({ state, mode }) {
+function heading({ state, mode, reason }) {
   const options = Object.keys(MODES).map((name) => [name, format.words(name)]);
   const onChange = (/** @type {string} */ chosen) => chosen === mode || changeMode(chosen);
   return {
     badges: badge(format.words(state), state === "stalled" ? "warn" : state === "moving" ? "info" : "neutral"),
-    description: describeMode(mode),
+    description: html`${describeMode(mode)} ${state === "stalled" ? nothing : `${format.sentence(reason)}.`}`,
     actions: mayOnCluster("ALTER") && segmented({ label: "Mode", value: mode, options, onChange }),
   };
 }
 
 /** @param {BalancerStatus} status */
 function notices({ state, reason, obstacles }) {
-  const text = [...new Set([reason, ...obstacles])].map(format.sentence).join(". ");
-  return state === "stalled"
-    ? notice("warn", html`${text}. ${whyLink({ balancer: true })}`)
-    : notice("neutral", `${text}.`);
+  const causes = state === "stalled" ? [reason] : [];
+  return [
+    causes.map((cause) => notice("warn", html`${format.sentence(cause)}. ${whyLink({ balancer: true })}`)),
+    obstacles.filter((note) => note !== reason).map((note) => notice("neutral", `${format.sentence(note)}.`)),
+  ];
 }
 
 /** @param {BalancerStatus} status */

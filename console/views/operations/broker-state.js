@@ -24,19 +24,21 @@ export function statesOf(broker) {
   return states.length > 0 ? states : [["Up", "ok"]];
 }
 
+/** @param {DataDirectory} disk */
+const capacity = (disk) => Number(disk.replica_bytes) + Number(disk.usable_bytes);
+
 /**
- * The used part of the file system, from 0 to 1.
+ * The part of their available space that the logs fill, as the balancer measures it.
  * @param {DataDirectory} [disk]
  */
 export function diskUse(disk) {
-  return disk?.total_bytes ? 1 - Number(disk.usable_bytes) / Number(disk.total_bytes) : undefined;
+  return disk?.total_bytes ? 1 - Number(disk.usable_bytes) / (capacity(disk) || 1) : undefined;
 }
 
 /** @param {DataDirectory} [disk] */
 export function diskMeter(disk) {
   const used = diskUse(disk);
-  if (used === undefined) return html`<span class="muted" title=${disk?.error ?? ""}>–</span>`;
-  const max = Number(disk?.total_bytes);
+  if (!disk || used === undefined) return html`<span class="muted" title=${disk?.error ?? ""}>–</span>`;
   const tone = used > 0.9 ? "bad" : used > 0.8 ? "warn" : "neutral";
-  return byteMeter({ value: used * max, max, label: "Disk used", tone });
+  return byteMeter({ value: disk.replica_bytes, max: capacity(disk), label: "Disk used", tone });
 }

@@ -102,9 +102,12 @@ function figures(broker, disk, check) {
     { label: "Leaders", value: format.integer(broker.leads), hint: `of ${format.plural(broker.replicas, "replica")}` },
     { label: "Log size", value: format.bytes(disk?.error ? null : disk?.replica_bytes), hint: disk?.path },
     {
-      label: "Disk used",
+      label: "Log space used",
       value: format.percent(used),
-      hint: used === undefined ? disk?.error : `${format.bytes(disk?.usable_bytes)} free`,
+      hint:
+        used === undefined
+          ? disk?.error && html`<span title=${disk.error}>Unavailable</span>`
+          : `${format.bytes(disk?.usable_bytes)} free`,
     },
     {
       label: broker.fenced ? "Safe to stay down" : "Safe to stop",

@@ -50,7 +50,6 @@ export default function brokers(page) {
         rack: (row) => row.rack,
         leaders: (row) => row.leads,
         replicas: (row) => row.replicas,
-        size: (row) => diskOf(row)?.replica_bytes,
         disk: (row) => diskUse(diskOf(row)),
       },
     });
@@ -66,14 +65,7 @@ export default function brokers(page) {
         { label: "Rack", sort: "rack", wide: true, cell: (row) => row.rack ?? "–" },
         { label: "Leaders", sort: "leaders", numeric: true, cell: (row) => format.integer(row.leads) },
         { label: "Replicas", sort: "replicas", numeric: true, wide: true, cell: (row) => format.integer(row.replicas) },
-        {
-          label: "Log size",
-          sort: "size",
-          numeric: true,
-          wide: true,
-          cell: (row) => format.bytes(diskOf(row)?.replica_bytes),
-        },
-        { label: "Disk", sort: "disk", wide: true, cell: (row) => diskMeter(diskOf(row)) },
+        { label: "Logs on disk", sort: "disk", wide: true, cell: (row) => diskMeter(diskOf(row)) },
         {
           label: "Actions",
           actions: true,

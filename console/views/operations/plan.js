@@ -36,7 +36,7 @@ export function balancerPlan(page, isMoving) {
         ${isApplicable ? operatorButton({ label: "Apply plan", kind: "primary", disabled, onClick: () => apply(plan) }) : nothing}
       </div>
       ${plan.refusal && html`<div role="alert">${notice("warn", `${plan.refusal}. Nothing was moved: plan again.`)}</div>`}
-      ${plan.obstacles.map((obstacle) => notice("info", `${format.sentence(obstacle)}.`))}
+      ${plan.obstacles.map((obstacle) => notice("neutral", `Not solved: ${obstacle}.`))}
       ${loadPicture(plan.brokers, plan.whatIf.if_dies.match(/\d+/g)?.map(Number) ?? [])}`;
   }
 
@@ -44,11 +44,13 @@ export function balancerPlan(page, isMoving) {
     const assumed = assumption(whatIf());
     const header = {
       title: assumed ? `What if ${assumed}?` : "Plan",
-      description: assumed ? "A simulation, which cannot be applied." : "What mode full would move now.",
+      description: assumed
+        ? "A simulation, which cannot be applied."
+        : "The moves that would heal and balance the cluster now, as in mode full.",
       actions: [
         assumed &&
           button({
-            label: "Real cluster",
+            label: "Back",
             icon: "left",
             onClick: () => page.setQuery({ if_joins: null, if_dies: null }),
           }),

@@ -1,7 +1,7 @@
 // Cluster events on a timeline, with links to what they concern.
 
 import * as format from "../../lib/format.js";
-import { html, nothing, repeat } from "../../lib/html.js";
+import { html, nothing, redraw, repeat } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 import { table } from "../../lib/ui.js";
 import { whyLink } from "../../lib/why.js";
@@ -25,6 +25,9 @@ const RECOVERIES = ["broker_unfenced", "isr_grown", "leader_recovered", "acquitt
 const TONES = Object.entries({ bad: FAILURES, warn: WARNINGS, ok: RECOVERIES });
 const DAY = new Intl.DateTimeFormat("en", { dateStyle: "full" });
 
+/** @type {Set<EventView["number"]>} Only these events draw their table of partitions. */
+const expanded = new Set();
+
 /**
  * Draws events newest first.
  * @param {EventView[]} events Oldest first, as the API returns them.
@@ -40,13 +43,14 @@ export function timeline(events) {
 /** @param {EventView} event */
 function entry(event) {
   const tone = TONES.find(([, kinds]) => kinds.includes(event.kind))?.[0] ?? "neutral";
+  const isCauseObvious = !event.because || event.because.startsWith("a client requested");
   const milliseconds = `${new Date(event.time).getMilliseconds()}`.padStart(3, "0");
   return html`<li class="event-${tone}">
     <a class="event-time mono small" href=${href(["events"], { before: BigInt(event.number) + 1n })}
       title="Link to event ${event.number}">${format.clock(event.time)}<span class="wide-only">.${milliseconds}</span></a>
     <div>
       ${event.partitions ? partitionChanges(event, event.partitions) : html`<p>${linked(event)}</p>`}
-      ${event.because && html`<p class="muted small">Because ${event.because}</p>`}
+      ${isCauseObvious ? nothing : html`<p class="muted small">Because ${event.because}</p>`}
     </div>
   </li>`;
 }
@@ -74,24 +78,31 @@ function linked({ what, kind, broker, topics = [], configs = [] }) {
 function partitionChanges({ what, number, more = 0 }, partitions) {
   const named = partitions.slice(0, 3).map(partitionName);
   const unnamed = partitions.length + more - named.length;
-  const changes = table({
-    label: `Partitions of event ${number}`,
-    rows: partitions,
-    key: partitionName,
-    columns: [
-      partitionColumn,
-      { label: "Leader", cell: (row) => transition(row.leader_before ?? "none", row.leader ?? "none") },
-      { label: "In sync", cell: (row) => replicaList(row.isr_before, row.isr) },
-      { label: "Leader epoch", numeric: true, wide: true, cell: (row) => row.leader_epoch },
-      { label: "Actions", actions: true, wide: true, cell: (row) => whyLink(row, "State now") },
-    ],
-  });
-  return html`<details>
+  /** @param {ToggleEvent} event */
+  function toggle({ newState }) {
+    if (newState === "open") expanded.add(number);
+    else expanded.delete(number);
+    redraw();
+  }
+  const changes = () =>
+    table({
+      label: `Partitions of event ${number}`,
+      rows: partitions,
+      key: partitionName,
+      columns: [
+        partitionColumn,
+        { label: "Leader", cell: (row) => transition(row.leader_before ?? "none", row.leader ?? "none") },
+        { label: "In sync", cell: (row) => replicaList(row.isr_before, row.isr) },
+        { label: "Leader epoch", numeric: true, wide: true, cell: (row) => row.leader_epoch },
+        { label: "Actions", actions: true, wide: true, cell: (row) => whyLink(row, "State now") },
+      ],
+    });
+  return html`<details @toggle=${toggle}>
     <summary>
       ${format.sentence(what.split(": ")[0] ?? "")}: ${named.join(", ")}
       ${unnamed > 0 ? `and ${format.integer(unnamed)} more` : nothing}
     </summary>
-    ${changes}
+    ${expanded.has(number) ? changes() : nothing}
     ${more > 0 ? html`<p class="muted small">The event does not list the other ${format.integer(more)}.</p>` : nothing}
   </details>`;
 }
