@@ -43,4 +43,8 @@ fn summaries_are_sorted_and_paged_and_a_dead_broker_hides_only_its_partitions() 
     );
     assert!(details["records"].is_null() && details["topic"]["size_bytes"].is_null(), "{details}");
     assert_eq!(details["topic"]["affected_example"], offline["partition"]);
+
+    // Without a quorum, the metadata no longer records failures.
+    cluster.kill(1);
+    wait_for(&cluster, "search=single", "unresponsive_broker", json!([2]));
 }

@@ -154,7 +154,7 @@ pub(super) async fn get_topic_details(
     let records = rows.iter().try_fold(0_i64, |sum, row| sum.checked_add(row.records?));
     rows.retain(|row| query.matches(&row.partition.to_string()));
     Ok(Json(TopicDetails {
-        topic: TopicSummary::new(&caller, &image, topic, logs.sizes.of_topic(&name), rates),
+        topic: TopicSummary::new(&caller, &image, topic, &logs.sizes, rates),
         authorized_operations: authorized_operations(&caller, ResourceType::Topic, &name),
         may_delete: caller.may(Action::topic(Delete, &name)) || caller.may(Action::cluster(Delete)),
         records,

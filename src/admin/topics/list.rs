@@ -133,9 +133,7 @@ impl TopicList {
 
     fn summarize(&self, page: &[Arc<TopicImage>], sizes: &LogSizes, total: usize) -> TopicSummaryPage {
         let Self { caller, image, .. } = self;
-        let topics = page
-            .iter()
-            .map(|topic| TopicSummary::new(caller, image, topic, sizes.of_topic(&topic.name), self.rates(topic)));
+        let topics = page.iter().map(|topic| TopicSummary::new(caller, image, topic, sizes, self.rates(topic)));
         let may_create = caller.may(Action::cluster(Create)) || caller.may_on_any(Create, ResourceType::Topic);
         TopicSummaryPage { topics: topics.collect(), total, may_create }
     }

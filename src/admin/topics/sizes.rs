@@ -24,6 +24,8 @@ const REPLICA_BYTES: usize = 96;
 #[derive(Default)]
 pub struct LogSizes {
     topics: HashMap<Arc<str>, Vec<Option<i64>>>,
+    /// The unfenced brokers whose request failed.
+    unresponsive: BTreeSet<NodeId>,
 }
 
 impl LogSizes {
@@ -45,13 +47,21 @@ impl LogSizes {
         }
         let Ok(_memory) = memory.take(replicas * REPLICA_BYTES) else { return Self::default() };
         let mut sizes = Self {
+            unresponsive: BTreeSet::new(),
             topics: topics.iter().map(|topic| (topic.name.clone(), vec![None; topic.partitions.len()])).collect(),
         };
         let node = caller.acting_as_node();
         let calls: Vec<_> =
-            brokers.into_iter().map(|id| timeout(BROKER_TIMEOUT, node.kafka().log_dirs(id, &request))).collect();
-        let responses = join_all(calls).await.into_iter().filter_map(|response| response.ok()?.ok());
-        for topic in responses.flatten().flat_map(|directory| directory.topics) {
+            brokers.iter().map(|&id| timeout(BROKER_TIMEOUT, node.kafka().log_dirs(id, &request))).collect();
+        let mut directories = Vec::new();
+        for (response, broker) in join_all(calls).await.into_iter().zip(brokers) {
+            if let Ok(Ok(listed)) = response {
+                directories.extend(listed);
+            } else {
+                sizes.unresponsive.insert(broker);
+            }
+        }
+        for topic in directories.into_iter().flat_map(|directory| directory.topics) {
             let Some(partitions) = sizes.topics.get_mut(topic.name.as_str()) else { continue };
             for replica in topic.partitions {
                 if let Some(size) = partitions.get_mut(replica.partition_index as usize) {
@@ -60,6 +70,11 @@ impl LogSizes {
             }
         }
         sizes
+    }
+
+    /// A member of one of the topic's ISRs that did not respond.
+    pub fn unresponsive_broker(&self, topic: &TopicImage) -> Option<NodeId> {
+        self.unresponsive.iter().copied().find(|id| topic.partitions.iter().any(|partition| partition.isr.contains(id)))
     }
 
     pub fn of_partition(&self, topic: &str, partition: i32) -> Option<i64> {

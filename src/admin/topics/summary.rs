@@ -1,5 +1,6 @@
 //! A topic's health and counts, as this node's metadata shows them.
 
+use super::sizes::LogSizes;
 use crate::admin::Caller;
 use crate::admin::history::Rates;
 use crate::security::acl::Action;
@@ -60,6 +61,9 @@ pub struct TopicSummary {
     is_compacted: Option<bool>,
     /// The size of one replica of each partition. Null if no replica of some partition responded.
     size_bytes: Option<i64>,
+    /// An ISR member that did not respond. `health` misses its failure until a controller fences
+    /// it, which needs a quorum.
+    unresponsive_broker: Option<i32>,
     /// Null if a leader did not report.
     rates: Option<Rates>,
     /// Whether the caller has Read on the topic.
@@ -71,7 +75,7 @@ impl TopicSummary {
         caller: &Caller,
         image: &MetadataImage,
         topic: &TopicImage,
-        size_bytes: Option<i64>,
+        sizes: &LogSizes,
         rates: Option<Rates>,
     ) -> Self {
         let name = &*topic.name;
@@ -91,7 +95,8 @@ impl TopicSummary {
             affected_example: affected().next().map(|(number, _)| number),
             reassigning_partitions: topic.partitions.iter().filter(|partition| partition.is_reassigning()).count(),
             is_compacted: caller.may(Action::topic(DescribeConfigs, name)).then(|| image.is_compacted(name)),
-            size_bytes,
+            size_bytes: sizes.of_topic(name),
+            unresponsive_broker: sizes.unresponsive_broker(topic).map(|id| id.0),
             rates,
             may_read: caller.may(Action::topic(Read, name)),
         }
