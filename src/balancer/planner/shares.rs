@@ -2,9 +2,13 @@
 //!
 //! Stored bytes are shared in proportion to disk capacity, and all else equally. Only brokers that
 //! may receive replicas have a share, so a drained broker never looks underused.
+//!
+//! A rack's share is limited to the replicas that it may hold. With three racks and three replicas,
+//! each rack has a third of the data, however many brokers it has.
 
 use super::Metric;
-use super::model::Model;
+use super::model::{Model, NO_RACK};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Share {
@@ -46,10 +50,14 @@ impl Shares {
                 Metric::StoredBytes => settings.size_floor.max(1) as f64,
                 Metric::Replicas | Metric::Leaders => COUNT_FLOOR,
             };
-            let total: f64 = model.receivers().map(|broker| model.brokers[broker].usage[metric] as f64).sum();
-            let weights: f64 = model.receivers().map(weight).sum();
+            let mut weights = BTreeMap::new();
             for broker in model.receivers() {
-                let fair = total * weight(broker) / weights;
+                *weights.entry(model.brokers[broker].rack).or_default() += weight(broker);
+            }
+            let rack_shares = rack_shares(model, metric, &weights);
+            for broker in model.receivers() {
+                let rack = &model.brokers[broker].rack;
+                let fair = rack_shares[rack] * weight(broker) / weights[rack];
                 let start = floor.max(fair * f64::from(settings.imbalance_percent) / 100.0);
                 shares[broker][metric as usize] = Share { fair, start };
             }
@@ -60,4 +68,29 @@ impl Shares {
     pub(super) fn of(&self, broker: usize, metric: Metric) -> Share {
         self.0[broker][metric as usize]
     }
+}
+
+/// Divides the receivers' load in proportion to `weights`, but gives no rack more than its limit.
+fn rack_shares(model: &Model<'_>, metric: Metric, weights: &BTreeMap<usize, f64>) -> BTreeMap<usize, f64> {
+    let limit = if weights.contains_key(&NO_RACK) { f64::INFINITY } else { rack_limit(model, metric, weights.len()) };
+    let mut load: f64 = model.receivers().map(|broker| model.brokers[broker].usage[metric] as f64).sum();
+    let mut remaining_weight: f64 = weights.values().sum();
+    let mut largest_first = Vec::from_iter(weights);
+    largest_first.sort_by(|a, b| b.1.total_cmp(a.1));
+    let shares = largest_first.into_iter().map(|(&rack, &weight)| {
+        let share = limit.min(load * weight / remaining_weight.max(weight));
+        load -= share;
+        remaining_weight -= weight;
+        (rack, share)
+    });
+    shares.collect()
+}
+
+/// The most load that one of `racks` can have while each partition uses as many racks as it can.
+fn rack_limit(model: &Model<'_>, metric: Metric, racks: usize) -> f64 {
+    let loads = model.partitions.iter().enumerate().map(|(index, partition)| {
+        let replicas = 1 + model.replicas(index).len().saturating_sub(racks);
+        replicas as f64 * partition.replica(true)[metric] as f64
+    });
+    loads.sum()
 }

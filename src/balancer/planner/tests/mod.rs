@@ -124,6 +124,19 @@ fn a_new_broker_is_filled_even_if_the_cluster_is_large_and_idle() {
 }
 
 #[test]
+fn a_fourth_broker_in_three_racks_takes_half_of_its_rack() {
+    let mut world = World::new(4, 3);
+    for replicas in [[1, 2, 3], [2, 3, 1], [3, 1, 2]] {
+        world.add(40, &replicas, GIB, MIB);
+    }
+    let plan = world.dry_run();
+    let replicas: Vec<_> = plan.brokers.iter().map(|broker| broker.after[Metric::Replicas]).collect();
+    assert!(matches!(replicas[..], [54..=66, 120, 120, 54..=66]), "{replicas:?}");
+    world.execute(&plan.moves);
+    assert_no_moves(&world.dry_run(), &[]);
+}
+
+#[test]
 fn a_topic_that_opted_out_never_moves() {
     let mut world = lopsided(4, 0);
     world.topic_configs.insert("balancer.enable", "false");
