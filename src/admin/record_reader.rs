@@ -78,6 +78,7 @@ pub struct PlainBatches {
     pub visible: Vec<(RecordBatch, Bytes)>,
     /// `visible` has every record of this range, which contains the fetch offset.
     pub offsets: Range<i64>,
+    pub batch_count: usize,
     pub stored_bytes: usize,
     pub plain_bytes: usize,
 }
@@ -108,13 +109,14 @@ impl PlainBatches {
             }
             if filter.is_visible(batch.header()) {
                 let records = match batch.plain_records(bytes_max.saturating_sub(plain.plain_bytes)) {
-                    Err(_) if plain.stored_bytes > 0 => break,
+                    Err(_) if plain.batch_count > 0 => break,
                     records => records?,
                 };
                 plain.plain_bytes += records.len();
                 plain.visible.push((batch.clone(), records));
             }
             plain.offsets = plain.offsets.start.min(batch.base_offset())..batch.next_offset();
+            plain.batch_count += 1;
             plain.stored_bytes += batch.size();
             if plain.plain_bytes >= PLAIN_BYTES_MAX {
                 break;

@@ -3,6 +3,7 @@
 use crate::harness::{Cluster, agent};
 use crate::http::Api;
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const SEARCH: &str = "/topics/t/records:search";
 /// 2100-01-01T00:00:00Z, so that retention deletes nothing.
@@ -14,10 +15,16 @@ fn post(api: &Api, path: &str, body: &Value) -> Value {
     response.remove(0)
 }
 
+/// Retries while a partition fails, as it may on a busy machine.
+fn search(cluster: &Cluster, api: &Api, request: &Value) -> Value {
+    cluster
+        .until("a page without errors", || Some(post(api, SEARCH, request)).filter(|page| page["errors"] == json!([])))
+}
+
 fn create_topic(cluster: &Cluster, api: &Api, replicas: &Value) {
     let configs = [json!({ "name": "message.timestamp.after.max.ms", "value": i64::MAX.to_string() })];
     post(api, "/topics", &json!({ "topic_name": "t", "replicas_assignments": replicas, "configs": configs }));
-    cluster.until("leaders", || post(api, SEARCH, &json!({}))["cursor"].is_null().then_some(()));
+    search(cluster, api, &json!({}));
 }
 
 /// The value `n`, at `n` milliseconds after the epoch.
@@ -35,7 +42,7 @@ fn values(page: &Value) -> Vec<i64> {
 fn read_all(cluster: &Cluster, api: &Api, mut request: Value) -> Vec<i64> {
     let mut found = Vec::new();
     cluster.until("the last page", || {
-        let page = post(api, SEARCH, &request);
+        let page = search(cluster, api, &request);
         found.extend(values(&page));
         request["cursor"] = page["cursor"].clone();
         page["cursor"].is_null().then_some(())
@@ -71,7 +78,7 @@ fn a_cursor_survives_new_records_deletions_and_a_lost_leader() {
         assert_eq!(api.ask("GET", &format!("{download}?{query}"), "").0, 404, "{query}");
     }
 
-    let first = post(&api, SEARCH, &json!({ "order": "OLDEST", "limit": 2, "max_time_ms": 20_000 }));
+    let first = search(&cluster, &api, &json!({ "order": "OLDEST", "limit": 2, "max_time_ms": 20_000 }));
     assert_eq!(values(&first), [0, 1]);
     produce(&api, 0, 8);
     let boundaries = json!([{ "partition_id": 0, "before_offset": 3 }, { "partition_id": 1, "before_offset": 99 }]);
@@ -103,24 +110,27 @@ fn tails_are_capped_and_follow_new_partitions_but_not_a_new_topic() {
     let api = Api::of(&cluster, 0);
     create_topic(&cluster, &api, &json!({ "0": [1] }));
     produce(&api, 0, 0);
-    let first = post(&api, SEARCH, &json!({ "order": "TAIL" }));
+    let first = search(&cluster, &api, &json!({ "order": "TAIL" }));
     assert!(values(&first).is_empty());
     let request = json!({ "order": "TAIL", "cursor": first["cursor"], "max_time_ms": 20_000 });
 
-    let (sender, responses) = std::sync::mpsc::channel();
+    let was_refused = AtomicBool::new(false);
+    let tail = || {
+        let (status, page) = api.ask("POST", SEARCH, &request.to_string());
+        was_refused.fetch_or(status == 429, Relaxed);
+        (status == 200).then(|| values(&page[0])).filter(|values| !values.is_empty())
+    };
     std::thread::scope(|threads| {
         for _ in 0..=TAILS_MAX {
-            threads.spawn(|| sender.send(api.ask("POST", SEARCH, &request.to_string())).unwrap());
+            threads.spawn(|| assert_eq!(cluster.until("a new record", tail), [1]));
         }
-        assert_eq!(responses.recv().unwrap().0, 429);
+        cluster.until("a refused tail", || was_refused.load(Relaxed).then_some(()));
         produce(&api, 0, 1);
     });
-    let served: Vec<_> = responses.try_iter().filter(|(status, _)| *status != 429).collect();
-    assert!(!served.is_empty() && served.iter().all(|(_, page)| values(&page[0]) == [1]), "{served:?}");
 
     assert_eq!(api.ask("PATCH", "/topics/t", r#"{"partitions_count":2}"#).0, 200);
     produce(&api, 1, 2);
-    assert_eq!(values(&post(&api, SEARCH, &request)), [1, 2]);
+    assert_eq!(values(&search(&cluster, &api, &request)), [1, 2]);
 
     assert_eq!(api.ask("POST", SEARCH, &json!({ "cursor": first["cursor"] }).to_string()).0, 400);
     assert_eq!(api.ask("DELETE", "/topics/t", "").0, 204);

@@ -188,7 +188,9 @@ impl Merger<'_> {
                 return Ok(read_bytes);
             }
             let growth = (WINDOW_FILL / plain.fill(fetch_bytes)).min(WINDOW_GROWTH_MAX);
-            scan.unread.window = ((covered * growth) as u32).max(1);
+            // A fetch returns all of the batch in which the window starts.
+            let one_batch = covered / plain.batch_count.max(1) as f64;
+            scan.unread.window = ((covered * growth - one_batch) as u32).max(1);
         }
         let query = self.query.clone();
         let thread = if query.matcher.is_some() { Some(self.filter_thread().await?) } else { None };

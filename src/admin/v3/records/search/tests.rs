@@ -186,6 +186,17 @@ async fn a_page_ends_at_its_byte_limit_and_at_its_deadline() {
 }
 
 #[tokio::test]
+async fn reading_uniform_batches_backwards_discards_no_fetch() {
+    let source = uniform_log(30, 64, &[b'x'; 100], Compression::None);
+    let batch_bytes = source.logs[0].batches[0].size();
+    let query = PageQuery { max_bytes: 30 * batch_bytes, ..query(json!({ "filter": { "text": "absent" } })).await };
+    for tenths in [5, 15, 19, 25, 39, 100] {
+        let query = PageQuery { fetch_bytes: batch_bytes * tenths / 10, ..query.clone() };
+        assert_eq!(source.page(&mut source.unread(), &query).await.scanned_records, 30 * 64, "{tenths}");
+    }
+}
+
+#[tokio::test]
 async fn truncated_text_stays_text() {
     let source = uniform_log(1, 1, "aé".as_bytes(), Compression::None);
     for (bytes, text, is_truncated) in [(2, "a", true), (3, "aé", false)] {
