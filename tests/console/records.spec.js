@@ -94,6 +94,11 @@ test("a stopped search and a paused tail continue where they were", async ({ pag
   await cluster.produce(topic, ["a4"]);
   await button(page, "Continue").click();
   await expect(values(page)).toHaveText(["a4", "a3", "a2", "a1"]);
+
+  await button(page, "Pause").click();
+  await cluster.produce(topic, Array(3000).fill("a"));
+  await button(page, "Continue").click();
+  await expect(page.getByText("Skipped at least")).toBeVisible();
 });
 
 test("markup, invisible characters, binary and 64-bit numbers stay exact", async ({ page, cluster, open, topic }) => {
@@ -243,6 +248,11 @@ test.describe("with a stopped broker", () => {
     await open("/topics/split/records");
     await expect(values(page)).toHaveText(["here"]);
     await expect(page.getByText("Partition 1: no leader")).toBeVisible();
+    await button(page, "Export").click();
+    await button(page.getByRole("dialog"), "Export").click();
+    await expect(page.getByRole("dialog")).toContainText("Partition 1: no leader");
+    await button(page, "Stop").click();
+    expect((await download(page, button(page, "Save partial export"))).name).toBe("split-partial.jsonl");
     await cluster.up(3);
     await expect(values(page)).toHaveText(["here", "away"]);
     await expect(page.getByText("Records may be missing")).toBeHidden();

@@ -51,7 +51,7 @@ export async function deleteRecords(topic, partition, signal, onDeleted) {
       .map(({ partition, start, end }) => `Partition ${partition}: offsets ${start} to ${end - 1n}`);
     if (ranges.length > RANGES_SHOWN) lines.push(format.plural(ranges.length - RANGES_SHOWN, "more partition"));
     const loss = html`This permanently deletes up to <b>${format.plural(count, "record")}</b>, whether or not consumers
-      have read them. <ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>`;
+      have read them. The search does not apply. <ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>`;
     return html`<div class="fields">
         ${field({ label: "Partition", options, ...bound("partition") })}
         ${field({ label: "Before offset", placeholder: "The current end", pattern: "\\d+", ...bound("before") })}

@@ -68,10 +68,12 @@ export function recordDrawer(page, { topic, records, resend, denied }) {
       await resend(whole);
     }
     const isTooLarge = Number(record.key?.size ?? 0) + Number(record.value?.size ?? 0) > PRODUCED_BYTES_MAX;
+    const refusal = denied() || (isTooLarge && TOO_LARGE);
+    const isDate = new Date(Number(timestamp_ms)).getTime() >= 0;
     const context = { partition: partition_id, order: "oldest", offset, uncommitted: !isCommitted };
     const link = new URL(recordLink(topic, partition_id, offset), location.href).href;
     return html`<div class="toolbar">
-        ${button({ label: "Edit and resend", icon: "edit", denied: denied() || (isTooLarge && TOO_LARGE), onClick: edit })}
+        ${button({ label: "Edit and resend", icon: "edit", denied: refusal, onClick: edit })}
         <a class="button" href=${href(["topics", topic, "records"], context)}>Read from here</a>
         <div class="row records-actions">
           ${neighbour("Previous record", "up", -1)} ${neighbour("Next record", "down", 1)}
@@ -82,7 +84,7 @@ export function recordDrawer(page, { topic, records, resend, denied }) {
         ["Position", html`Partition ${partition_id}, offset ${offset} ${copyButton(link, "Copy link")}`],
         [
           "Timestamp",
-          html`${timestamp(timestamp_ms)} <small>${timestamp_ms < 0 ? "" : format.ago(timestamp_ms)}</small>`,
+          html`${timestamp(timestamp_ms)} <span class="muted">${isDate ? `· ${format.ago(timestamp_ms)}` : ""}</span>`,
         ],
       ])}</div>
       ${recordViewer(record, { key: download(true), value: download(false) })}`;

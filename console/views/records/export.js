@@ -4,9 +4,10 @@
 import { toJson } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, nothing, redraw } from "../../lib/html.js";
+import { sleep, whenVisible } from "../../lib/resource.js";
 import { messageOf } from "../../lib/ui/toast.js";
 import { button, dialog, field, notice, toast } from "../../lib/ui.js";
-import { describeErrors, idOf, isBlocked, search } from "./search.js";
+import { describeErrors, idOf, isBlocked, RETRY_MS, search } from "./search.js";
 
 /** @import { Data } from "./bytes.js" */
 /** @import { FoundRecord, Search } from "./search.js" */
@@ -56,6 +57,8 @@ class ExportFile {
   records = 0;
   scannedBytes = 0;
   isReading = true;
+  /** The partitions that failed in the last page. */
+  errors = "";
   /** @type {Set<string>} Why the file lacks records. */
   gaps = new Set();
 
@@ -88,15 +91,15 @@ class ExportFile {
         ]);
         this.records += page.records.length;
         this.scannedBytes += Number(page.scanned_bytes);
+        this.errors = describeErrors(page.errors);
         cursor = page.cursor;
         redraw();
         if (page.deleted_offsets) this.gaps.add("Some records were deleted during the export.");
-        const isFull = cursor && (this.records >= limit || this.content.size >= FILE_BYTES_MAX);
-        if (isFull) this.gaps.add("It reached its limit before the end of the topic.");
-        if (isFull || isBlocked(page)) {
-          if (page.errors.length > 0) this.gaps.add(describeErrors(page.errors));
+        if (cursor && (this.records >= limit || this.content.size >= FILE_BYTES_MAX)) {
+          this.gaps.add("It reached its limit before the end of the topic.");
           break;
         }
+        if (isBlocked(page)) await sleep(RETRY_MS, signal).then(() => whenVisible(signal));
       } while (cursor);
     } catch (error) {
       this.gaps.add(signal.aborted ? "You stopped it." : messageOf(error));
@@ -130,8 +133,8 @@ export function exportRecords(topic, request, signal) {
   function body(closed) {
     closed.addEventListener("abort", stop);
     if (!file) {
-      return html`<p>Exports whole records with the current partition, position and search, ${order.toLowerCase()} first,
-          up to ${format.bytes(FILE_BYTES_MAX)}.</p>
+      return html`<p>Exports the ${request.read_uncommitted ? "" : "committed"} records that match the current
+          partition, position and search: in full, ${order.toLowerCase()} first, up to ${format.bytes(FILE_BYTES_MAX)}.</p>
         <div class="fields">
           ${field({ label: "Format", name: "format", value: "jsonl", options: FORMATS })}
           ${field({ label: "Maximum records", name: "limit", type: "number", min: 1, placeholder: "All" })}
@@ -142,6 +145,7 @@ export function exportRecords(topic, request, signal) {
         <span class="muted spacer">· read ${format.bytes(file.scannedBytes)}</span>
         ${file.isReading ? button({ label: "Stop", icon: "stop", small: true, onClick: stop }) : nothing}
       </div>
+      ${file.errors && notice("warn", `${file.errors}${file.isReading ? " Trying again." : ""}`)}
       ${file.gaps.size > 0 ? notice("warn", ["The export is incomplete.", ...file.gaps].join(" ")) : nothing}`;
   }
 

@@ -12,7 +12,7 @@
 import { ApiError } from "../../lib/api.js";
 import { redraw } from "../../lib/html.js";
 import { sleep, whenVisible } from "../../lib/resource.js";
-import { idOf, isBlocked, search } from "./search.js";
+import { idOf, isBlocked, RETRY_MS, search } from "./search.js";
 
 /** @import { FoundRecord, Search, SearchPage } from "./search.js" */
 
@@ -20,7 +20,6 @@ export const PAGE_RECORDS = 50;
 const PREVIEW_BYTES = 2048;
 /** A search pauses after this many requests, each of at most 64 MiB and one second. */
 const BUDGET_REQUESTS = 32;
-const RETRY_MS = 2000;
 const TAIL_RECORDS = 500;
 const TAIL_WAIT_MS = 2500;
 const TAIL_PAUSE_MS = 500;

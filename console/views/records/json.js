@@ -1,7 +1,8 @@
 // Indents JSON as text. Only whitespace changes, so numbers, escapes and repeated names stay exact.
 
-const TOKEN =
-  /[ \t\r\n]*(?:("(?:[ !#-[\]-\uffff]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*")|(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)|([{}[\],:]))/gy;
+const STRING = /"(?:[ !#-[\]-\uffff]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*"/.source;
+const LITERAL = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/.source;
+const TOKEN = new RegExp(String.raw`[ \t\r\n]*(?:(${STRING})|(${LITERAL})|([{}[\],:]))`, "gy");
 const DEPTH_MAX = 40;
 
 /** @typedef {{ kind: "name" | "string" | "literal" | "plain", text: string }} Token */

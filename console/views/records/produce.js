@@ -31,6 +31,8 @@ class BytesEditor {
   notation = "Null";
   text = "";
   problem = "";
+  /** @type {Uint8Array} As of the last conversion, so that choosing null can be undone. */
+  #bytes = new Uint8Array();
 
   /**
    * @param {string} label
@@ -48,7 +50,8 @@ class BytesEditor {
   /** @param {string} notation */
   convert(notation) {
     try {
-      this.text = NOTATIONS[notation]?.write(NOTATIONS[this.notation]?.read(this.text) ?? new Uint8Array()) ?? "";
+      this.#bytes = NOTATIONS[this.notation]?.read(this.text) ?? this.#bytes;
+      this.text = NOTATIONS[notation]?.write(this.#bytes) ?? "";
       this.notation = notation;
       this.problem = "";
     } catch {
@@ -104,7 +107,8 @@ export function produce(topic, partitions, signal, original) {
   const value = new BytesEditor("Value", original ? original.value : EMPTY);
   const headers = original?.headers.map(newHeader) ?? [];
   if (headers.length > HEADERS_MAX) throw new Error("This record has too many headers to edit. Use the command line.");
-  const choices = partitionChoices(partitions, "By key, or any without a key");
+  const options = partitionChoices(partitions, "By key, or any without a key");
+  const hint = original && "If you change the key, it may belong in another partition.";
 
   /** @param {ReturnType<typeof newHeader>} header */
   function drawHeader(header) {
@@ -123,13 +127,13 @@ export function produce(topic, partitions, signal, original) {
     wide: true,
     signal,
     body: () => html`
-      ${original && html`<p class="muted">This appends a new record with the current time. The original stays.</p>`}
+      ${original && html`<p class="muted">This appends a new record with the current time.</p>`}
       ${key.draw()}
       ${value.draw(9)}
       ${value.notation === "Null" ? notice("warn", "In a compacted topic, a null value deletes its key.") : nothing}
       ${repeat(headers, (header) => header, drawHeader)}
       <div>${button({ label: "Add header", icon: "plus", small: true, onClick: () => headers.push(newHeader()) })}</div>
-      ${field({ label: "Partition", name: "partition", value: original?.partition_id, options: choices })}`,
+      ${field({ label: "Partition", name: "partition", value: original?.partition_id, options, hint })}`,
     submit: "Produce record",
     async onSubmit(form) {
       const body = {

@@ -11,6 +11,7 @@ import { timestamp } from "./search.js";
 /** @type {Record<string, Schema<"JsonOperator">>} */
 const OPERATORS = { "=": "EQUALS", "==": "EQUALS", "!=": "NOT_EQUALS", "~": "CONTAINS", ">": "GREATER", "<": "LESS" };
 const PARTS = /** @type {const} */ (["KEY", "VALUE", "HEADERS"]);
+const PART_LABELS = { "": "Anywhere", key: "In keys", value: "In values", headers: "In headers" };
 
 /**
  * @param {Page} page
@@ -51,6 +52,7 @@ function filterOf(page) {
   return {
     ...filter,
     mode: "JSON",
+    ignore_case: true,
     path: path
       .trim()
       .replace(/\[(\d+)]/g, ".$1")
@@ -74,7 +76,12 @@ export function partitionChoices(count, none) {
  * @param {Content} actions
  */
 export function queryControls(page, partitions, actions) {
-  /** @type {(label: string, name: string, options: Record<string, string> | string[][]) => Parameters<typeof select>[0]} */
+  /**
+   * @param {string} label
+   * @param {string} name
+   * @param {Record<string, string> | string[][]} options
+   * @returns {Parameters<typeof select>[0]}
+   */
   const choice = (label, name, options) => ({
     label,
     value: page.query(name),
@@ -99,8 +106,8 @@ export function queryControls(page, partitions, actions) {
         onInput: (search) => page.setQuery({ search }),
       })}
       ${select(choice("Search mode", "mode", { "": "Text", regex: "Regex", json: "JSON field" }))}
-      ${select(choice("Search in", "in", { "": "Anywhere", key: "In keys", value: "In values", headers: "In headers" }))}
-      ${flag("Match case", "case")}
+      ${select(choice("Search in", "in", PART_LABELS))}
+      ${page.query("mode") === "json" ? nothing : flag("Match case", "case")}
     </div>
   </div>`;
 }

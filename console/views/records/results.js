@@ -104,7 +104,9 @@ function progress(feed, resume) {
   );
   if (isLive) {
     const running = state === "waiting" && !feed.error ? status("Following new records", "ok") : status("Connecting");
-    return html`<div class="row"><span role="status">${state === "paused" ? status("Paused") : running}</span>${toggle}</div>`;
+    return html`<div class="row">
+      ${toggle} <span role="status">${state === "paused" ? status("Paused") : running}</span>
+    </div>`;
   }
   const done = 1 - Number(feed.lastPage?.remaining_offsets ?? 1) / Math.max(totalOffsets, 1);
   const matches = format.plural(records.length, "match", "matches");

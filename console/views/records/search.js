@@ -2,6 +2,7 @@
 
 import { ApiError, api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
+import { sleep } from "../../lib/resource.js";
 
 /** @import { Int64, Schema } from "../../lib/api.js" */
 /** @typedef {Schema<"RecordSearch">} Search */
@@ -9,6 +10,8 @@ import * as format from "../../lib/format.js";
 /** @typedef {Schema<"FoundRecord">} FoundRecord */
 
 const TIMEOUT_MS = 45_000;
+/** The pause before a failed partition is tried again. */
+export const RETRY_MS = 2000;
 
 /**
  * @param {string} topic_name
@@ -41,7 +44,9 @@ export async function readRecord(topic, id, truncate_bytes, signal) {
   if (!offset) throw new ApiError(404, "A link to a record has the form partition:offset.");
   const position = { partitions: [Number(partition)], offset: BigInt(offset), limit: 1, max_bytes: 1, truncate_bytes };
   for (const read_uncommitted of [false, true]) {
-    const { records, errors } = await search(topic, { ...position, order: "OLDEST", read_uncommitted }, signal);
+    const read = () => search(topic, { ...position, order: "OLDEST", read_uncommitted }, signal);
+    const first = await read();
+    const { records, errors } = first.errors.length > 0 ? await sleep(RETRY_MS, signal).then(read) : first;
     if (errors.length > 0) throw new Error(describeErrors(errors));
     const record = records.find((record) => BigInt(record.offset) === position.offset);
     if (record) return { record, isCommitted: !read_uncommitted };

@@ -21,6 +21,8 @@ const HEADERS_SHOWN = 200;
 const SPANS_MAX = 8000;
 /** Control, bidirectional and zero-width characters, except tabs and line feeds. */
 const INVISIBLE = /([[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]--[\t\n]]+)/v;
+/** A preview dims the names of JSON fields, so that the values stand out. */
+const FIELD_NAME = /([{,]?"[\w.-]+":)/;
 
 /** @type {Map<string, string>} The user's choice of format, which carries over to similar records. */
 const chosenFormats = new Map();
@@ -60,7 +62,10 @@ function absent(data) {
 export function preview(data, highlight) {
   if (!data?.data) return absent(data);
   const line = (/** @type {Content} */ content) => html`<span class="record-preview mono">${content}</span>`;
-  const start = (/** @type {string} */ text) => visible(text.slice(0, PREVIEW_CHARACTERS));
+  const start = (/** @type {string} */ text) =>
+    (text.length > PREVIEW_CHARACTERS ? `${text.slice(0, PREVIEW_CHARACTERS)}…` : text)
+      .split(FIELD_NAME)
+      .map((piece, index) => (index % 2 ? html`<span class="muted">${piece}</span>` : visible(piece)));
   const text = data.data;
   if (data.type !== "STRING") return line(inline({ ...data, data: text.slice(0, PREVIEW_CHARACTERS) }));
   const match = highlight?.exec(text);
