@@ -14,6 +14,11 @@ import { expect, request } from "@playwright/test";
 const SCRIPT = fileURLToPath(new URL("../../../scripts/cluster", import.meta.url));
 const NODES = [1, 2, 3];
 const WAIT = { timeout: 60_000, intervals: [50, 100, 250] };
+const QUICK_START = {
+  "group.initial.rebalance.delay.ms": 0,
+  "offsets.topic.num.partitions": 6,
+  "transaction.state.log.num.partitions": 6,
+};
 
 async function run(program, args, env, input) {
   const running = promisify(execFile)(program, args, { env: { ...process.env, ...env }, maxBuffer: 2 ** 26 });
@@ -35,7 +40,7 @@ export class Cluster {
 
   constructor(directory, settings = {}) {
     this.directory = directory;
-    const config = Object.entries(settings).map(([name, value]) => `${name}=${value}`);
+    const config = Object.entries({ ...QUICK_START, ...settings }).map(([name, value]) => `${name}=${value}`);
     this.#scriptEnv = { CLUSTER_DIR: directory, CONFIG: config.join(" "), RACKS: "zone-a zone-b zone-c" };
   }
 

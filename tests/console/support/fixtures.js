@@ -9,6 +9,15 @@ import { basicAuth, Cluster } from "./cluster.js";
 export { expectAccessible, loaded } from "./browser.js";
 export { expect };
 
+/** A busy machine must not cause a failover in tests that expect none. */
+const SLOW_FAILOVER = {
+  "quorum.heartbeat.interval.ms": 250,
+  "quorum.election.timeout.min.ms": 2000,
+  "quorum.election.timeout.max.ms": 2500,
+  "broker.heartbeat.interval.ms": 500,
+  "broker.session.timeout.ms": 15_000,
+};
+
 export const test = base.extend({
   /** Tests reuse the "shared" and the "secured" cluster. A "private" one serves a single test. */
   clusterKind: ["shared", { option: true }],
@@ -22,7 +31,7 @@ export const test = base.extend({
       await use(async (kind) => {
         const directory = process.env.SHARED_CLUSTER_DIR;
         if (kind === "shared" && directory) return new Cluster(directory).connect();
-        started[kind] ??= await Cluster.start({ secured: kind === "secured" });
+        started[kind] ??= await Cluster.start({ secured: kind === "secured", settings: SLOW_FAILOVER });
         return started[kind];
       });
       await Promise.all(Object.values(started).map((cluster) => cluster.destroy()));
