@@ -15,6 +15,8 @@ const NODE_RADIUS_MAX = 31;
 const LABELLED_RADIUS_MIN = 9;
 /** With more nodes, only the marked node's arrows are labelled. */
 const LABELLED_NODES_MAX = 3;
+/** Among more arrows, those in sync are faint. */
+const DENSE_ARROWS = 24;
 
 /** @type {(turns: number, radius: number) => Point} */
 const polar = (turns, radius) => ({
@@ -67,12 +69,16 @@ export function diagram({ controller, links }, racks, marked) {
   });
   const discs = nodes.map(
     (node, index) => svg`<g class="diagram-node" data-node=${node.node_id} data-state=${node.state}
-    ?data-marked=${node.node_id === marked} transform="translate(${xy(polar(index / count, orbit))}) scale(${radius / 30})">
+    ?data-marked=${node.node_id === marked}
+    transform="translate(${xy(polar(index / count, orbit))}) scale(${radius / 30})">
     ${disc(node, node.node_id === controller, radius >= LABELLED_RADIUS_MIN, index / count)}
   </g>`,
   );
   return html`<svg class="diagram" viewBox="-178 -178 356 356" role="img"
-    aria-label="Diagram of the nodes and their replication, which the next list describes">${sectors}${arrows}${discs}</svg>`;
+    ?data-dense=${shown.length > DENSE_ARROWS} ?data-small=${radius < LABELLED_RADIUS_MIN}
+    aria-label="Diagram of the nodes and their replication, which the next list describes">
+    ${sectors}${arrows}${discs}
+  </svg>`;
 }
 
 /**
@@ -137,9 +143,11 @@ function disc({ node_id, state, leaders, replicas, out_of_sync, is_voter }, isCo
   /** @type {(name: string, from: number, to: number) => import("../../lib/ui.js").Content} */
   const part = (name, from, to) => (to > from ? svg`<path class=${name} d=${arc(from, to, 27)}></path>` : nothing);
   const role = svg`<g class="role ${isController ? "controller" : ""}" transform="translate(${xy(polar(turns + 0.14, 31))})">
-    <circle r="10"></circle><path d=${isController ? "M-4 3.5-5-2-2 0 0-4 2 0 5-2 4 3.5z" : "M-3-3.5 0 4 3-3.5"}></path>
+    <circle r="10"></circle>
+    <path d=${isController ? "M-4 3.5-5-2-2 0 0-4 2 0 5-2 4 3.5z" : "M-3-3.5 0 4 3-3.5"}></path>
   </g>`;
-  return svg`<title>Node ${node_id}: ${format.words(state)}${isController ? ", controller" : is_voter ? ", voter" : ""}</title>
+  const voter = is_voter ? ", voter" : "";
+  return svg`<title>Node ${node_id}: ${format.words(state)}${isController ? ", controller" : voter}</title>
     <circle class="halo" r="33"></circle>
     <circle class="track" r="27"></circle>
     ${part("leaders", 0, leading)}${part("followers", leading, inSync)}${part("out-of-sync", inSync, 1)}

@@ -39,15 +39,15 @@ export function clusterHealth(page, live) {
     badge() {
       if (live.error) return badge("Unknown");
       const worst = live.data && findings(live.data, health.data).at(0);
-      return html`<span role="status">${worst ? badge(format.words(worst.status), TONES[worst.status]) : nothing}</span>`;
+      return html`<span role="status">${worst && badge(format.words(worst.status), TONES[worst.status])}</span>`;
     },
     /** @param {Cluster} cluster */
     panel(cluster) {
       const all = findings(cluster, health.data);
       const actions = html`<a class="small" href=${href(["events"])}>Events</a>`;
       const content = html`<ul class="findings" aria-label="Health">${repeat(all, (found) => found.key, row)}</ul>
-        ${health.error ? html`<p class="muted small">The health checks did not run. ${health.error.message}</p>` : nothing}
-        ${health.data || health.error ? nothing : html`<p class="muted small" aria-busy="true">Running the checks…</p>`}`;
+        ${health.error && html`<p class="muted small">The checks did not run. ${health.error.message}</p>`}
+        ${health.data || health.error ? nothing : html`<p class="muted small" aria-busy="true">Checking…</p>`}`;
       return panel({ title: "Health", actions, flush: true }, content);
     },
   };
@@ -92,15 +92,9 @@ function liveFindings({ controller, has_majority, nodes, partitions }) {
   for (const [key, status, adjective] of FAULTS) {
     const { count, examples } = partitions[key];
     const title = `${format.plural(count, "partition is", "partitions are")} ${adjective}`;
-    const detail = examples.map(({ topic, partition }) => `${topic}-${partition}`).join(", ");
-    if (count)
-      found.push({
-        key,
-        status,
-        title,
-        detail: count > examples.length ? `${detail}, …` : detail,
-        subject: examples[0],
-      });
+    const named = examples.map(({ topic, partition }) => `${topic}-${partition}`).join(", ");
+    const more = count > examples.length ? ` and ${format.integer(count - examples.length)} more` : "";
+    if (count) found.push({ key, status, title, detail: named + more, subject: examples[0] });
   }
   return found;
 }
@@ -110,7 +104,8 @@ function row({ status, title, detail, subject }) {
   const passed = status === "healthy";
   return html`<li data-tone=${TONES[status]}>
     <a class=${passed ? "passed" : "warning"} href=${whyHref(subject)} aria-haspopup="dialog" title=${detail}>
-      ${icon(passed ? "check" : "alert")} <b>${title}</b> ${passed ? nothing : html`<u>Why?</u>`} <small>${detail}</small>
+      ${icon(passed ? "check" : "alert")} <b>${title}</b> ${passed ? nothing : html`<u>Why?</u>`}
+      <small>${detail}</small>
     </a>
   </li>`;
 }

@@ -32,14 +32,23 @@ function rackOf(node) {
   return node.is_broker ? (node.rack ?? "") : "controllers";
 }
 
+/** @param {Event} event */
+function nodeAt({ target }) {
+  const id = target instanceof Element && target.closest("[data-node]")?.getAttribute("data-node");
+  return id ? Number(id) : undefined;
+}
+
+/** @param {Event} event */
+function scrollToNode(event) {
+  document.querySelector(`.node-list > [data-node="${nodeAt(event)}"]`)?.scrollIntoView({ block: "nearest" });
+}
+
 export function nodesPanel() {
   /** @type {number | undefined} */
   let marked;
   /** @param {Event} event */
-  function mark({ type, target }) {
-    const isEntering = type === "pointerover" || type === "focusin";
-    const id = isEntering && target instanceof Element && target.closest("[data-node]")?.getAttribute("data-node");
-    marked = id ? Number(id) : undefined;
+  function mark(event) {
+    marked = event.type === "pointerover" || event.type === "focusin" ? nodeAt(event) : undefined;
     redraw();
   }
   /**
@@ -56,7 +65,8 @@ export function nodesPanel() {
     /** @param {Node} node */
     const item = (node) => html`<li data-node=${node.node_id} ?data-marked=${node.node_id === marked}
       aria-label=${nodeName(node)}>${details(node, cluster, loads.get(node.node_id))}</li>`;
-    const content = html`<div class="nodes" @pointerover=${mark} @pointerleave=${mark} @focusin=${mark} @focusout=${mark}>
+    const content = html`<div class="nodes" @click=${scrollToNode}
+      @pointerover=${mark} @pointerleave=${mark} @focusin=${mark} @focusout=${mark}>
       ${diagram(cluster, Map.groupBy(nodes, rackOf), marked)}
       <ul class="node-list" aria-label="Nodes">${repeat(nodes, (node) => node.node_id, item)}</ul>
     </div>`;
@@ -88,10 +98,11 @@ function details(node, { controller, links }, load) {
   const followers = links
     .filter((link) => link.leader === node_id)
     .map((l) => `${l.partitions} to broker ${l.follower}`);
+  const inSync = `${format.integer(node.replicas - out_of_sync)}/${format.integer(node.replicas)}`;
   const counts = html`<div class="node-counts">
-    <span><b>${format.integer(node.leaders)}</b> <small>leaders</small></span>
+    <span><b>${format.integer(node.leaders)}</b> <small>${node.leaders === 1 ? "leader" : "leaders"}</small></span>
     <span>
-      <b class=${out_of_sync ? "text-bad" : ""}>${format.integer(node.replicas - out_of_sync)}/${format.integer(node.replicas)}</b>
+      <b class=${out_of_sync ? "text-bad" : ""}>${inSync}</b>
       <small>in sync</small>
     </span>
     <span><b>${format.byteRate(state === "down" ? null : load?.bytes_in.at(-1))}</b> <small>produced</small></span>
@@ -107,7 +118,7 @@ function details(node, { controller, links }, load) {
       ${status(format.words(state), STATES[state].tone)}
     </div>
     <small class="node-place">
-      <span class="truncate">${[node.rack, node.address].filter(Boolean).join(" · ")}</span>
+      <span class="truncate">${[node.rack, node.address.replace(/:\d+$/, "")].filter(Boolean).join(" · ")}</span>
       ${gossip ? html`<span class="nowrap">Gossip: ${gossip}</span>` : nothing}
     </small>
     ${is_broker ? counts : nothing}`;

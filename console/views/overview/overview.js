@@ -29,7 +29,9 @@ export default function overview(page) {
     ${show(
       live,
       (cluster) => html`${figures(cluster, history.data?.cluster)}
-        <div class="overview-now" ?data-stale=${live.error}>${nodes(cluster, history.data)} ${health.panel(cluster)}</div>
+        <div class="overview-now" ?data-stale=${live.error}>
+          ${nodes(cluster, history.data)} ${health.panel(cluster)}
+        </div>
         ${historyPanel(page, history)}
         <div class="columns">${topicRanking(topics)} ${groupRanking(groups)}</div>`,
     )}`;
@@ -42,6 +44,7 @@ export default function overview(page) {
 function figures({ nodes, controller, topics, partitions }, load) {
   const brokers = nodes.filter((node) => node.is_broker);
   const up = brokers.filter((node) => node.state !== "down" && node.state !== "fenced").length;
+  const median = newest(load?.produce_p50_ms);
   return stats([
     {
       label: "Brokers up",
@@ -69,7 +72,7 @@ function figures({ nodes, controller, topics, partitions }, load) {
     {
       label: "Produce latency, p99",
       value: format.duration(newest(load?.produce_p99_ms)),
-      hint: `Median ${format.duration(newest(load?.produce_p50_ms))}`,
+      hint: median === null ? "No recent requests" : `Median ${format.duration(median)}`,
     },
     {
       label: "Consumer lag",

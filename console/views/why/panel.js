@@ -69,10 +69,11 @@ function explanation({ subject, healthy, summary, because, waiting_for, what_to_
   const last = last_event && [{ time: last_event.time, event: last_event.number, text: last_event.what }];
   return html`<h3 class="why-subject"><a href=${link}>${format.sentence(subject)}</a></h3>
     ${notice(healthy ? "ok" : "warn", prose(summary))}
-    ${because.length ? section(healthy ? "Details" : "Causes", chain(because)) : section("Last event", last && chain(last))}
+    ${section(healthy ? "Details" : "Causes", because.length && chain(because))}
+    ${section("Last event", !because.length && last && chain(last))}
     ${section("Waiting for", prose(waiting_for))}
     ${section("What to do", prose(what_to_do))}
-    <small>As node ${node_id} sees it now.</small>`;
+    <small>As node ${node_id} sees it now. Times within sentences are in UTC.</small>`;
 }
 
 /** @param {Schema<"HealthCheck">} check */

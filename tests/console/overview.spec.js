@@ -1,0 +1,119 @@
+import { expect, expectAccessible, test } from "./support/fixtures.js";
+
+const broker = (page, id) => page.getByRole("listitem", { name: `Broker ${id}`, exact: true });
+const finding = (page, name) => page.getByRole("list", { name: "Health" }).getByRole("link", { name });
+const plot = (page, title) => page.getByRole("slider", { name: `${title} over time` });
+
+test("the overview shows racks, roles, gossip and replication", async ({ page, cluster, open, unique }) => {
+  await cluster.createTopic(unique("replicated"), { partitions: 3 });
+  await open("/");
+  await expect(broker(page, 2)).toContainText(/Up.*zone-b.*Gossip: alive/s);
+  const nodes = page.getByRole("list", { name: "Nodes" });
+  await expect(nodes.getByText("Controller")).toHaveCount(1);
+  await expect(nodes.getByText("Voter")).toHaveCount(2);
+  await expect(page.locator(".rack-name")).toHaveText(["zone-a", "zone-b", "zone-c"]);
+  await expect(page.locator(".diagram-link").first()).toBeVisible();
+});
+
+test("a failed health check opens its repair", async ({ page, cluster, open, unique }) => {
+  // The panel lists the first topics by name.
+  const topic = unique("0-fragile");
+  await cluster.createTopic(topic, { replicas: 1 });
+  await open("/");
+  await finding(page, /^Replication Why/).click();
+  await expect(page.getByRole("dialog")).toContainText("rookery reassign replication-factor 3");
+  await page.getByRole("dialog").getByRole("link", { name: topic }).click();
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText(topic);
+});
+
+test("charts append new points, keep gaps and follow the keyboard", async ({ page, cluster, open }) => {
+  const real = await cluster.api("GET", "/admin/v1/history");
+  // Each value is the number of its point. Only a request with `since` gets the last two.
+  await page.route(/\/admin\/v1\/history(\?|$)/, (route) => {
+    const since = new URL(route.request().url()).searchParams.get("since");
+    const first = since ? since / 10_000 : 1;
+    const numbers = Array.from({ length: (since ? 363 : 361) - first }, (_, index) => first + index);
+    const values = numbers.map((number) => (number === 361 ? null : number));
+    const load = {
+      ...Object.fromEntries(Object.keys(real.cluster).map((name) => [name, values])),
+      partial: values.map(() => false),
+    };
+    const window = { ...real.window, start_ms: first * 10_000, points: values.length };
+    return route.fulfill({ json: { window, cluster: load, brokers: [{ node_id: 2, ...load }] } });
+  });
+  await open("/");
+  const lag = plot(page, "Consumer lag");
+  for (const [key, value] of [
+    ["End", 362],
+    ["ArrowLeft", "–"],
+    ["PageDown", 331],
+    ["Home", 3],
+  ]) {
+    await lag.press(key);
+    await expect(lag).toHaveAttribute("aria-valuetext", new RegExp(`All groups ${value}$`));
+  }
+  await page.getByRole("button", { name: "5 min", exact: true }).click();
+  await page.getByRole("combobox", { name: "Broker" }).selectOption("2");
+  await expect(page).toHaveURL(/minutes=5&broker=2$/);
+  await expect(lag).toHaveAttribute("aria-valuemax", "29");
+  await lag.press("Home");
+  await expect(lag).toHaveAttribute("aria-valuetext", /coordinates 333$/);
+});
+
+test.describe(() => {
+  test.use({ clusterKind: "private" });
+
+  test("a killed controller appears with its causes, and so does a lost majority", async ({ page, cluster, open }) => {
+    await cluster.createTopic("orders", { partitions: 3 });
+    let victim;
+    await expect(async () => {
+      victim = (await cluster.api("GET", "/admin/v1/live")).controller;
+      expect(victim).not.toBeNull();
+    }).toPass();
+    const [witness, third] = [1, 2, 3].filter((id) => id !== victim);
+    await open("/", { node: witness });
+    await expect(broker(page, victim)).toContainText("Up");
+
+    await cluster.kill(victim);
+    await expect(broker(page, victim)).toContainText("Down");
+    await expect(page.locator(`.diagram [data-node="${victim}"]`)).toHaveAttribute("data-state", "down");
+    await expect(page.getByText(new RegExp(`Node [${witness}${third}] is the controller`))).toBeVisible();
+    const why = page.getByRole("dialog", { name: "Why" });
+    await finding(page, `Broker ${victim} is down`).click();
+    await expect(why).toContainText(`Start broker ${victim}`);
+    await expectAccessible(page);
+    await page.keyboard.press("Escape");
+    await finding(page, "under-replicated").click();
+    await expect(why).toContainText(new RegExp(`orders.*broker ${victim}`, "is"));
+    await page.keyboard.press("Escape");
+
+    await cluster.kill(third);
+    await expect(broker(page, third)).toContainText("Down");
+    await expectAccessible(page);
+    await finding(page, "The quorum has no majority").click();
+    await expect(why).toContainText("Start the unreachable voters");
+  });
+});
+
+test.describe(() => {
+  test.use({ clusterKind: "secured" });
+
+  test("a restricted user sees only their own traffic", async ({ page, cluster, open, logIn, unique }) => {
+    const [mine, other] = [unique("mine"), unique("other")];
+    for (const topic of [other, mine]) {
+      await cluster.createTopic(topic);
+      await cluster.produce(topic, ["a record"]);
+    }
+    await logIn(await cluster.createUser(unique("alice"), [["READ", "TOPIC", mine]]));
+    const sampled = async () => (await page.request.get(`${cluster.url()}/admin/v1/history/topics`)).text();
+    await expect.poll(sampled).toContain(mine);
+    const denied = [];
+    page.on("response", (response) => response.status() === 403 && denied.push(response.url()));
+    await open("/");
+    await expect(page.getByRole("link", { name: mine })).toBeVisible();
+    await expect(plot(page, "Produced")).toHaveAttribute("aria-valuetext", new RegExp(mine));
+    await expect(page.getByRole("main")).toContainText("zone-c");
+    await expect(page.getByRole("main")).not.toContainText(other);
+    expect(denied).toEqual([]);
+  });
+});
