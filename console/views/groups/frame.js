@@ -5,7 +5,7 @@ import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
 import { href, hrefWith, navigate } from "../../lib/router.js";
 import { mayOnCluster } from "../../lib/session.js";
-import { badge, button, confirmDestructive, empty, icon, pageHeader, show, tabs, toast } from "../../lib/ui.js";
+import { badge, button, confirmDestructive, empty, icon, menu, pageHeader, show, tabs, toast } from "../../lib/ui.js";
 import { whyHref } from "../../lib/why.js";
 import { configEditor } from "../configs/editor.js";
 import { membersTab } from "./members.js";
@@ -58,7 +58,7 @@ export function groupFrame(page, section, ownTabs) {
     actions: [
       whyButton(name),
       may("READ") ? button({ label: "Reset offsets", icon: "refresh", onClick: () => resetOffsets(group) }) : nothing,
-      may("DELETE") ? deleteButton(group, section) : nothing,
+      may("DELETE") ? menu("More actions", [deletion(group, section)]) : nothing,
     ],
   });
 
@@ -87,27 +87,21 @@ function whyButton(group) {
 /**
  * @param {Group} group
  * @param {string} section
+ * @returns {Parameters<typeof menu>[1][number]}
  */
-function deleteButton(group, section) {
+function deletion(group, section) {
   const noun = group.type === "SHARE" ? "queue" : "group";
   async function onConfirm() {
     await api.delete("/admin/v1/groups/{group}", { path: { group: group.name } });
     toast(`Deleted ${noun} ${group.name}`);
     navigate(href([section]));
   }
-  return button({
-    label: "Delete",
-    icon: "trash",
-    kind: "danger",
-    denied: group.members.length > 0 && "Stop its consumers first",
-    onClick: () =>
-      confirmDestructive({
-        title: `Delete ${noun} ${group.name}?`,
-        loses: losses(group),
-        action: `Delete ${noun}`,
-        onConfirm,
-      }),
-  });
+  const label = `Delete ${noun}`;
+  function onClick() {
+    if (group.members.length > 0) throw new Error(`Stop the consumers of this ${noun} before you delete it.`);
+    return confirmDestructive({ title: `${label} ${group.name}?`, loses: losses(group), action: label, onConfirm });
+  }
+  return { label, icon: "trash", danger: true, onClick };
 }
 
 /** @param {Group} group */

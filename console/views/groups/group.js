@@ -97,8 +97,8 @@ function memberCell(group) {
 }
 
 /** @param {Partition} row */
-function offsetCell({ topic, partition, offset, lag }) {
-  if (!lag) return amount(offset);
+function offsetCell({ topic, partition, offset }) {
+  if (offset === null) return amount(offset);
   const link = href(["topics", topic, "records"], { partition, order: "oldest", offset });
   return html`<a href=${link} title="Show the unread records">${format.integer(offset)}</a>`;
 }

@@ -23,7 +23,7 @@ const COLUMNS = [
 /** @type {import("../groups/frame.js").TabView} */
 export function deadLettersTab(page) {
   const from = () => page.query("from");
-  const letters = page.load((signal) => loadPage(page.param("group"), from(), signal), { key: from });
+  const letters = page.load((signal) => loadDeadLetters(page.param("group"), from(), signal), { key: from });
   const draw = recordTable(page, { label: "Dead letters", columns: COLUMNS, source: (letter) => letter.source });
   return ({ name, dead_letter_topic, authorized_operations }) => {
     if (!dead_letter_topic) {
@@ -49,7 +49,7 @@ export function deadLettersTab(page) {
  * @param {string} from
  * @param {AbortSignal} signal
  */
-async function loadPage(share_group_id, from, signal) {
+export async function loadDeadLetters(share_group_id, from, signal) {
   /** @type {DeadLetter[]} */
   const rows = [];
   let next = from;

@@ -7,9 +7,9 @@ import { sparkline } from "../../lib/sparkline.js";
 import { listState, show, stats, status, table } from "../../lib/ui.js";
 import { whyLink } from "../../lib/why.js";
 import { groupFrame } from "../groups/frame.js";
-import { amount, partitionName, sum, topicLink } from "../groups/parts.js";
+import { amount, groupHref, partitionName, sum, topicLink } from "../groups/parts.js";
 import { lagChart, partitionTrends, TREND_LABEL } from "../groups/trends.js";
-import { deadLettersTab } from "./dead-letters.js";
+import { deadLettersTab, loadDeadLetters } from "./dead-letters.js";
 import { recordsTab } from "./records.js";
 import { loadPartitions } from "./state.js";
 
@@ -21,7 +21,7 @@ import { loadPartitions } from "./state.js";
 const FIGURES = [
   { label: "Waiting", hint: "for a consumer", states: ["unread", "available"] },
   { label: "Locked", hint: "being processed", states: ["locked"] },
-  { label: "Delayed", hint: "scheduled, or before a retry", states: ["delayed", "backing_off"], wide: true },
+  { label: "Delayed", hint: "not due yet", states: ["delayed", "backing_off"], wide: true },
   { label: "Blocked", hint: "behind the same key", states: ["blocked"], wide: true },
 ];
 
@@ -39,6 +39,7 @@ function partitionsTab(page) {
   const name = page.param("group");
   const list = listState(page);
   const partitions = page.load((signal) => loadPartitions(name, signal), { every: 3000 });
+  const letters = page.load((signal) => loadDeadLetters(name, "", signal), { every: 30_000 });
   const trends = partitionTrends(page);
   const history = lagChart(page, "Unfinished records");
 
@@ -67,19 +68,18 @@ function partitionsTab(page) {
     },
   ];
 
-  return () =>
+  return (group) =>
     show(partitions, (all) => {
       const { rows, total } = list.apply(all);
       const failed = all.filter((row) => row.error).length;
       const partial = failed > 0 && `without ${format.plural(failed, "unavailable partition")}`;
+      const figures = FIGURES.map(({ label, hint, states }) => ({
+        label,
+        hint: partial || hint,
+        value: format.integer(count(all, states)),
+      }));
       return [
-        stats(
-          FIGURES.map(({ label, hint, states }) => ({
-            label,
-            hint: partial || hint,
-            value: format.integer(count(all, states)),
-          })),
-        ),
+        stats([...figures, deadLetterFigure(group, letters.data)]),
         history(),
         table({
           label: "Partitions",
@@ -92,6 +92,22 @@ function partitionsTab(page) {
         list.pager(total),
       ];
     });
+}
+
+/**
+ * Queues can share a dead-letter topic, so its offsets give no count. This counts the first page.
+ * @param {import("../groups/parts.js").Group} group
+ * @param {Awaited<ReturnType<typeof loadDeadLetters>>} [found]
+ * @returns {Parameters<typeof stats>[0][number]}
+ */
+function deadLetterFigure(group, found) {
+  return {
+    label: "Dead letters",
+    value: found && group.dead_letter_topic ? `${found.rows.length}${found.next ? "+" : ""}` : format.integer(null),
+    hint: group.dead_letter_topic ? "to redrive" : "not kept",
+    tone: found?.rows.length ? "warn" : "neutral",
+    href: groupHref(group, "dead-letters"),
+  };
 }
 
 /**

@@ -17,7 +17,7 @@ const idOf = ({ topic_name, partition_id, offset }) => `${topic_name}@${partitio
 
 /**
  * Returns the function that draws the table.
- * @template {Position & Pick<Schema<"UnfinishedRecord">, "key" | "value">} Row
+ * @template {Position & Pick<Schema<"UnfinishedRecord">, "key" | "value"> & { is_copy?: boolean }} Row
  * @param {import("../../lib/page.js").Page} page
  * @param {object} options
  * @param {string} options.label
@@ -49,7 +49,7 @@ export function recordTable(page, { label, columns, source = (row) => row }) {
     const { topic_name, partition_id, offset } = source(row);
     return html`<div class="queue-record stack">
       ${show(whole, (found) => (found?.id === opened() ? recordViewer(found.record) : ""))}
-      <div><a href=${recordLink(topic_name, partition_id, offset)}>Open in ${topic_name}</a></div>
+      <div><a class="button small" href=${recordLink(topic_name, partition_id, offset)}>Open in its topic</a></div>
     </div>`;
   }
 
@@ -58,7 +58,10 @@ export function recordTable(page, { label, columns, source = (row) => row }) {
     { label: "Record", cell: toggle },
     ...columns,
     { label: "Key", wide: true, cell: (row) => html`<div class="queue-key">${preview(row.key)}</div>` },
-    { label: "Value", cell: (row) => html`<div class="queue-value">${preview(row.value)}</div>` },
+    {
+      label: "Value",
+      cell: (row) => html`<div class="queue-value">${row.is_copy === false ? "Not copied" : preview(row.value)}</div>`,
+    },
   ];
   return (/** @type {Row[]} */ rows, /** @type {Content} */ empty) =>
     html`<div class="queue-records">${table({ label, columns: all, rows, key: idOf, detail, empty })}</div>`;

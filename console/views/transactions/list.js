@@ -33,7 +33,7 @@ export default function transactions(page) {
   });
   const blocking =
     mayOnCluster("DESCRIBE") &&
-    page.load((signal) => api.get("/admin/v1/blocking-transactions", { signal }), { every: 10_000 });
+    page.load((signal) => api.get("/admin/v1/blocking-transactions", { signal }), { every: 5000 });
   const onChange = (/** @type {string} */ scope) => page.setQuery({ show: scope, page: null });
   return () => html`
     ${pageHeader({ title: "Transactions", description })}
