@@ -96,7 +96,7 @@ impl Logs {
 
     async fn page(&self, unread: &mut BTreeMap<i32, Unread>, query: &PageQuery) -> merge::MergedPage {
         let unpackers = &Unpackers::default();
-        let filter_threads = &Arc::new(Semaphore::new(1));
+        let filter_threads = &Arc::new(Semaphore::new(self.logs.len()));
         let merger = Merger { source: self, unpackers, filter_threads, query: Arc::new(query.clone()) };
         merger.page(unread, BTreeMap::new(), &mut Memory::new(64 << 20).hold()).await
     }
@@ -135,6 +135,7 @@ fn uniform_log(batches: usize, records: usize, value: &[u8], codec: Compression)
 
 #[tokio::test]
 async fn pages_return_each_visible_match_once_and_in_order() {
+    crate::storage::inline::turn_on();
     for seed in 0..64 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let [is_backward, is_filtered, has_faults, has_ordered_times] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
