@@ -16,7 +16,7 @@ import { results } from "./results.js";
 export default function browser(page) {
   const frame = topicFrame(page);
   const topic = frame.name;
-  /** @type {{ feed: Feed, draw: () => unknown } | undefined} */
+  /** @type {{ feed: Feed, draw: ReturnType<typeof results> } | undefined} */
   let shown;
 
   const partitions = () => Number(frame.details.data?.topic.partitions);
@@ -71,7 +71,10 @@ export default function browser(page) {
       shown = { feed, draw: results(page, feed) };
     }
     syncDrawer();
-    return [queryControls(page, partitions(), actions()), shown ? shown.draw() : comparisonHelp()];
+    return [
+      queryControls(page, partitions(), actions()),
+      shown ? shown.draw(frame.details.data?.records === 0) : comparisonHelp(),
+    ];
   }
 
   const syncDrawer = recordDrawer(page, { topic, records: () => shown?.feed.records ?? [], resend: write, denied });

@@ -57,7 +57,7 @@ export async function deleteRecords(topic, partition, signal, onDeleted) {
         ${field({ label: "Before offset", placeholder: "The current end", pattern: "\\d+", ...bound("before") })}
       </div>
       ${count ? notice("bad", loss) : notice("neutral", "This selects no records.")}
-      ${unknown ? notice("warn", `This leaves out ${format.plural(unknown, "partition")} with unknown offsets.`) : nothing}
+      ${unknown ? notice("warn", `Left out: ${format.plural(unknown, "partition")} with unknown offsets.`) : nothing}
       ${field({ label: `Type ${topic} to confirm`, mono: true, ...bound("name") })}`;
   }
 

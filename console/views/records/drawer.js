@@ -84,7 +84,7 @@ export function recordDrawer(page, { topic, records, resend, denied }) {
         ["Position", html`Partition ${partition_id}, offset ${offset} ${copyButton(link, "Copy link")}`],
         [
           "Timestamp",
-          html`${timestamp(timestamp_ms)} <span class="muted">${isDate ? `· ${format.ago(timestamp_ms)}` : ""}</span>`,
+          html`${timestamp(timestamp_ms)} <span class="muted wide-only">${isDate ? `· ${format.ago(timestamp_ms)}` : ""}</span>`,
         ],
       ])}</div>
       ${recordViewer(record, { key: download(true), value: download(false) })}`;

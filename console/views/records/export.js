@@ -50,7 +50,8 @@ function csvLine(record) {
     part ? [part.data, part.type === "BINARY" ? "base64" : "text"] : ["", "null"],
   );
   const cells = [partition_id, offset, time, ...content, toJson(jsonHeaders(record))];
-  return `${cells.map((cell) => `"${String(cell).replace(FORMULA_START, "$1'").replaceAll('"', '""')}"`).join(",")}\r\n`;
+  const quoted = cells.map((cell) => `"${String(cell).replace(FORMULA_START, "$1'").replaceAll('"', '""')}"`);
+  return `${quoted.join(",")}\r\n`;
 }
 
 class ExportFile {
@@ -134,7 +135,8 @@ export function exportRecords(topic, request, signal) {
     closed.addEventListener("abort", stop);
     if (!file) {
       return html`<p>Exports the ${request.read_uncommitted ? "" : "committed"} records that match the current
-          partition, position and search: in full, ${order.toLowerCase()} first, up to ${format.bytes(FILE_BYTES_MAX)}.</p>
+          partition, position and search: in full, ${order.toLowerCase()} first,
+          up to ${format.bytes(FILE_BYTES_MAX)}.</p>
         <div class="fields">
           ${field({ label: "Format", name: "format", value: "jsonl", options: FORMATS })}
           ${field({ label: "Maximum records", name: "limit", type: "number", min: 1, placeholder: "All" })}

@@ -34,7 +34,7 @@ export function results(page, feed) {
     void feed.read();
   }
 
-  return () => {
+  return (/** @type {boolean} */ isTopicEmpty) => {
     const { records, isComplete, isLive } = feed;
     if (feed.error && !feed.lastPage) return failure(feed.error, resume);
     // The offsets after a full page may turn out to hold no record.
@@ -50,7 +50,7 @@ export function results(page, feed) {
     return html`${warnings(page.param("topic"), feed)}
       <div class="records" aria-busy=${feed.state === "reading"} @click=${openRow}>
         ${progress(feed, resume)}
-        ${table({ label: "Records", rows, key: idOf, columns, empty: placeholder(feed) })}
+        ${table({ label: "Records", rows, key: idOf, columns, empty: placeholder(feed, isTopicEmpty) })}
         ${first || hasNext ? pager : nothing}
       </div>`;
   };
@@ -136,11 +136,16 @@ function warnings(topic, { error, lastPage, deletedOffsets, skippedOffsets }) {
   return messages.map((message) => (message ? html`<div role="status">${notice("warn", message)}</div>` : nothing));
 }
 
-/** @param {Feed} feed */
-function placeholder({ state, isLive, isComplete, request }) {
+/**
+ * @param {Feed} feed
+ * @param {boolean} isTopicEmpty
+ */
+function placeholder({ state, isLive, isComplete, request }, isTopicEmpty) {
   if (state === "reading") return loading();
   if (isLive) return empty({ title: "Waiting for records", icon: "clock", text: "They appear here as they arrive." });
   if (!isComplete) return empty({ title: "Nothing so far", text: "Part of the topic has not been read yet." });
+  if (isTopicEmpty)
+    return empty({ title: "This topic is empty", icon: "topic", text: "Choose Live to wait for records." });
   if (request.filter) return empty({ title: "No matches", text: "The search has reached the end." });
   const title = (request.offset ?? request.timestamp_ms) === undefined ? "No records" : "No records at this position";
   const text = !request.read_uncommitted && "Aborted records are hidden, as is everything after an open transaction.";

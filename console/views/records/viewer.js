@@ -49,6 +49,14 @@ function visible(text) {
   return pieces.map((piece, index) => (index % 2 ? html`<span class="record-escape">${piece}</span>` : piece));
 }
 
+/**
+ * Small integers and Avro with a schema id are often valid UTF-8, but start with a zero byte.
+ * @param {Data} data
+ */
+function isText({ type, data }) {
+  return type === "STRING" && !data.startsWith("\0");
+}
+
 /** @param {Data | null} [data] */
 function absent(data) {
   return html`<span class="record-tag">${data ? "empty" : "null"}</span>`;
@@ -67,7 +75,7 @@ export function preview(data, highlight) {
       .split(FIELD_NAME)
       .map((piece, index) => (index % 2 ? html`<span class="muted">${piece}</span>` : visible(piece)));
   const text = data.data;
-  if (data.type !== "STRING") return line(inline({ ...data, data: text.slice(0, PREVIEW_CHARACTERS) }));
+  if (!isText(data)) return line(inline({ ...data, data: text.slice(0, PREVIEW_CHARACTERS) }));
   const match = highlight?.exec(text);
   if (!match) return line(start(text));
   const before = match.index > 24 ? `…${text.slice(match.index - 16, match.index)}` : text.slice(0, match.index);
@@ -79,7 +87,7 @@ function inline(data) {
   if (!data?.data) return absent(data);
   const kept = { ...data, data: data.data.slice(0, SHOWN_BYTES) };
   return [
-    data.type === "STRING" ? visible(kept.data) : html`<span class="record-tag">hex</span> ${hex.write(bytesOf(kept))}`,
+    isText(data) ? visible(kept.data) : html`<span class="record-tag">hex</span> ${hex.write(bytesOf(kept))}`,
     data.data.length > SHOWN_BYTES ? html`<span class="record-tag">truncated</span>` : nothing,
   ];
 }
@@ -94,7 +102,7 @@ function formatsOf(data) {
   const tokens = data.type === "STRING" && indentJson(text, isCut);
   /** @type {Record<string, Content>} */
   const formats = { ...(tokens && { JSON: coloured(tokens) }), Text: visible(text), Hex: hexDump(bytes) };
-  const best = tokens ? "JSON" : data.type === "STRING" ? "Text" : "Hex";
+  const best = tokens ? "JSON" : isText(data) ? "Text" : "Hex";
   return { formats, best, size, shownSize: bytes.length, isWhole: received.length >= size };
 }
 
