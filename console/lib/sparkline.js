@@ -21,7 +21,7 @@ export function sparkline(values, label) {
   for (const [index, value] of shown.entries()) {
     if (value === null) continue;
     const x = (WIDTH - 1 - (shown.length - 1 - index) * step).toFixed(1);
-    const y = (HEIGHT - 1 - (value / (peak || 1)) * (HEIGHT - 3)).toFixed(1);
+    const y = (HEIGHT - 1 - (value / (peak || 1)) * (HEIGHT - 6)).toFixed(1);
     if ((shown[index - 1] ?? null) === null) {
       line += `M${x} ${y}`;
       area += `M${x} ${HEIGHT}`;

@@ -77,7 +77,7 @@ test.describe(() => {
     await cluster.kill(victim);
     await expect(broker(page, victim)).toContainText("Down");
     await expect(page.locator(`.diagram [data-node="${victim}"]`)).toHaveAttribute("data-state", "down");
-    await expect(page.getByText(new RegExp(`Node [${witness}${third}] is the controller`))).toBeVisible();
+    await expect(page.getByText(new RegExp(`node [${witness}${third}] is the controller`))).toBeVisible();
     const why = page.getByRole("dialog", { name: "Why" });
     await finding(page, `Broker ${victim} is down`).click();
     await expect(why).toContainText(`Start broker ${victim}`);

@@ -97,12 +97,13 @@ function sector(name, id, from, to) {
     ? arc(middle + 0.25, middle - 0.25, RACK_RADIUS + 15)
     : arc(middle - 0.25, middle + 0.25, RACK_RADIUS + 7);
   const letters = Math.floor(Math.min(to - from, 0.4) * 120);
+  const label = name.length > letters ? `${name.slice(0, letters)}…` : name;
   const edge = arc(from + gap, to - gap, RACK_RADIUS);
   return svg`<path class="rack-area" d="${edge}${isWhole ? "" : `L${xy(polar(middle, 4.5))}`}"></path>
     <path class="rack-edge" d=${edge}></path>
     <path id=${id} d=${baseline}></path>
     <text class="rack-name">
-      <textPath href="#${id}" startOffset="50%">${name.length > letters ? `${name.slice(0, letters)}…` : name}</textPath>
+      <textPath href="#${id}" startOffset="50%">${label}</textPath>
     </text>`;
 }
 
@@ -123,7 +124,7 @@ function arrow({ leader, follower, partitions, out_of_sync }, { from, to, radius
     <rect x="-13" y="-8" width="26" height="16" rx="8"></rect><text>${format.compact(out_of_sync || partitions)}</text>
   </g>`;
   return svg`<g class="diagram-link" ?data-behind=${out_of_sync}>
-    <title>Broker ${leader} to ${follower}: ${format.plural(partitions, "partition")}, ${out_of_sync} out of sync</title>
+    <title>From ${leader} to ${follower}: ${format.plural(partitions, "partition")}, ${out_of_sync} out of sync</title>
     <path d="M${xy(start)}Q${xy(bend)} ${xy(end)}" stroke-width=${width}></path>
     <polygon points="0,-2 3.5,0 0,2" transform="translate(${xy(end)}) rotate(${degrees}) scale(${width})"></polygon>
     ${isLabelled ? label : nothing}
@@ -142,7 +143,8 @@ function disc({ node_id, state, leaders, replicas, out_of_sync, is_voter }, isCo
   const leading = Math.min(leaders / replicas, inSync);
   /** @type {(name: string, from: number, to: number) => import("../../lib/ui.js").Content} */
   const part = (name, from, to) => (to > from ? svg`<path class=${name} d=${arc(from, to, 27)}></path>` : nothing);
-  const role = svg`<g class="role ${isController ? "controller" : ""}" transform="translate(${xy(polar(turns + 0.14, 31))})">
+  const role = svg`<g class="role ${isController ? "controller" : ""}"
+    transform="translate(${xy(polar(turns + 0.14, 31))})">
     <circle r="10"></circle>
     <path d=${isController ? "M-4 3.5-5-2-2 0 0-4 2 0 5-2 4 3.5z" : "M-3-3.5 0 4 3-3.5"}></path>
   </g>`;

@@ -21,7 +21,7 @@ import { nodeName, STATES } from "./nodes.js";
  */
 
 /** Worst first. */
-const TONES = /** @type {const} */ ({ unavailable: "bad", degraded: "warn", at_risk: "info", healthy: "ok" });
+const TONES = /** @type {const} */ ({ unavailable: "bad", degraded: "warn", at_risk: "warn", healthy: "ok" });
 const FAULTS = /** @type {const} */ ([
   ["offline", "unavailable", "offline"],
   ["under_min_isr", "unavailable", "below the minimum ISR"],

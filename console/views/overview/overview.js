@@ -49,7 +49,7 @@ function figures({ nodes, controller, topics, partitions }, load) {
     {
       label: "Brokers up",
       value: `${up} of ${brokers.length}`,
-      hint: controller === null ? "No controller" : `Node ${controller} is the controller`,
+      hint: controller === null ? "no controller" : `node ${controller} is the controller`,
       tone: up < brokers.length ? "bad" : "neutral",
       href: href(["brokers"]),
     },
@@ -72,12 +72,12 @@ function figures({ nodes, controller, topics, partitions }, load) {
     {
       label: "Produce latency, p99",
       value: format.duration(newest(load?.produce_p99_ms)),
-      hint: median === null ? "No recent requests" : `Median ${format.duration(median)}`,
+      hint: median === null ? "no recent requests" : `median ${format.duration(median)}`,
     },
     {
       label: "Consumer lag",
       value: format.compact(newest(load?.lag)),
-      hint: "Records, in all groups",
+      hint: "records, in all groups",
       href: href(["groups"]),
     },
   ]);
