@@ -75,7 +75,7 @@ export function groupFrame(page, section, ownTabs) {
   const crumbs = [{ label: format.words(section), href: href([section]) }];
   return () => html`
     ${pageHeader({ title: name, crumbs, ...(details.data ? heading(details.data) : { actions: whyButton(name) }) })}
-    ${show(details, (group) => [tabs(links(group)), content ? content(group) : empty({ title: "There is no such tab" })])}`;
+    ${show(details, (group) => [tabs(links(group)), content?.(group) ?? empty({ title: "No such tab" })])}`;
 }
 
 /** @param {string} group */

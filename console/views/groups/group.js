@@ -91,7 +91,8 @@ function memberCell(group) {
     if (!member) return html`<span class="muted">Unassigned</span>`;
     const { member_id, instance_id, client_id, client_host } = member;
     const link = hrefWith({ search: member_id }, groupHref(group, "members"));
-    return html`<a class="truncate" href=${link} title=${member_id}>${instance_id || client_id || member_id}</a>
+    return html`<a class="truncate short-name" href=${link} title=${member_id}
+      >${instance_id || client_id || member_id}</a>
       <span class="muted">${client_host.replace(/^\//, "")}</span>`;
   };
 }

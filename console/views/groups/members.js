@@ -54,5 +54,5 @@ function identity({ client_id, member_id, instance_id, is_reconciling }) {
       ${clipped(client_id)} ${instance_id ? badge(clipped(`Static: ${instance_id}`)) : nothing}
       ${is_reconciling ? badge("Reconciling", "warn") : nothing}
     </div>
-    <div class="mono muted small wide-only">${clipped(member_id)}</div>`;
+    <div class="mono muted small wide-only">${member_id}</div>`;
 }

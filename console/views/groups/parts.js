@@ -1,8 +1,10 @@
 // Labels and cells that the screens of groups, queues and transactions share.
 
 import * as format from "../../lib/format.js";
-import { html } from "../../lib/html.js";
+import { html, stylesheet } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
+
+await stylesheet(new URL("./groups.css", import.meta.url));
 
 /** @import { Schema } from "../../lib/api.js" */
 /** @typedef {Schema<"GroupDetails">} Group */
@@ -50,12 +52,12 @@ export function sum(values) {
  * @param {string} name
  */
 export function clipped(name) {
-  return html`<span class="truncate" title=${name}>${name}</span>`;
+  return html`<span class="truncate short-name" title=${name}>${name}</span>`;
 }
 
 /** @param {string} topic */
 export function topicLink(topic) {
-  return html`<a href=${href(["topics", topic])}>${topic}</a>`;
+  return html`<a class="truncate short-name" title=${topic} href=${href(["topics", topic])}>${topic}</a>`;
 }
 
 /**

@@ -25,7 +25,7 @@ const VALUE_FIELDS = {
     label: "Time",
     type: "datetime-local",
     step: 1,
-    hint: `In ${Intl.DateTimeFormat().resolvedOptions().timeZone}. The group continues with the first record at or after it.`,
+    hint: `In ${Intl.DateTimeFormat().resolvedOptions().timeZone}. Selects the first record at or after it.`,
   },
   offset: { label: "Offset", mono: true, hint: "The next record that the group reads." },
   shift: {
@@ -143,13 +143,14 @@ function form(group, topics, choices) {
     onInput: (text) => Object.assign(choices, { [name]: text }, cleared),
   });
   const partitions = group.partitions.filter((row) => row.topic === choices.topic).map((row) => String(row.partition));
+  const partitionOptions = [["", "All partitions"], ...partitions];
   const valueField = VALUE_FIELDS[choices.to];
   // Enter after typing a value must not apply a preview that the user has not read.
   const ignoreEnter = (/** @type {KeyboardEvent} */ event) => event.key === "Enter" && event.preventDefault();
   return html`<div class="stack" @keypress=${ignoreEnter}>
     <div class="fields">
       ${field({ label: "Topic", options: [["", "All topics"], ...topics], ...bound("topic", { partition: "" }) })}
-      ${field({ label: "Partition", options: [["", "All partitions"], ...partitions], disabled: !choices.topic, ...bound("partition") })}
+      ${field({ label: "Partition", options: partitionOptions, disabled: !choices.topic, ...bound("partition") })}
       ${field({ label: "Move to", options: TARGETS, ...bound("to", { value: "" }) })}
     </div>
     ${valueField ? keyed(choices.to, field({ ...valueField, ...bound("value"), value: "" })) : nothing}

@@ -95,7 +95,7 @@ export function groupTable(page, { topic, queues } = {}) {
 function nameCell(group) {
   // Old clients can commit offsets without a group id, and no path can name that group.
   if (group.name === "") return html`<span class="muted">(no name)</span>`;
-  return html`<a class="truncate" title=${group.name} href=${groupHref(group)}>${group.name}</a>`;
+  return html`<a class="truncate short-name" title=${group.name} href=${groupHref(group)}>${group.name}</a>`;
 }
 
 /** @param {GroupRow} group */

@@ -32,13 +32,14 @@ export function deadLettersTab(page) {
       return empty({ title: "No dead-letter topic", icon: "queue", text });
     }
     return show(letters, ({ rows, next }) => {
+      const none = empty(next || from() ? { title: "None on this page" } : { title: "No dead letters", icon: "check" });
       const mayRedrive = authorized_operations.includes("READ") && (rows.length > 0 || next);
       return html`<div class="toolbar">
           <span class="muted spacer">Kept in ${topicLink(dead_letter_topic)}</span>
           ${button({ label: "Refresh", icon: "refresh", onClick: letters.reload })}
           ${mayRedrive ? button({ label: "Redrive all", kind: "primary", onClick: () => redrive(name) }) : nothing}
         </div>
-        ${draw(rows, empty(next || from() ? { title: "None on this page" } : { title: "No dead letters", icon: "check" }))}
+        ${draw(rows, none)}
         ${forwardPager(page, next)}`;
     });
   };
