@@ -2292,6 +2292,7 @@ interface Schemas {
     reassigning_partitions: number;
     replication_factor: number;
     size_bytes?: Int64 | null;
+    unresponsive_broker?: number | null;
   };
   TopicSummaryPage: { may_create: boolean; topics: Array<Schemas["TopicSummary"]>; total: number };
   TopicTrouble: {
