@@ -126,37 +126,6 @@ function requester(method) {
 }
 
 /**
- * Reads a response with one JSON document per line. Leaving the loop closes the connection.
- * @template {Method} M
- * @template {Path<M>} P
- * @param {M} method
- * @param {P} route
- * @param {Options<M, P>} [options]
- */
-async function* stream(method, route, options = {}) {
-  const { body } = await send(method, route, options);
-  if (!body) return;
-  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
-  let partial = "";
-  try {
-    for (;;) {
-      const { done, value = "\n" } = await overNetwork(reader.read(), "get");
-      const lines = value.split("\n");
-      lines[0] = partial + lines[0];
-      partial = lines.pop() ?? "";
-      for (const line of lines.filter((line) => line.trim())) {
-        options.signal?.throwIfAborted();
-        yield/** @type {Result<M, P>} */ (parseJson(line));
-      }
-      if (done) return;
-    }
-  } finally {
-    // Cancelling a failed stream repeats the error that is already being thrown.
-    await reader.cancel().catch(() => undefined);
-  }
-}
-
-/**
  * The address of a download. One below /v3 needs an earlier request there, for the cluster id.
  * @template {Path<"get">} P
  * @param {P} route
@@ -172,6 +141,5 @@ export const api = {
   put: requester("put"),
   patch: requester("patch"),
   delete: requester("delete"),
-  stream,
   url,
 };

@@ -1,7 +1,7 @@
 // The login form, for a password or a bearer token.
 
 import { ApiError } from "../lib/api.js";
-import { html, keyed, nothing, redraw } from "../lib/html.js";
+import { html, keyed, nothing, redraw, ref } from "../lib/html.js";
 import { session } from "../lib/session.js";
 import { readForm } from "../lib/ui/dialog.js";
 import { messageOf } from "../lib/ui/toast.js";
@@ -30,7 +30,7 @@ export function gate(title, content) {
 export function loginForm() {
   const options = Object.entries({ password: "Password", token: "Token" });
   const mayStayAnonymous = session.method === "anonymous" && !access.error;
-  return html`<form class="stack" @submit=${submit}>
+  return html`<form class="stack" @submit=${submit} ${ref(focusFirstField)}>
     ${session.method === "cookie" ? notice("info", "Your session has ended. Log in to continue.") : nothing}
     ${segmented({ label: "Login method", value: method, options, onChange: choose })}
     ${keyed(method, fields())}
@@ -38,6 +38,12 @@ export function loginForm() {
     <button class="button primary" ?data-working=${isSending}>Log in</button>
     ${mayStayAnonymous ? button({ label: "Continue anonymously", kind: "quiet", onClick: identify }) : nothing}
   </form>`;
+}
+
+/** @param {Element} [form] */
+function focusFirstField(form) {
+  // The form enters the document at the end of this redraw.
+  queueMicrotask(() => form?.querySelector("input")?.focus());
 }
 
 /** @param {string} chosen */
@@ -75,7 +81,10 @@ async function submit(event) {
   try {
     await logIn(authorization(readForm(event.currentTarget)));
   } catch (error) {
-    const refusal = method === "token" ? "The token is invalid or has expired." : "Wrong user name or password.";
+    const refusal =
+      method === "token"
+        ? "The token is invalid or has expired, or this node does not accept tokens."
+        : "Wrong user name or password.";
     problem = error instanceof ApiError && error.status === 401 ? refusal : messageOf(error);
   }
   isSending = false;

@@ -61,8 +61,7 @@ class Visit {
 let screen;
 /** @type {Visit | undefined} */
 let why;
-/** The selector of the element that takes the focus next. */
-let nextFocus = "";
+let hasNavigated = false;
 
 export function drawScreen() {
   return screen?.draw();
@@ -72,9 +71,8 @@ export function drawScreen() {
 export function followLink() {
   const { path, query } = parseHref();
   if (screen?.key !== path) {
-    const isFirst = !screen;
+    hasNavigated = Boolean(screen);
     leaveScreen();
-    nextFocus = isFirst ? "" : "main";
     screen = visit(path);
     scrollTo(0, 0);
   }
@@ -87,22 +85,16 @@ export function followLink() {
 }
 
 export function leaveScreen() {
-  if (!screen) {
-    if (!document.querySelector(".gate")) nextFocus = ".gate input";
-    return;
-  }
-  screen.end();
+  screen?.end();
   why?.end();
   screen = why = undefined;
-  nextFocus = ".gate input";
   for (const open of document.querySelectorAll("dialog")) open.close();
 }
 
 /** Moves the focus into a new screen, so that keyboards and screen readers start there. */
 export function placeFocus() {
-  const target = nextFocus && document.querySelector(nextFocus);
-  if (target instanceof HTMLElement) target.focus({ preventScroll: true });
-  nextFocus = "";
+  if (hasNavigated) document.querySelector("main")?.focus({ preventScroll: true });
+  hasNavigated = false;
 }
 
 /** @param {string} path */

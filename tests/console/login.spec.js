@@ -70,9 +70,9 @@ test.describe("where a login is optional", () => {
       await writeFile(file, JSON.stringify({ keys: [{ ...publicKey.export({ format: "jwk" }), kid: "1" }] }));
       await use({
         "http.authentication": "optional",
-        "sasl.oauthbearer.jwks.endpoint.url": `file:${file}`,
-        "sasl.oauthbearer.expected.issuer": claims.iss,
-        "sasl.oauthbearer.expected.audience": claims.aud,
+        "http.sasl.oauthbearer.jwks.endpoint.url": `file:${file}`,
+        "http.sasl.oauthbearer.expected.issuer": claims.iss,
+        "http.sasl.oauthbearer.expected.audience": claims.aud,
       });
     },
   });
@@ -82,7 +82,7 @@ test.describe("where a login is optional", () => {
     await page.getByRole("button", { name: "Log in" }).click();
     await page.getByRole("button", { name: "Token" }).click();
     await submit(page, { "Bearer token": token(-3600) });
-    await expect(page.getByRole("alert")).toHaveText("The token is invalid or has expired.");
+    await expect(page.getByRole("alert")).toContainText("The token is invalid");
     await submit(page, { "Bearer token": token(3600) });
     await expect(page.getByTitle("User:carol")).toBeVisible();
   });

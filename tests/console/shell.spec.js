@@ -112,6 +112,30 @@ test("a late response does not replace a newer one", async ({ page, open }) => {
   expect(data).toBe("new");
 });
 
+test("polling pauses in a hidden tab and ends with its view", async ({ page, open }) => {
+  await open("/none");
+  const polled = await page.evaluate(async () => {
+    const { Resource, sleep } = await import("./lib/resource.js");
+    const view = new AbortController();
+    let requests = 0;
+    new Resource(async () => ++requests, view.signal, { every: 1 });
+    async function pollsWhile({ hidden }) {
+      const before = requests;
+      Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+      // Timers fire in order, so any poll that is due runs before the second of these ends.
+      await sleep(10);
+      await sleep(10);
+      return requests > before;
+    }
+    const hidden = await pollsWhile({ hidden: true });
+    const visible = await pollsWhile({ hidden: false });
+    view.abort();
+    return { hidden, visible, left: await pollsWhile({ hidden: false }) };
+  });
+  expect(polled).toEqual({ hidden: false, visible: true, left: false });
+});
+
 test("JSON keeps 64-bit integers, and digits inside strings, unchanged", async ({ page, open }) => {
   await open("/none");
   const text = String.raw`[9223372036854775807,-9007199254740993,7,0.1234567890123456,"\\\" 9223372036854775807"]`;

@@ -90,7 +90,7 @@ export function menu(label, items, symbol) {
   };
   if (items.length === 0) return nothing;
   return html`<button type="button" class="button ${symbol ? "" : "square"}" aria-label=${label} @click=${place}>
-      ${symbol ? [icon(symbol), label] : icon("more")}
+      ${symbol ? [icon(symbol), label, icon("down")] : icon("more")}
     </button>
     <div class="menu" popover @click=${close}>
       ${items.map((item) => button({ ...item, kind: item.danger ? "danger" : "quiet" }))}

@@ -8,7 +8,6 @@ const RING = circle(8, 8, 6.25);
 
 const PATHS = {
   alert: "M8 2 14.5 13.5h-13zM8 6.5v3M8 11.5v.01",
-  arrow: "M3 8h10M9 4l4 4-4 4",
   audit: "M3.5 1.5h6l3 3v10h-9zM6 8h4M6 11h4",
   balance: "M8 2v12M5 14h6M3 4h10M3.5 4l-2 5q2 2 4 0zM12.5 4l-2 5q2 2 4 0z",
   broker: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5",
