@@ -102,8 +102,20 @@ test("a config change or reset that deletes records asks first", async ({ page, 
   await expect(warning).toContainText("all but the latest record of each key");
 });
 
-test.describe("with a killed node", () => {
+test.describe("on a cluster of its own", () => {
   test.use({ clusterKind: "private" });
+
+  test("a cluster-wide config is set and reset", async ({ page, open }) => {
+    const name = "compression.gzip.level";
+    await open(`/brokers/configs?config=${name}`);
+    await button(page, `Edit ${name}`).click();
+    await page.getByLabel("Value").fill("5");
+    await button(page, "Save").click();
+    await expect(config(page, "Overrides", name)).toContainText(/5\s+Default -1/);
+    await button(page, `Reset ${name}`).click();
+    await button(page, "Reset").click();
+    await expect(config(page, "Defaults", name)).toBeVisible();
+  });
 
   test("a partition without a leader is explained, and the others stay", async ({ page, cluster, open }) => {
     await cluster.api("POST", `${cluster.v3}/topics`, {

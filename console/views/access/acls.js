@@ -23,11 +23,12 @@ const COLUMNS = [
   },
   { label: "Resource", sort: "resource", cell: resourceText },
   {
-    label: "Permission",
+    label: "Operations",
     sort: "permission",
-    cell: ({ permission }) => status(format.words(permission), permission === "DENY" ? "bad" : "ok"),
+    cell: ({ permission, operations }) => html`<span class="row">
+      ${status(format.words(permission), permission === "DENY" ? "bad" : "ok")} ${operationBadges(operations)}
+    </span>`,
   },
-  { label: "Operations", cell: (rule) => operationBadges(rule.operations) },
   { label: "Actions", actions: true, cell: deleteButton },
 ];
 

@@ -2,7 +2,7 @@
 
 import { ApiError, api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
-import { html, nothing } from "../../lib/html.js";
+import { html, nothing, stylesheet } from "../../lib/html.js";
 import { hrefWith } from "../../lib/router.js";
 import { mayOnCluster } from "../../lib/session.js";
 import { button, dialog, empty, notice, pageHeader, searchBox, select, show, status, table } from "../../lib/ui.js";
@@ -14,6 +14,8 @@ import { setupGuide } from "./setup.js";
 /** @typedef {import("../../lib/api.js").Schema<"UnavailableAuditLog">} UnavailableAuditLog */
 /** @typedef {import("../../lib/api.js").Schema<"VerifiedAuditLog">} VerifiedAuditLog */
 /** @import { Column, Content, Tone } from "../../lib/ui.js" */
+
+await stylesheet(new URL("./audit.css", import.meta.url));
 
 /** @type {Record<string, Tone>} */
 const OUTCOMES = { success: "ok", failure: "bad", denied: "bad", would_deny: "warn", partial: "warn", unknown: "warn" };

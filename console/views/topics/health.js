@@ -22,8 +22,10 @@ export function topicHealth(topic) {
   const { label, tone } = HEALTH[topic.health];
   if (topic.health !== "healthy") {
     const text = `${format.integer(topic.affected_partitions)} of ${format.integer(topic.partitions)} ${label}`;
-    return explained(status(text, tone), topic.name, topic.affected_example ?? 0);
+    return explained(status(text, tone), { topic: topic.name, partition: topic.affected_example ?? 0 });
   }
+  const broker = topic.unresponsive_broker ?? null;
+  if (broker !== null) return explained(status(`No response from broker ${broker}`, "warn"), { broker });
   return topic.reassigning_partitions > 0 ? status("Reassigning", "info") : status("Healthy", tone);
 }
 
@@ -35,19 +37,18 @@ export function partitionHealth(topic, { partition, health, error, adding, remov
   const { label, tone } = HEALTH[health];
   // A dead leader stays in the metadata until a controller fences it.
   if (error && health === "healthy") {
-    return explained(html`<span title=${error}>${status("Offsets unavailable", "warn")}</span>`, topic, partition);
+    return explained(html`<span title=${error}>${status("Offsets unavailable", "warn")}</span>`, { topic, partition });
   }
   if (health !== "healthy") {
-    return explained(status(label.charAt(0).toUpperCase() + label.slice(1), tone), topic, partition);
+    return explained(status(label.charAt(0).toUpperCase() + label.slice(1), tone), { topic, partition });
   }
   return adding.length + removing.length > 0 ? status("Reassigning", "info") : status("Healthy", tone);
 }
 
 /**
  * @param {import("../../lib/ui.js").Content} warning
- * @param {string} topic
- * @param {number} partition
+ * @param {import("../../lib/why.js").Subject} subject
  */
-function explained(warning, topic, partition) {
-  return html`<span class="row">${warning} ${whyLink({ topic, partition })}</span>`;
+function explained(warning, subject) {
+  return html`<span class="row">${warning} ${whyLink(subject)}</span>`;
 }

@@ -64,7 +64,7 @@ export default function topicList(page) {
 
   /** @param {TopicSummaryPage} found */
   function noTopics({ may_create }) {
-    if (isOn("unhealthy")) return empty({ title: "All topics are healthy", icon: "check" });
+    if (isOn("unhealthy")) return empty({ title: "No topic is reported as unhealthy", icon: "check" });
     const text = may_create
       ? "Create a topic to start producing records."
       : "You see only topics that your ACLs allow.";
