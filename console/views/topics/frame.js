@@ -5,7 +5,7 @@ import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 import { session } from "../../lib/session.js";
-import { pageHeader, show, tabs } from "../../lib/ui.js";
+import { badge, pageHeader, show, tabs } from "../../lib/ui.js";
 import { topicActions } from "./actions.js";
 import { topicHealth } from "./health.js";
 
@@ -40,7 +40,7 @@ export function topicFrame(page, query = () => ({ limit: 1 })) {
       const header = pageHeader({
         title: name,
         crumbs: [{ label: "Topics", href: href(["topics"]) }],
-        badges: known && topicHealth(known.topic),
+        badges: known && topicHealth(known.topic, badge),
         description: known && describe(known),
         actions: known && topicActions(known),
       });

@@ -17,16 +17,19 @@ const HEALTH = {
   offline: { label: "offline", tone: "bad" },
 };
 
-/** @param {TopicSummary} topic */
-export function topicHealth(topic) {
+/**
+ * @param {TopicSummary} topic
+ * @param {typeof status} [draw]
+ */
+export function topicHealth(topic, draw = status) {
   const { label, tone } = HEALTH[topic.health];
   if (topic.health !== "healthy") {
     const text = `${format.integer(topic.affected_partitions)} of ${format.integer(topic.partitions)} ${label}`;
-    return explained(status(text, tone), { topic: topic.name, partition: topic.affected_example ?? 0 });
+    return explained(draw(text, tone), { topic: topic.name, partition: topic.affected_example ?? 0 });
   }
   const broker = topic.unresponsive_broker ?? null;
-  if (broker !== null) return explained(status(`No response from broker ${broker}`, "warn"), { broker });
-  return topic.reassigning_partitions > 0 ? status("Reassigning", "info") : status("Healthy", tone);
+  if (broker !== null) return explained(draw(`No response from broker ${broker}`, "warn"), { broker });
+  return topic.reassigning_partitions > 0 ? draw("Reassigning", "info") : draw("Healthy", tone);
 }
 
 /**

@@ -39,20 +39,24 @@ export default function topicList(page) {
     { label: "Replicas", sort: "replication_factor", numeric: true, wide: true, cell: (t) => t.replication_factor },
     { label: "Size", sort: "size_bytes", numeric: true, cell: (t) => figure(t.size_bytes, format.bytes) },
     {
-      label: "Out",
-      sort: "bytes_out",
-      numeric: true,
-      wide: true,
-      cell: (t) => figure(t.rates?.bytes_out, format.byteRate),
-    },
-    {
-      label: "In",
+      label: "Produced",
       sort: "bytes_in",
       numeric: true,
       wide: true,
       cell: (t) => figure(t.rates?.bytes_in, format.byteRate),
     },
-    { label: "In, last 15 min", wide: true, cell: (t) => sparkline(trends.data?.get(t.name), `Bytes into ${t.name}`) },
+    {
+      label: "Last 15 min",
+      wide: true,
+      cell: (t) => sparkline(trends.data?.get(t.name), `Bytes produced to ${t.name}`),
+    },
+    {
+      label: "Consumed",
+      sort: "bytes_out",
+      numeric: true,
+      wide: true,
+      cell: (t) => figure(t.rates?.bytes_out, format.byteRate),
+    },
   ];
 
   /**

@@ -46,8 +46,8 @@ export default function partitions(page) {
     show(history, ({ window, topics: [topic] }) => {
       if (!topic) return nothing;
       const series = [
-        { label: "In", values: topic.bytes_in },
-        { label: "Out", values: topic.bytes_out },
+        { label: "Produced", values: topic.bytes_in },
+        { label: "Consumed", values: topic.bytes_out },
       ];
       return panel({}, chart({ title: "Throughput", window, format: format.byteRate, series, partial: topic.partial }));
     });
@@ -55,10 +55,10 @@ export default function partitions(page) {
   return () =>
     frame.render((details) => [
       figures(details),
+      traffic(),
       table({ label: "Partitions", list, columns, rows: details.partitions, key: (row) => row.partition }),
       legend(details.partitions),
       list.pager(details.total),
-      traffic(),
     ]);
 }
 
@@ -67,8 +67,16 @@ function figures({ topic: { rates, size_bytes }, records }) {
   return stats([
     { label: "Records", value: format.integer(records), hint: "estimated from offsets" },
     { label: "Size", value: format.bytes(size_bytes), hint: "before replication" },
-    { label: "In", value: format.byteRate(rates?.bytes_in), hint: `${format.compact(rates?.records_in)} records/s` },
-    { label: "Out", value: format.byteRate(rates?.bytes_out), hint: `${format.compact(rates?.records_out)} records/s` },
+    {
+      label: "Produced",
+      value: format.byteRate(rates?.bytes_in),
+      hint: `${format.compact(rates?.records_in)} records/s`,
+    },
+    {
+      label: "Consumed",
+      value: format.byteRate(rates?.bytes_out),
+      hint: `${format.compact(rates?.records_out)} records/s`,
+    },
   ]);
 }
 
