@@ -4,6 +4,7 @@ import statistics
 
 import balancing
 import compaction
+import console
 import exactly_once
 import queues
 import security
@@ -95,8 +96,12 @@ def goals(sizes, partitions, codecs):
     for kind, figure in security.THROUGHPUT.items():
         yield figure, "peer", AT_LEAST, 1.5
         yield security.CPU[kind], "peer", AT_MOST, 0.4
-    for figure, limit in (balancing.LIMITS | security.LIMITS).items():
+    for figure, limit in (balancing.LIMITS | security.LIMITS | console.LIMITS).items():
         yield figure, None, AT_MOST, limit
+    for figure in console.SEARCHES:
+        yield figure, None, AT_LEAST, 100.0
+    for figure in console.KILLED.values():
+        yield figure, None, ALWAYS_AT_MOST, 2.0
     yield compaction.P99, None, AT_MOST, 1.5
     yield f"{compaction.DISK}, maximum", None, AT_MOST, 2.0
     yield queues.THROUGHPUT, "peer", AT_LEAST, 1.5

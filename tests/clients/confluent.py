@@ -532,6 +532,17 @@ def topics(count, partitions):
     print(f"{answered:.3f} {time.monotonic() - begin:.3f}", flush=True)
 
 
+def group_per_topic() -> None:
+    """For scripts/bench: gives each topic from `topics` a group with a committed offset."""
+    names = [name for name in admin.list_topics(timeout=60).topics if name.startswith("many-")]
+    groups = [ConsumerGroupTopicPartitions(name, [TopicPartition(name, 0, 0)]) for name in names]
+    for first in range(0, len(groups), 200):
+        pending = [admin.alter_consumer_group_offsets([group])[group.group_id] for group in groups[first : first + 200]]
+        for commit in pending:
+            error = commit.result(60).topic_partitions[0].error
+            expect(error is None, f"an offset commit failed: {error}")
+
+
 def acls(verb: str, count: int, user: str) -> None:
     """For scripts/bench: creates or deletes ACLs on unused topics. Half are prefixed, and a third are `user`'s."""
     for request, first in enumerate(range(0, count, 2000)):
@@ -583,6 +594,8 @@ if __name__ == "__main__":
         gaps(int(sys.argv[2]))
     elif sys.argv[1:2] == ["topics"]:
         topics(int(sys.argv[2]), int(sys.argv[3]))
+    elif sys.argv[1:2] == ["groups"]:
+        group_per_topic()
     elif sys.argv[1:2] == ["acls"]:
         acls(sys.argv[2], int(sys.argv[3]), sys.argv[4])
     else:
