@@ -1,6 +1,6 @@
 //! `/admin/v1/history` and `/admin/v1/live` on three nodes.
 
-use crate::harness::{Cluster, Role};
+use crate::harness::{Cluster, Role, agent};
 use serde_json::Value;
 
 fn values(series: &Value) -> Vec<f64> {
@@ -32,6 +32,8 @@ fn every_node_has_the_history_of_the_cluster_and_keeps_that_of_a_killed_broker()
     assert!(hour["window"]["points"] == 360 && hour["cluster"]["bytes_in"][0].is_null(), "{hour}");
     let last = hour["window"]["start_ms"].as_i64().unwrap() + 359 * 10_000;
     assert_eq!(cluster.get(0, &format!("/admin/v1/history?since={last}")).unwrap()["window"]["start_ms"], last);
+    let compressed = agent().get(cluster.url(0, "/admin/v1/history")).header("accept-encoding", "gzip").call().unwrap();
+    assert_eq!(compressed.headers()["content-encoding"], "gzip");
 
     cluster.kill(2);
     cluster.until("the past of broker 3 is served without it", || {

@@ -59,7 +59,8 @@ fn content_type(path: &str) -> Option<&'static str> {
     })
 }
 
-fn gzip(plain: &[u8]) -> Option<Bytes> {
+/// `None` if compression saves nothing.
+pub fn gzip(plain: &[u8]) -> Option<Bytes> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(plain).ok()?;
     encoder.finish().ok().filter(|gzip| gzip.len() < plain.len()).map(Bytes::from)

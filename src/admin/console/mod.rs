@@ -8,6 +8,8 @@ mod files;
 #[cfg(test)]
 mod tests;
 
+pub(super) use files::gzip;
+
 use super::access::ClientConnection;
 use super::connections::LOGIN_TIME;
 use super::{Api, Problem};
@@ -65,7 +67,7 @@ async fn respond(request: &Parts) -> Result<Response, Problem> {
     if list(&request.headers, header::IF_NONE_MATCH).any(|known| known == file.etag) {
         return Ok((StatusCode::NOT_MODIFIED, etag).into_response());
     }
-    let gzip = file.gzip.filter(|_| list(&request.headers, header::ACCEPT_ENCODING).any(allows_gzip));
+    let gzip = file.gzip.filter(|_| accepts_gzip(&request.headers));
     let encoding = gzip.is_some().then_some([(header::CONTENT_ENCODING, "gzip")]);
     Ok((etag, [(header::CONTENT_TYPE, file.content_type)], encoding, gzip.unwrap_or(file.plain)).into_response())
 }
@@ -74,6 +76,10 @@ async fn respond(request: &Parts) -> Result<Response, Problem> {
 fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim)
+}
+
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
+    list(headers, header::ACCEPT_ENCODING).any(allows_gzip)
 }
 
 fn allows_gzip(coding: &str) -> bool {

@@ -34,6 +34,15 @@ fn column<const N: usize>(sums: &[Sum<N>], at: usize) -> Vec<Option<f32>> {
     sums.iter().map(|sum| Some(sum.row?[at]).filter(|value| value.is_finite())).collect()
 }
 
+/// Keeps three significant digits. The others are noise, which does not compress.
+fn rounded(mut values: Vec<Option<f32>>) -> Vec<Option<f32>> {
+    for value in values.iter_mut().flatten().filter(|value| **value > 0.0) {
+        let unit = 10f64.powi(value.log10().floor() as i32 - 2);
+        *value = ((f64::from(*value) / unit).round() * unit) as f32;
+    }
+    values
+}
+
 /// A series that several brokers may have, such as that of a group whose coordinator has changed.
 pub fn overlay<const N: usize>(copies: &[&Rows<N>], point: usize) -> Option<[f32; N]> {
     copies.iter().find_map(|rows| rows.get(point))
@@ -56,7 +65,7 @@ pub struct TrafficSeries {
 
 impl TrafficSeries {
     pub fn of<const N: usize>(sums: &[Sum<N>]) -> Self {
-        let [bytes_in, bytes_out, records_in, records_out] = std::array::from_fn(|at| column(sums, at));
+        let [bytes_in, bytes_out, records_in, records_out] = std::array::from_fn(|at| rounded(column(sums, at)));
         let partial = sums.iter().map(|sum| sum.is_partial && sum.row.is_some()).collect();
         Self { bytes_in, bytes_out, records_in, records_out, partial }
     }
@@ -77,7 +86,8 @@ pub struct LoadSeries {
 
 impl LoadSeries {
     pub fn of(sums: &[Sum<TOTALS>]) -> Self {
-        let latency = |quantile| sums.iter().map(|sum| quantile_ms(&sum.row?[LATENCY_AT..], quantile)).collect();
+        let latency =
+            |quantile| rounded(sums.iter().map(|sum| quantile_ms(&sum.row?[LATENCY_AT..], quantile)).collect());
         Self {
             traffic: TrafficSeries::of(sums),
             produce_p50_ms: latency(0.5),

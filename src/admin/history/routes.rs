@@ -5,13 +5,14 @@ use super::rpc::{Gathering, NAMES_MAX, PARTITIONS_MAX, Request};
 use super::sampler::SETTLE_MS;
 use super::series::{Rows, STEP_MS, Span};
 use super::store::{CurrentGroup, HistoryLimits, TOTALS, TRAFFIC};
+use crate::admin::console::{accepts_gzip, gzip};
 use crate::admin::{Api, Caller, Problem};
 use crate::client::now_ms;
 use crate::coordinator::group::GroupId;
 use crate::security::acl::Action;
-use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, TopicImage};
@@ -84,7 +85,8 @@ struct PartitionsQuery {
     since: Option<u64>,
 }
 
-/// The times of a response's points. Values have seven significant digits, and null is a gap.
+/// The times of a response's points. Null is a gap. Lag has seven significant digits, and other
+/// values have three.
 #[derive(Serialize, ToSchema)]
 struct HistoryWindow {
     /// The Unix time of the first point. A point covers the step that ends at its time.
@@ -105,8 +107,9 @@ fn span_since(since: Option<u64>) -> Span {
     Span { first: first.min(last + 1), last }
 }
 
-/// Builds and serializes a response on a blocking thread.
+/// Builds, serializes and compresses a response on a blocking thread.
 async fn respond<T: Serialize>(
+    headers: &HeaderMap,
     gathering: Gathering,
     span: Span,
     build: impl FnOnce(HistoryWindow, &MetadataImage) -> T + Send + 'static,
@@ -120,8 +123,15 @@ async fn respond<T: Serialize>(
         limits: gathering.history.limits,
     };
     let image = gathering.image.clone();
-    let response = tokio::task::spawn_blocking(move || Json(build(window, &image)).into_response()).await;
-    response.map_err(|error| Problem::unavailable(error.to_string()))
+    let may_compress = accepts_gzip(headers);
+    let response = tokio::task::spawn_blocking(move || {
+        let json = serde_json::to_vec(&build(window, &image)).expect("the response is plain data");
+        let compressed = if may_compress { gzip(&json) } else { None };
+        let encoding = compressed.is_some().then_some([(header::CONTENT_ENCODING, "gzip")]);
+        let head = [(header::CONTENT_TYPE, "application/json"), (header::VARY, "accept-encoding")];
+        (head, encoding, compressed.unwrap_or_else(|| json.into())).into_response()
+    });
+    response.await.map_err(|error| Problem::unavailable(error.to_string()))
 }
 
 /// The load of the cluster and of each registered broker.
@@ -145,6 +155,7 @@ struct BrokerSeries {
 async fn cluster_history(
     State(api): State<Api>,
     caller: Caller,
+    headers: HeaderMap,
     query: Result<Query<ClusterQuery>, QueryRejection>,
 ) -> Result<Response, Problem> {
     type Totals = BTreeMap<NodeId, Rows<TOTALS>>;
@@ -157,7 +168,7 @@ async fn cluster_history(
     if !others.is_empty() {
         responses.extend(gathering.request::<Totals>(Request::Totals { others, span }).await?);
     }
-    respond(gathering, span, move |window, image| {
+    respond(&headers, gathering, span, move |window, image| {
         let copies_of = |id: NodeId| responses.values().filter_map(|totals| totals.get(&id)).collect::<Vec<_>>();
         let all: Vec<_> = image.cluster.brokers().map(|broker| (broker.id(), copies_of(broker.id()))).collect();
         let load = |brokers: &[(NodeId, Vec<&Rows<TOTALS>>)]| {
@@ -189,7 +200,12 @@ struct TopicSeries {
 ///
 /// Topics that do not exist, or that the caller may not describe, are left out.
 #[utoipa::path(get, path = "/admin/v1/history/topics", params(NamesQuery), responses((status = 200, body = TopicHistory)))]
-async fn topic_history(State(api): State<Api>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
+async fn topic_history(
+    State(api): State<Api>,
+    caller: Caller,
+    headers: HeaderMap,
+    parameters: Parameters,
+) -> Result<Response, Problem> {
     let query = NamesQuery::parse(parameters)?;
     let span = span_since(query.since);
     let mut gathering = Gathering::new(&caller, &api.memory)?;
@@ -208,7 +224,7 @@ async fn topic_history(State(api): State<Api>, caller: Caller, parameters: Param
     };
     let request = Request::Topics { topics: topics.iter().map(|topic| topic.id).collect(), span };
     let responses = gathering.request::<Vec<Rows<TRAFFIC>>>(request).await?;
-    respond(gathering, span, move |window, image| {
+    respond(&headers, gathering, span, move |window, image| {
         let topics = topics.iter().enumerate().map(|(at, topic)| {
             let hosts: BTreeSet<NodeId> = topic.iter().flat_map(|(_, p)| p.replicas.iter().copied()).collect();
             let sum = |point: usize| {
@@ -250,14 +266,19 @@ struct GroupSeries {
 ///
 /// A group is left out unless it has been sampled, and the caller may describe it and its topics.
 #[utoipa::path(get, path = "/admin/v1/history/groups", params(NamesQuery), responses((status = 200, body = GroupHistory)))]
-async fn group_history(State(api): State<Api>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
+async fn group_history(
+    State(api): State<Api>,
+    caller: Caller,
+    headers: HeaderMap,
+    parameters: Parameters,
+) -> Result<Response, Problem> {
     let query = NamesQuery::parse(parameters)?;
     let span = span_since(query.since);
     let mut gathering = Gathering::new(&caller, &api.memory)?;
     let current = gathering.request::<Vec<CurrentGroup>>(Request::CurrentGroups).await?;
     let groups = select_groups(&caller, current.into_values().flatten().collect(), query.name);
     let responses = gathering.request::<Vec<Rows<1>>>(Request::Groups { groups: groups.clone(), span }).await?;
-    respond(gathering, span, move |window, _| {
+    respond(&headers, gathering, span, move |window, _| {
         let groups = groups.iter().enumerate().map(|(at, id)| {
             let copies: Vec<_> = responses.values().filter_map(|groups| groups.get(at)).collect();
             GroupSeries { name: id.to_string(), lag: merge::lag(&copies, span.points()) }
@@ -311,6 +332,7 @@ struct PartitionSeries {
 async fn partition_history(
     State(api): State<Api>,
     caller: Caller,
+    headers: HeaderMap,
     query: Result<Query<PartitionsQuery>, QueryRejection>,
 ) -> Result<Response, Problem> {
     let Query(query) = query?;
@@ -320,7 +342,7 @@ async fn partition_history(
     let topic = query.topic.map(|name| gathering.image.topics.id_of(&name).unwrap_or(TopicId::NONE));
     let request = Request::Partitions { group: query.group.into(), topic, span };
     let responses = gathering.request::<Vec<(TopicIdPartition, Rows<1>)>>(request).await?;
-    respond(gathering, span, move |mut window, image| {
+    respond(&headers, gathering, span, move |mut window, image| {
         let mut copies = BTreeMap::<_, Vec<_>>::new();
         for (id, rows) in responses.values().flatten() {
             if let Some(topic) = visible_topic(&caller, image, id.topic_id) {

@@ -146,6 +146,12 @@ fn a_topic_sum_without_a_broker_is_marked_and_never_zero() {
 }
 
 #[test]
+fn rates_keep_three_significant_digits() {
+    let sums = [0.123_456, 999.9, 1_236_789.0].map(|rate| Sum::of([Some([rate; 4])]));
+    assert_eq!(json!(TrafficSeries::of(&sums))["bytes_in"], json!([0.123_f32, 1000.0, 1_240_000.0]));
+}
+
+#[test]
 fn cluster_percentiles_weigh_brokers_by_their_requests() {
     let broker = |bucket: usize, requests| {
         let mut row = [0.0; TOTALS];
