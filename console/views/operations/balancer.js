@@ -59,7 +59,7 @@ function heading({ state, mode, reason }) {
   const onChange = (/** @type {string} */ chosen) => chosen === mode || changeMode(chosen);
   return {
     badges: badge(format.words(state), state === "stalled" ? "warn" : state === "moving" ? "info" : "neutral"),
-    description: html`${describeMode(mode)} ${state === "stalled" ? nothing : `${format.sentence(reason)}.`}`,
+    description: html`${describeMode(mode)} ${state === "stalled" ? nothing : `Status: ${reason}.`}`,
     actions: mayOnCluster("ALTER") && segmented({ label: "Mode", value: mode, options, onChange }),
   };
 }

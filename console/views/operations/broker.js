@@ -75,13 +75,15 @@ function placement({ rack, listeners, peer_address, epoch }) {
 
 /** @param {BrokerState} broker */
 function notices({ node_id, troubles, maintenance_until, cordoned, replicas }) {
-  const remaining = html`It still has ${format.integer(replicas)}: see the <a href=${href(["reassignments"])}>reassignments</a>.`;
+  const remaining = html`It still has ${format.integer(replicas)}: see the
+    <a href=${href(["reassignments"])}>reassignments</a>.`;
   return [
     troubles.map((trouble) => notice("bad", html`${format.sentence(trouble)}. ${whyLink({ broker: node_id })}`)),
     maintenance_until
       ? notice(
           "info",
-          html`Maintenance ends ${time(maintenance_until)}. Until then this broker leads only where no other replica can.`,
+          html`Maintenance ends ${time(maintenance_until)}.
+            Until then this broker leads only where no other replica can.`,
         )
       : nothing,
     cordoned

@@ -13,7 +13,8 @@ export async function electPreferredLeaders() {
   let outcome = { elected: [], refused: [] };
   const hasRun = await dialog({
     title: "Elect preferred leaders",
-    body: () => html`<p>Each partition's first replica becomes its leader, if it is in sync. No data is copied or lost.</p>
+    body: () => html`<p>Each partition's first replica becomes its leader, if it is in sync.
+        No data is copied or lost.</p>
       ${field({ label: "Topic", name: "topic", placeholder: "All topics" })}`,
     submit: "Elect leaders",
     async onSubmit(form) {
@@ -34,7 +35,7 @@ export async function electPreferredLeaders() {
         key: partitionName,
         columns: [
           { label: "Partition", cell: partitionName },
-          { label: "Reason", cell: (row) => format.sentence(row.detail) },
+          { label: "Reason", cell: (row) => format.sentence(row.detail.replace(`${row.kafka_error}: `, "")) },
         ],
       }),
   });

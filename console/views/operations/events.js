@@ -46,7 +46,8 @@ export function eventBrowser(page, onlyBroker) {
     key: query,
     every: 3000,
   });
-  const live = onlyBroker === undefined && page.load((signal) => api.get("/admin/v1/live", { signal }));
+  const live = onlyBroker === undefined ? page.load((signal) => api.get("/admin/v1/live", { signal })) : undefined;
+  const nodeIds = () => live?.data?.nodes.map((node) => `${node.node_id}`) ?? [];
   const setter = (/** @type {string} */ name) => (/** @type {string} */ value) =>
     page.setQuery({ [name]: value.trim(), before: null });
 
@@ -65,18 +66,19 @@ export function eventBrowser(page, onlyBroker) {
   /** @param {import("../../lib/api.js").Schema<"EventPage">} data */
   function results({ events }) {
     const shown = events.slice(-PAGE_SIZE);
+    const older = html`<a class="button" href=${hrefWith({ before: shown[0]?.number })}>Older events</a>`;
     const none = empty({ title: "No event matches", icon: "event", text: "The cluster keeps only its recent events." });
     return html`${shown.length > 0 ? panel({}, timeline(shown)) : none}
       <div class="row">
         ${page.query("before") && html`<a class="button" href=${hrefWith({ before: null })}>Newest events</a>`}
-        ${events.length > PAGE_SIZE ? html`<a class="button" href=${hrefWith({ before: shown[0]?.number })}>Older events</a>` : nothing}
+        ${events.length > PAGE_SIZE ? older : nothing}
       </div>`;
   }
 
   return () => html`<div class="toolbar">
       ${searchBox({ label: "Exact topic name", value: page.query("topic"), onInput: setter("topic") })}
       ${filter("kind", GROUPS.keys(), format.words)}
-      ${live ? filter("broker", live.data?.nodes.map((node) => `${node.node_id}`) ?? [], (id) => `Broker ${id}`) : nothing}
+      ${live ? filter("broker", nodeIds(), (id) => `Broker ${id}`) : nothing}
     </div>
     ${show(log, results)}`;
 }

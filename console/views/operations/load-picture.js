@@ -59,7 +59,7 @@ export function loadPicture(brokers, lost) {
   return html`<div class="load-charts">${charts}</div>
     <div class="load-legend muted small">
       ${legend}
-      ${brokers.length > BARS_MAX ? `Each chart shows the most and the least loaded of ${brokers.length} brokers.` : nothing}
+      ${brokers.length > BARS_MAX ? `Showing the most and least loaded of ${brokers.length} brokers.` : nothing}
     </div>`;
 }
 

@@ -54,7 +54,8 @@ export function movedReplicas({ to, adding, removing }) {
  * @param {string | number} after
  */
 export function transition(before, after) {
-  return html`<span class="nowrap"><span class="muted">${before}</span>${before === after ? nothing : ` → ${after}`}</span>`;
+  const change = before === after ? nothing : ` → ${after}`;
+  return html`<span class="nowrap"><span class="muted">${before}</span>${change}</span>`;
 }
 
 /** @param {Parameters<typeof meter>[0]} bytes */

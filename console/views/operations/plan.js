@@ -31,11 +31,17 @@ export function balancerPlan(page, isMoving) {
   function overview(plan) {
     const isApplicable = plan.move_count > 0 && !assumption(plan.whatIf);
     const disabled = dryRun.loading || Boolean(plan.refusal);
+    const applyButton = operatorButton({ label: "Apply plan", kind: "primary", disabled, onClick: () => apply(plan) });
+    const refusal = plan.refusal && notice("warn", `${plan.refusal}. Nothing was moved: plan again.`);
     return html`<div class="toolbar">
-        <p class="plan-cost">${cost(plan)}</p><span class="spacer"></span>
-        ${isApplicable ? operatorButton({ label: "Apply plan", kind: "primary", disabled, onClick: () => apply(plan) }) : nothing}
+        <div>
+          <p class="plan-cost">${cost(plan)}</p>
+          ${plan.bytes ? html`<p class="muted small">Includes what producers write during the moves.</p>` : nothing}
+        </div>
+        <span class="spacer"></span>
+        ${isApplicable ? applyButton : nothing}
       </div>
-      ${plan.refusal && html`<div role="alert">${notice("warn", `${plan.refusal}. Nothing was moved: plan again.`)}</div>`}
+      ${refusal && html`<div role="alert">${refusal}</div>`}
       ${plan.obstacles.map((obstacle) => notice("neutral", `Not solved: ${obstacle}.`))}
       ${loadPicture(plan.brokers, plan.whatIf.if_dies.match(/\d+/g)?.map(Number) ?? [])}`;
   }
@@ -95,7 +101,8 @@ function assumption({ if_joins, if_dies }) {
 function cost({ move_count, bytes, duration_ms }) {
   if (move_count === 0) return "No moves";
   const duration = duration_ms < 1000 ? "under a second" : `about ${format.duration(duration_ms)}`;
-  return `${format.plural(move_count, "move")}, ${bytes ? `${format.bytes(bytes)} to copy in ${duration}` : "no data to copy"}`;
+  const copying = bytes ? `${format.bytes(bytes)} to copy in ${duration}` : "no data to copy";
+  return `${format.plural(move_count, "move")}, ${copying}`;
 }
 
 /**
@@ -170,12 +177,13 @@ async function chooseWhatIf(page) {
     ...brokers.map(({ node_id }) => [`${node_id}`, `Broker ${node_id}`]),
     ...racks.filter((rack) => members(rack).length > 1).map((rack) => [members(rack).join(), `Rack ${rack}`]),
   ];
+  const placeholder = racks.length > 0 ? "Each rack in turn" : "None";
   const nextId = (brokers.at(-1)?.node_id ?? 0) + 1;
   await dialog({
     title: "Simulate a change",
     body: () => html`<div class="fields">
         ${field({ label: "Brokers to add", name: "count", type: "number", value: 0, min: 0, max: 20 })}
-        ${field({ label: "Their rack", name: "rack", suggestions: racks, pattern: "[^,]*", placeholder: racks.length > 0 ? "Each rack in turn" : "None" })}
+        ${field({ label: "Their rack", name: "rack", suggestions: racks, pattern: "[^,]*", placeholder })}
       </div>
       ${field({ label: "What fails", name: "lost", options: losses })}`,
     submit: "Simulate",

@@ -17,16 +17,16 @@ export function reassignPartition(current) {
     edits += 1;
     preview = undefined;
   }
-  const common = { required: true, onInput };
+  const input = { required: true, onInput };
   return dialog({
     title: "Reassign a partition",
     body: () => [
       html`<div class="fields">
-        ${field({ ...common, label: "Topic", name: "topic", value: current?.topic })}
-        ${field({ ...common, label: "Partition", name: "partition", value: current?.partition, type: "number", min: 0 })}
+        ${field({ ...input, label: "Topic", name: "topic", value: current?.topic })}
+        ${field({ ...input, label: "Partition", name: "partition", value: current?.partition, type: "number", min: 0 })}
       </div>`,
       field({
-        ...common,
+        ...input,
         label: "Replicas",
         name: "replicas",
         value: current?.replicas.join(", "),

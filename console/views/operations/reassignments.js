@@ -208,10 +208,10 @@ function cancelOne(move) {
  */
 function confirmCancel(subject, moves, request) {
   return confirmDestructive({
-    title: `Cancel the reassignment of ${subject}`,
+    title: `Roll back the reassignment of ${subject}`,
     loses: html`The new copies (${format.bytes(sum(moves, "copied_bytes"))} so far) are deleted, and the original
       replicas stay. Cancelling a move of an applied balancer plan also drops the plan's waiting moves.`,
-    action: "Discard the copies",
+    action: "Roll back",
     onConfirm: async () => toast(`Cancelled ${format.plural((await request()).moves.length, "reassignment")}`),
   });
 }

@@ -47,7 +47,8 @@ function entry(event) {
   const milliseconds = `${new Date(event.time).getMilliseconds()}`.padStart(3, "0");
   return html`<li class="event-${tone}">
     <a class="event-time mono small" href=${href(["events"], { before: BigInt(event.number) + 1n })}
-      title="Link to event ${event.number}">${format.clock(event.time)}<span class="wide-only">.${milliseconds}</span></a>
+      title="Link to event ${event.number}"
+      >${format.clock(event.time)}<span class="wide-only">.${milliseconds}</span></a>
     <div>
       ${event.partitions ? partitionChanges(event, event.partitions) : html`<p>${linked(event)}</p>`}
       ${isCauseObvious ? nothing : html`<p class="muted small">Because ${event.because}</p>`}
