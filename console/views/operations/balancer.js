@@ -59,7 +59,7 @@ function heading({ state, mode, reason }) {
   const onChange = (/** @type {string} */ chosen) => chosen === mode || changeMode(chosen);
   return {
     badges: badge(format.words(state), state === "stalled" ? "warn" : state === "moving" ? "info" : "neutral"),
-    description: html`${describeMode(mode)} ${state === "stalled" ? nothing : `Status: ${reason}.`}`,
+    description: html`${describeMode(mode)} ${state === "idle" ? `${format.sentence(reason)}.` : nothing}`,
     actions: mayOnCluster("ALTER") && segmented({ label: "Mode", value: mode, options, onChange }),
   };
 }
@@ -87,7 +87,11 @@ function figures(status) {
       hint: `since node ${status.controller} became controller`,
     },
     { label: "Copied", value: format.bytes(status.copied_bytes), hint: "by the completed moves" },
-    { label: "Copy limit", value: format.byteRate(status.bytes_per_second), hint: "per receiving broker" },
+    {
+      label: "Copy limit",
+      value: format.byteRate(status.bytes_per_second),
+      hint: status.reason.match(/slowed down.*/)?.[0] ?? "per receiving broker",
+    },
   ]);
 }
 

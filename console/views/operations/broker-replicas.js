@@ -32,7 +32,7 @@ export function brokerReplicas(page, broker) {
         columns: [
           { ...partitionColumn, sort: "name" },
           { label: "Role", sort: "role", cell: (row) => roleCell(row, broker) },
-          { label: "Replicas", wide: true, cell: (row) => replicaList(row.replicas) },
+          { label: "Assigned brokers", wide: true, cell: (row) => replicaList(row.replicas) },
           { label: "Size", sort: "size_bytes", numeric: true, cell: (row) => format.bytes(row.size_bytes) },
           { label: "Actions", actions: true, wide: true, cell: reassignButton },
         ],

@@ -108,13 +108,13 @@ function figures(broker, disk, check) {
       value: format.percent(used),
       hint:
         used === undefined
-          ? disk?.error && html`<span title=${disk.error}>Unavailable</span>`
+          ? disk?.error && html`<span title=${disk.error}>unavailable</span>`
           : `${format.bytes(disk?.usable_bytes)} free`,
     },
     {
       label: broker.fenced ? "Safe to stay down" : "Safe to stop",
       value: check ? (check.can_stop ? "Yes" : "No") : "–",
-      hint: check && (check.can_stop ? "Writes and the quorum continue" : `Needed by ${needed}`),
+      hint: check && (check.can_stop ? "writes and the quorum continue" : `needed by ${needed}`),
       tone: check?.can_stop === false ? "warn" : "neutral",
     },
   ]);

@@ -42,7 +42,7 @@ function summary({ controller, term, voter_states: voters }, log) {
     {
       label: "Voters up",
       value: `${voting} of ${voters.length}`,
-      hint: spare < 0 ? "No majority" : `Tolerates ${format.plural(spare, "failure")}`,
+      hint: spare < 0 ? "no majority" : `tolerates ${format.plural(spare, "failure")}`,
       tone: spare < 0 ? "bad" : voting < voters.length ? "warn" : "neutral",
     },
     { label: "Term", value: format.integer(term) },

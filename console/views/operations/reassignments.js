@@ -128,7 +128,7 @@ function summary({ moves, total, next, bytes_per_second }, samples) {
     {
       label: "Partitions",
       value: format.integer(total),
-      hint: next && `Showing the first ${format.integer(moves.length)}`,
+      hint: next && `showing the first ${format.integer(moves.length)}`,
     },
     {
       label: "Copied",
@@ -141,11 +141,11 @@ function summary({ moves, total, next, bytes_per_second }, samples) {
           value: format.duration(1000 * Math.ceil(last.remaining / rate)),
           hint: `at ${format.byteRate(rate)}`,
         }
-      : { label: "Time left", value: "–", hint: samples.length === SAMPLES_MAX && "Not catching up" },
+      : { label: "Time left", value: "–", hint: samples.length === SAMPLES_MAX && "not catching up" },
     {
       label: "Throttle",
       value: bytes_per_second ? format.byteRate(bytes_per_second) : "None",
-      hint: bytes_per_second ? "per receiving broker" : "The balancer limits its own moves",
+      hint: bytes_per_second ? "per receiving broker" : "the balancer limits its own moves",
     },
   ]);
 }

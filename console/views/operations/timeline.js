@@ -51,7 +51,7 @@ function entry(event) {
       >${format.clock(event.time)}<span class="wide-only">.${milliseconds}</span></a>
     <div>
       ${event.partitions ? partitionChanges(event, event.partitions) : html`<p>${linked(event)}</p>`}
-      ${isCauseObvious ? nothing : html`<p class="muted small">Because ${event.because}</p>`}
+      ${isCauseObvious ? nothing : html`<p class="muted small">because ${event.because}</p>`}
     </div>
   </li>`;
 }
