@@ -217,7 +217,9 @@ async fn every_route_with_a_body_ignores_a_byte_order_mark() {
             let request = post_of(&path, JSON, "\u{feff}{").replacen("POST", &method.to_uppercase(), 1);
             let response = ask_of(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
             let is_parsed = response.contains("EOF while parsing an object") || response.contains("inside a record");
-            assert!(is_parsed, "{method} {path}: {response}");
+            // Only a node with an authorizer parses ACLs: see tests/it/http_security/acls.rs.
+            let is_expected = if path.contains("/acls") { response.contains("SECURITY_DISABLED") } else { is_parsed };
+            assert!(is_expected, "{method} {path}: {response}");
             routes += 1;
         }
     }

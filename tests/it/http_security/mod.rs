@@ -1,5 +1,6 @@
 //! The HTTP API and the command line on secured clusters.
 
+mod acls;
 mod bearer;
 mod commands;
 mod groups;
