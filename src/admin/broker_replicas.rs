@@ -5,7 +5,7 @@
 
 use super::pages::{Listing, SortKey, SummaryQuery};
 use super::{Api, Caller, Problem, named};
-use crate::storage::blocking;
+use crate::admin::blocking::off_runtime;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -107,7 +107,7 @@ async fn list_broker_replicas(
         true => Vec::new(),
         false => caller.kafka().log_dirs(id, &DescribeLogDirsRequest { topics: None }).await.unwrap_or_default(),
     };
-    let listing = blocking(move || -> Result<_, Problem> {
+    let listing = off_runtime(move || -> Result<_, Problem> {
         let _memory = api.memory.take(hosted(&image, id).map(|(topic, ..)| ROW_BYTES + topic.len()).sum())?;
         let mut rows = describe(&image, id, &directories);
         rows.retain(|row| query.matches(&row.topic));
@@ -119,7 +119,7 @@ async fn list_broker_replicas(
         });
         Ok(Json(HostedReplicaPage { replicas, total }))
     });
-    listing.await.ok_or_else(|| Problem::unavailable("the node is shutting down"))?
+    listing.await?
 }
 
 /// In the order of topic names and partition numbers.

@@ -42,6 +42,7 @@ mod access;
 pub(crate) mod audit;
 mod backlog;
 mod balancer;
+mod blocking;
 mod bounds;
 mod broker_replicas;
 mod caller;

@@ -67,7 +67,7 @@ pub fn decoded<T>(result: Option<Result<T, BatchError>>, offset: i64) -> Result<
     })
 }
 
-pub fn shutting_down() -> Problem {
+fn shutting_down() -> Problem {
     Problem::unavailable("this node is shutting down: use another node")
 }
 

@@ -3,6 +3,7 @@
 
 use super::rpc::{self, ShardRequest};
 use super::{GroupProtocol, PARTITION_BYTES};
+use crate::admin::blocking::off_runtime;
 use crate::admin::memory::Held;
 use crate::admin::pages::{Listing, SortKey, SummaryQuery};
 use crate::admin::positions::{PartialOffsets, partial_offsets};
@@ -122,7 +123,7 @@ pub async fn list_group_summaries(
     let kafka = caller.kafka().clone();
 
     // Only a sort by lag needs the end offsets of the groups on other pages.
-    let selecting = off_runtime(move || {
+    let selecting = off_runtime(move || -> Result<_, Problem> {
         let mut matches = select(&caller, shards, |group| query.matches(&group.id) && filter.accepts(group));
         let total = matches.groups.len();
         if sort != GroupSort::Lag {
@@ -132,7 +133,7 @@ pub async fn list_group_summaries(
         memory.grow_to(bytes + partitions.len() * PARTITION_BYTES)?;
         Ok((matches, total, partitions, query, memory))
     });
-    let (Matches { mut groups, errors }, total, partitions, query, memory) = selecting.await?;
+    let (Matches { mut groups, errors }, total, partitions, query, memory) = selecting.await??;
     let ends = partial_offsets(&kafka, partitions.iter(), LATEST).await;
     off_runtime(move || {
         let _memory = memory;
@@ -142,15 +143,9 @@ pub async fn list_group_summaries(
                 query.page(keyed, |(lag, _)| lag.map(SortKey::Number)).into_iter().map(|(_, group)| group).collect();
         }
         let groups = groups.iter().map(|group| row(group, &ends)).collect();
-        Ok(Json(GroupList { groups, total, errors: Vec::from_iter(errors) }))
+        Json(GroupList { groups, total, errors: Vec::from_iter(errors) })
     })
     .await
-}
-
-async fn off_runtime<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-) -> Result<T, Problem> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Problem::unavailable("the request was interrupted: retry"))?
 }
 
 /// The response of each shard, and the bytes of `memory` that are reserved to decode them.

@@ -5,6 +5,7 @@ use super::rpc::{Gathering, NAMES_MAX, PARTITIONS_MAX, Request};
 use super::sampler::SETTLE_MS;
 use super::series::{Rows, STEP_MS, Span};
 use super::store::{CurrentGroup, HistoryLimits, TOTALS, TRAFFIC};
+use crate::admin::blocking::off_runtime;
 use crate::admin::console::{accepts_gzip, gzip};
 use crate::admin::{Api, Caller, Problem};
 use crate::client::now_ms;
@@ -124,14 +125,14 @@ async fn respond<T: Serialize>(
     };
     let image = gathering.image.clone();
     let may_compress = accepts_gzip(headers);
-    let response = tokio::task::spawn_blocking(move || {
+    let response = off_runtime(move || {
         let json = serde_json::to_vec(&build(window, &image)).expect("the response is plain data");
         let compressed = if may_compress { gzip(&json) } else { None };
         let encoding = compressed.is_some().then_some([(header::CONTENT_ENCODING, "gzip")]);
         let head = [(header::CONTENT_TYPE, "application/json"), (header::VARY, "accept-encoding")];
         (head, encoding, compressed.unwrap_or_else(|| json.into())).into_response()
     });
-    response.await.map_err(|error| Problem::unavailable(error.to_string()))
+    response.await
 }
 
 /// The load of the cluster and of each registered broker.

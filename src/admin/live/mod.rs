@@ -12,6 +12,7 @@ mod pings;
 
 use super::why::Scene;
 use super::{Api, Caller, Problem};
+use crate::admin::blocking::off_runtime;
 use crate::broker::VoterState;
 use crate::gossip::{Liveness, MembershipView};
 use crate::peer::PeerPool;
@@ -100,11 +101,11 @@ async fn live_cluster(caller: Caller) -> Result<impl IntoResponse, Problem> {
         Some((_, json)) => json,
         None => {
             let scene = observation.scene(live.node, image);
-            let scan = tokio::task::spawn_blocking(move || {
+            let scan = off_runtime(move || {
                 let json = serde_json::to_vec(&LiveCluster::of(&scene, &observation.gossip));
                 last.insert((observation, json.expect("the response is plain data").into())).1.clone()
             });
-            scan.await.map_err(|error| Problem::unavailable(error.to_string()))?
+            scan.await?
         }
     };
     Ok(([(header::CONTENT_TYPE, "application/json")], json))

@@ -1,6 +1,7 @@
 //! Lists what a principal may do: the authorizer's decisions for each pattern that its ACLs name.
 
 use crate::admin::access::operations_on;
+use crate::admin::blocking::off_runtime;
 use crate::admin::pages::{Listing, SortKey, SummaryQuery};
 use crate::admin::{Caller, Problem};
 use crate::client::acls::{OPERATIONS, PATTERN_TYPES, RESOURCE_TYPES};
@@ -142,5 +143,5 @@ pub async fn effective_access(
     let authorizer = caller.authorizer()?.clone();
     let image = caller.image();
     let evaluate = move || Evaluation { authorizer: &authorizer, acls: &image.acls, principal, host }.run(&query);
-    tokio::task::spawn_blocking(evaluate).await.map(Json).map_err(|error| Problem::unavailable(error.to_string()))
+    off_runtime(evaluate).await.map(Json)
 }

@@ -2,6 +2,7 @@
 
 use super::sizes::LogSizes;
 use super::summary::{ReplicationHealth, TopicSummary, replication_factor};
+use crate::admin::blocking::off_runtime;
 use crate::admin::history::{self, Rates, TopicRates};
 use crate::admin::pages::{Listing, SortKey, SummaryQuery};
 use crate::admin::{Api, Caller, Problem};
@@ -98,7 +99,7 @@ impl TopicList {
         step: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, Problem> {
         let list = self.clone();
-        tokio::task::spawn_blocking(move || step(&list)).await.map_err(|error| Problem::unavailable(error.to_string()))
+        off_runtime(move || step(&list)).await
     }
 
     /// The matching topics, sorted by name.

@@ -15,12 +15,12 @@ mod topic;
 
 use super::super::scope::Scope;
 use super::leaders::{self, RecordsError};
+use crate::admin::blocking::off_runtime;
 use crate::admin::memory::Held;
 use crate::admin::named::in_range;
-use crate::admin::record_reader::{FETCH_BYTES, SHOWN_COST, shutting_down};
+use crate::admin::record_reader::{FETCH_BYTES, SHOWN_COST};
 use crate::admin::{Api, Problem};
 use crate::client::{IsolationLevel, now_ms};
-use crate::storage::blocking;
 use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
@@ -144,8 +144,8 @@ async fn search_records(
         scope.caller.check_login()?;
         scope.refresh();
     };
-    let json = blocking(move || serde_json::to_vec(&page).expect("a page holds only text and numbers"));
-    let json = json.await.ok_or_else(shutting_down)?;
+    let json = off_runtime(move || serde_json::to_vec(&page).expect("a page holds only text and numbers"));
+    let json = json.await?;
     memory.grow_to(json.len())?;
     Ok(([(header::CONTENT_TYPE, "application/json")], memory.into_body(json)).into_response())
 }
@@ -153,7 +153,7 @@ async fn search_records(
 async fn page_query(request: &mut RecordSearch) -> Result<PageQuery, Problem> {
     let max_time_ms = in_range("max_time_ms", request.max_time_ms.unwrap_or(1000), 1..=20_000)?;
     let matcher = match request.filter.take() {
-        Some(filter) => Some(blocking(move || Matcher::new(filter)).await.ok_or_else(shutting_down)??),
+        Some(filter) => Some(off_runtime(move || Matcher::new(filter)).await??),
         None => None,
     };
     Ok(PageQuery {
