@@ -66,17 +66,26 @@ test("dead letters are redriven, and the queue is deleted", async ({ page, clust
   await expect(cluster.api("GET", `/admin/v1/groups/${queue}`)).rejects.toThrow("404");
 });
 
-test("a redrive stops at a deleted record until the user skips it", async ({ page, cluster, open, unique }) => {
+test("a redrive skips only deleted records, and only on request", async ({ page, cluster, open, unique }) => {
   const queue = unique("expired");
-  await withDeadLetters(cluster, queue, ["deleted", "kept"]);
-  const partitions = [{ partition_id: 0, before_offset: 1 }];
+  await withDeadLetters(cluster, queue, ["deleted", "deleted too", "kept"]);
+  const partitions = [{ partition_id: 0, before_offset: 2 }];
   await cluster.api("POST", `${cluster.v3}/topics/${queue}/records:delete`, { partitions });
   await open(`/queues/${queue}/dead-letters`);
   await button(page, "Redrive all").click();
   await button(page, "Redrive").click();
   await expect(page.getByRole("dialog").getByRole("alert")).toContainText(`${queue}-0@0 is no longer`);
+  // Someone else skips the second record just before this page does.
+  let skips = 0;
+  await page.route("**/redrive", async (route) => {
+    if (route.request().postDataJSON().skip && ++skips === 2) {
+      await cluster.api("POST", `${cluster.v3}/share-groups/${queue}/redrive`, { skip: true, max_records: 1 });
+    }
+    await route.fallback();
+  });
   await page.getByLabel("Skip deleted records").check();
   await button(page, "Redrive").click();
   await expect(page.getByText("No dead letters")).toBeVisible();
   expect((await receive(cluster, queue)).value.data).toBe("kept");
+  expect(skips).toBe(2);
 });
