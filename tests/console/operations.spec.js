@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import { expect, expectAccessible, loaded, test } from "./support/fixtures.js";
+import { expect, expectAccessible, loaded, SLOW_FAILOVER, test } from "./support/fixtures.js";
 
 const button = (scope, name) => scope.getByRole("button", { name, exact: true });
 const row = (page, hasText) => page.getByRole("row").filter({ hasText });
@@ -75,6 +75,7 @@ test.describe("on a private cluster", () => {
   test.use({
     clusterKind: "private",
     clusterSettings: {
+      ...SLOW_FAILOVER,
       "balancer.interval.ms": 200,
       // Otherwise plans would depend on how fast the machine produces.
       "balancer.imbalance.min.bytes.per.second": 2 ** 30,

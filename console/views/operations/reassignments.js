@@ -192,7 +192,9 @@ function changeThrottle({ bytes_per_second }) {
 
 /** @param {MovePage} data */
 function cancelAll({ moves, total }) {
-  return confirmCancel(format.plural(total, "partition"), moves, () => api.delete("/admin/v1/reassignments"));
+  return confirmCancel(`all moving partitions (now ${format.integer(total)})`, moves, () =>
+    api.delete("/admin/v1/reassignments"),
+  );
 }
 
 /** @param {Move} move */

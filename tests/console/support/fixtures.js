@@ -10,7 +10,7 @@ export { expectAccessible, loaded } from "./browser.js";
 export { expect };
 
 /** A busy machine must not cause a failover in tests that expect none. */
-const SLOW_FAILOVER = {
+export const SLOW_FAILOVER = {
   "quorum.heartbeat.interval.ms": 250,
   "quorum.election.timeout.min.ms": 2000,
   "quorum.election.timeout.max.ms": 2500,
