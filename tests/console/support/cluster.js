@@ -99,7 +99,9 @@ export class Cluster {
 
   /** Waits for `check` to pass on each running node, because metadata reaches them one by one. */
   async #onEveryNode(check) {
-    for (const node of await this.#running()) await expect(() => check(node)).toPass(WAIT);
+    const running = await this.#running();
+    if (running.length === 0) throw new Error(`no node is running in ${this.directory}`);
+    for (const node of running) await expect(() => check(node)).toPass(WAIT);
   }
 
   kill(node) {
