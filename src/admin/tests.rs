@@ -177,7 +177,8 @@ fn every_route_is_documented_and_every_documented_path_is_routed() {
     let routed: BTreeSet<&str> = told.split('"').filter(|text| text.starts_with('/')).collect();
     let mut document = openapi::document();
     let documented: BTreeSet<&str> = document.paths.paths.keys().map(String::as_str).collect();
-    assert_eq!(routed, documented);
+    let console_files = BTreeSet::from(["/", "/console", "/console/", "/console/{*file}"]);
+    assert_eq!(routed, &documented | &console_files);
     assert!(documented.len() > 40 && documented.contains("/health/live"), "{documented:?}");
     let operations: Vec<_> =
         document.paths.paths.values_mut().flat_map(openapi::operations).map(|(_, operation)| operation).collect();

@@ -45,7 +45,11 @@ async fn what_would_move_is_told_before_it_does() {
     let planned = json!([{"topic": "t1", "partition": 0, "to": [3, 1], "adding": [3], "in_sync": [], "removing": [2]}]);
     assert_eq!(body(&answer)["moves"], planned);
     let answer = ask_of(fake(&scenario), &get_of("/admin/v1/reassignments")).await;
-    assert_eq!(body(&answer), json!({"moves": [], "next": null, "bytes_per_second": null}), "nothing has begun");
+    assert_eq!(
+        body(&answer),
+        json!({"moves": [], "total": 0, "next": null, "bytes_per_second": null}),
+        "nothing has begun"
+    );
 }
 
 #[tokio::test]
