@@ -8,7 +8,7 @@ export default defineConfig({
   // Each worker has its own browser and clusters.
   workers: 2,
   // Timeouts only end a test that has failed. They allow for a debug build on a busy machine.
-  timeout: 180_000,
+  timeout: 300_000,
   expect: { timeout: 30_000 },
   maxFailures: 10,
   use: {
