@@ -167,8 +167,7 @@ async fn list_acls(
     )
 )]
 async fn create_acl(scope: Scope, body: Result<Json<AclBinding>, JsonRejection>) -> Result<Response, Problem> {
-    scope.caller.authorizer()?;
-    let acl = Acl::from(body?.0);
+    let acl = Acl::from(accepted(&scope, body)?);
     create(&scope, std::slice::from_ref(&acl)).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, shown(&scope, acl).metadata.this)]).into_response())
 }
@@ -189,9 +188,17 @@ async fn create_acls(
     scope: Scope,
     body: Result<Json<CreateAclRequestDataList>, JsonRejection>,
 ) -> Result<StatusCode, Problem> {
-    scope.caller.authorizer()?;
-    let new: Vec<Acl> = body?.0.data.into_iter().map(Acl::from).collect();
+    let new: Vec<Acl> = accepted(&scope, body)?.data.into_iter().map(Acl::from).collect();
     create(&scope, &new).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// SECURITY_DISABLED takes precedence, as in release 0.1.0, and also names a mistake in the body.
+fn accepted<T>(scope: &Scope, body: Result<Json<T>, JsonRejection>) -> Result<T, Problem> {
+    let Err(mut disabled) = scope.caller.authorizer() else { return Ok(body?.0) };
+    if let Err(invalid) = body {
+        disabled.detail = format!("{}; {}", disabled.detail, Problem::from(invalid).detail);
+    }
+    Err(disabled)
 }
 
 async fn create(scope: &Scope, new: &[Acl]) -> Result<(), Problem> {

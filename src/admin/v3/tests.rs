@@ -121,6 +121,7 @@ async fn bad_input_is_told_by_the_name_of_the_field() {
         (get("/acls"), 400, 40002, "SECURITY_DISABLED"),
         (post("/acls", acl), 400, 40002, "SECURITY_DISABLED"),
         (post("/acls", "{}"), 400, 40002, "SECURITY_DISABLED"),
+        (post("/acls", "{}"), 400, 40002, "resource_type"),
         (post("/acls:batch", "{"), 400, 40002, "SECURITY_DISABLED"),
         (post("/acls:batch", "{\"data\":[]}"), 400, 40002, "SECURITY_DISABLED"),
         (get("/brokers/3"), 404, 404, "broker 3 is not in service"),
@@ -217,9 +218,7 @@ async fn every_route_with_a_body_ignores_a_byte_order_mark() {
             let request = post_of(&path, JSON, "\u{feff}{").replacen("POST", &method.to_uppercase(), 1);
             let response = ask_of(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
             let is_parsed = response.contains("EOF while parsing an object") || response.contains("inside a record");
-            // Only a node with an authorizer parses ACLs: see tests/it/http_security/acls.rs.
-            let is_expected = if path.contains("/acls") { response.contains("SECURITY_DISABLED") } else { is_parsed };
-            assert!(is_expected, "{method} {path}: {response}");
+            assert!(is_parsed, "{method} {path}: {response}");
             routes += 1;
         }
     }

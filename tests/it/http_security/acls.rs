@@ -1,4 +1,4 @@
-//! The bodies of the ACL routes, which only a node with an authorizer parses.
+//! The bodies of the ACL routes on a node with an authorizer.
 
 use super::{Client, secured_node};
 
