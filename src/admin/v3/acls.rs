@@ -197,6 +197,7 @@ fn accepted<T>(scope: &Scope, body: Result<Json<T>, JsonRejection>) -> Result<T,
     let Err(mut disabled) = scope.caller.authorizer() else { return Ok(body?.0) };
     if let Err(invalid) = body {
         disabled.detail = format!("{}; {}", disabled.detail, Problem::from(invalid).detail);
+        disabled.message.clone_from(&disabled.detail);
     }
     Err(disabled)
 }
