@@ -5,6 +5,7 @@
 
 import * as format from "../../lib/format.js";
 import { html, nothing, svg } from "../../lib/html.js";
+import { href } from "../../lib/router.js";
 
 /** @import { Schema } from "../../lib/api.js" */
 /** @typedef {{ x: number, y: number }} Point */
@@ -68,13 +69,14 @@ export function diagram({ controller, links }, racks, marked) {
     return from && to && arrow(link, { from, to, radius, width, isLabelled });
   });
   const discs = nodes.map(
-    (node, index) => svg`<g class="diagram-node" data-node=${node.node_id} data-state=${node.state}
+    (node, index) => svg`<a class="diagram-node" data-node=${node.node_id} data-state=${node.state}
+    href=${href(node.is_broker ? ["brokers", node.node_id] : ["brokers"])}
     ?data-marked=${node.node_id === marked}
     transform="translate(${xy(polar(index / count, orbit))}) scale(${radius / 30})">
     ${disc(node, node.node_id === controller, radius >= LABELLED_RADIUS_MIN, index / count)}
-  </g>`,
+  </a>`,
   );
-  return html`<svg class="diagram" viewBox="-178 -178 356 356" role="img"
+  return html`<svg class="diagram" viewBox="-178 -178 356 356" role="group"
     ?data-dense=${shown.length > DENSE_ARROWS} ?data-small=${radius < LABELLED_RADIUS_MIN}
     aria-label="Diagram of the nodes and their replication, which the next list describes">
     ${sectors}${arrows}${discs}

@@ -38,11 +38,6 @@ function nodeAt({ target }) {
   return id ? Number(id) : undefined;
 }
 
-/** @param {Event} event */
-function scrollToNode(event) {
-  document.querySelector(`.node-list > [data-node="${nodeAt(event)}"]`)?.scrollIntoView({ block: "nearest" });
-}
-
 export function nodesPanel() {
   /** @type {number | undefined} */
   let marked;
@@ -65,7 +60,7 @@ export function nodesPanel() {
     /** @param {Node} node */
     const item = (node) => html`<li data-node=${node.node_id} ?data-marked=${node.node_id === marked}
       aria-label=${nodeName(node)}>${details(node, cluster, loads.get(node.node_id))}</li>`;
-    const content = html`<div class="nodes" @click=${scrollToNode}
+    const content = html`<div class="nodes"
       @pointerover=${mark} @pointerleave=${mark} @focusin=${mark} @focusout=${mark}>
       ${diagram(cluster, Map.groupBy(nodes, rackOf), marked)}
       <ul class="node-list" aria-label="Nodes">${repeat(nodes, (node) => node.node_id, item)}</ul>
