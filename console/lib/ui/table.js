@@ -130,7 +130,8 @@ export function listState(page, { sort = "", order = "asc", limit = 50 } = {}) {
      * Filters, sorts and pages a complete list in the browser, as the server does.
      * @template Row
      * @param {readonly Row[]} all
-     * @param {{ text?: (row: Row) => string, sort?: Record<string, (row: Row) => SortKey> }} [fields]
+     * @param {{ text?: (row: Row) => string, sort?: Record<string, (row: Row) => SortKey> }}
+     * [fields]
      */
     apply(all, { text, sort: keys = {} } = {}) {
       const { search, sort, order, offset } = query();

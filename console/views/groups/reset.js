@@ -1,4 +1,5 @@
-// The dialog that resets offsets. Its preview follows the form, and it submits exactly that preview.
+// The dialog that resets offsets. Its preview follows the form, and it submits exactly that
+// preview.
 
 import { ApiError, api, toJson } from "../../lib/api.js";
 import * as format from "../../lib/format.js";

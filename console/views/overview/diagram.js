@@ -138,7 +138,8 @@ function arrow({ leader, follower, partitions, out_of_sync }, { from, to, radius
  * @param {Schema<"LiveNode">} node
  * @param {boolean} isController
  * @param {boolean} isLabelled
- * @param {number} turns Its angle. The mark of its role sits on the outer side, clear of the arrows.
+ * @param {number} turns Its angle. The mark of its role sits on the outer side, clear of the
+ * arrows.
  */
 function disc({ node_id, state, leaders, replicas, out_of_sync, is_voter }, isController, isLabelled, turns) {
   const inSync = 1 - out_of_sync / replicas;
