@@ -1,11 +1,10 @@
 //! The audit log, the first admin and token expiry on secured clusters.
 
 use crate::harness::{Cluster, Role, ask_on, rookery};
+use crate::raw_clients::streams_join;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::streams_group_heartbeat::{Subtopology, TopicInfo, Topology};
-use rookery_protocol::messages::{
-    CreateDelegationTokenRequest, FindCoordinatorRequest, RenewDelegationTokenRequest, StreamsGroupHeartbeatRequest,
-};
+use rookery_protocol::messages::streams_group_heartbeat::{Subtopology, TopicInfo};
+use rookery_protocol::messages::{CreateDelegationTokenRequest, FindCoordinatorRequest, RenewDelegationTokenRequest};
 use serde_json::Value;
 use std::fs;
 
@@ -129,17 +128,7 @@ fn the_internal_topics_of_a_streams_group_are_audited_and_count_as_mutations() {
         state_changelog_topics: vec![changelog("changelog-a"), changelog("changelog-b")],
         ..Default::default()
     };
-    let join = StreamsGroupHeartbeatRequest {
-        group_id: "app".into(),
-        member_id: "member".into(),
-        process_id: Some("process".into()),
-        rebalance_timeout_ms: 300_000,
-        topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
-        active_tasks: Some(Vec::new()),
-        standby_tasks: Some(Vec::new()),
-        warmup_tasks: Some(Vec::new()),
-        ..Default::default()
-    };
+    let join = streams_join("app", subtopology);
     let mut admin = cluster.login(0, "admin", &cluster.admin_password());
     cluster.until("the second changelog exceeds the quota", || {
         ask_on(&mut admin, 3, &FindCoordinatorRequest { key: "app".into(), ..Default::default() });

@@ -128,12 +128,9 @@ pub fn join_consumer_group(cluster: &Cluster, group: &str, topic_regex: &str) {
     });
 }
 
-/// Joins a streams group (KIP-1071) as `member`, and returns once it is assigned tasks.
-pub fn join_streams_group(cluster: &Cluster, group: &str, topic: &str) {
-    find_coordinator(cluster, GROUP_KEY, group);
-    let subtopology =
-        Subtopology { subtopology_id: "0".into(), source_topics: vec![topic.into()], ..Default::default() };
-    let mut request = StreamsGroupHeartbeatRequest {
+/// The first heartbeat of `member`.
+pub fn streams_join(group: &str, subtopology: Subtopology) -> StreamsGroupHeartbeatRequest {
+    StreamsGroupHeartbeatRequest {
         group_id: group.into(),
         member_id: "member".into(),
         process_id: Some("process".into()),
@@ -143,7 +140,15 @@ pub fn join_streams_group(cluster: &Cluster, group: &str, topic: &str) {
         standby_tasks: Some(Vec::new()),
         warmup_tasks: Some(Vec::new()),
         ..Default::default()
-    };
+    }
+}
+
+/// Joins a streams group (KIP-1071) as `member`, and returns once it is assigned tasks.
+pub fn join_streams_group(cluster: &Cluster, group: &str, topic: &str) {
+    find_coordinator(cluster, GROUP_KEY, group);
+    let subtopology =
+        Subtopology { subtopology_id: "0".into(), source_topics: vec![topic.into()], ..Default::default() };
+    let mut request = streams_join(group, subtopology);
     cluster.until("the member has tasks", || {
         let response = send(cluster, 1, &request, |r| r.error_code);
         request.member_epoch = response.member_epoch;
