@@ -7,6 +7,7 @@ use bytes::Bytes;
 use divan::counter::BytesCount;
 use divan::{Bencher, black_box};
 use rookery_protocol::batch::{ProduceRules, RecordBatch, RecordBatchBuilder};
+use rookery_protocol::checksum::crc32c;
 use rookery_protocol::codec::Decoder;
 use rookery_protocol::compression::Compression;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, FetchableTopicResponse, PartitionData};
@@ -77,7 +78,7 @@ fn validate_every_record(bencher: Bencher<'_, '_>, record_bytes: usize) {
 fn validate_compressed(bencher: Bencher<'_, '_>, codec: &Compression) {
     let mut batch = RecordBatchBuilder::new().compression(*codec);
     while batch.plain_size() < BATCH_BYTES {
-        let user = crc32c::crc32c(&batch.len().to_be_bytes());
+        let user = crc32c(&batch.len().to_be_bytes());
         let value = format!(r#"{{"user":{user},"action":"view","page":"/items/{}","status":200}}"#, user % 1000);
         batch.push(1_000, None, Some(value.as_bytes()), &[]);
     }

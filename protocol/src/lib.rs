@@ -14,6 +14,7 @@
 //! | valid and internal topic names | [`topics`] |
 //! | record batches: view, validation, records, builder | [`batch`] |
 //! | gzip, snappy, lz4, zstd | [`compression`] |
+//! | CRC-32C | [`checksum`] |
 //!
 //! This crate has no sockets, tasks, clocks or broker logic. It never waits, logs or keeps state.
 //!
@@ -26,6 +27,7 @@
 #![warn(missing_docs)]
 
 pub mod batch;
+pub mod checksum;
 pub mod codec;
 pub mod compression;
 pub mod error;

@@ -8,6 +8,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use rookery_protocol::checksum::crc32c;
 use rookery_raft::ids::{ClusterId, NodeId};
 use uuid::Uuid;
 
@@ -87,7 +88,7 @@ pub(super) fn encode(cluster_id: ClusterId, packet: &Packet<'_>) -> Bytes {
             bytes.put_i32(accuser.0);
         }
     }
-    bytes.put_u32(crc32c::crc32c(&bytes));
+    bytes.put_u32(crc32c(&bytes));
     bytes.freeze()
 }
 
@@ -99,7 +100,7 @@ pub(super) fn decode(cluster_id: ClusterId, bytes: &[u8]) -> Result<Packet<'_>, 
         return Err(Dropped::Malformed);
     }
     let (checked, mut crc) = bytes.split_at(bytes.len() - CRC_LEN);
-    if crc.get_u32() != crc32c::crc32c(checked) {
+    if crc.get_u32() != crc32c(checked) {
         return Err(Dropped::Malformed);
     }
     let mut rest = &checked[2..];

@@ -12,6 +12,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -114,7 +115,7 @@ pub(super) fn encode(
         Coverage::FirstSegment => &segments[..segments.len().min(1)],
     };
     let checked: usize = covered.iter().map(Bytes::len).sum();
-    let body_crc = covered.iter().fold(0, |crc, segment| crc32c::crc32c_append(crc, segment));
+    let body_crc = covered.iter().fold(0, |crc, segment| crc32c_append(crc, segment));
     let mut header = BytesMut::with_capacity(HEADER_LEN);
     header.put_u32(u32::try_from(AFTER_LENGTH + size).expect("the lane's bound is far below 4 GiB"));
     header.put_u16(kind);
@@ -126,7 +127,7 @@ pub(super) fn encode(
     header.put_u64(correlation);
     header.put_u32(u32::try_from(checked).expect("no more than the body"));
     header.put_u32(body_crc);
-    header.put_u32(crc32c::crc32c(&header));
+    header.put_u32(crc32c(&header));
     Ok(Outbound { header: header.freeze(), segments })
 }
 
@@ -139,7 +140,7 @@ impl FrameHeader {
         let correlation = buf.get_u64();
         let checked = buf.get_u32() as usize;
         let body_crc = buf.get_u32();
-        if buf.get_u32() != crc32c::crc32c(&bytes[..HEADER_LEN - 4]) {
+        if buf.get_u32() != crc32c(&bytes[..HEADER_LEN - 4]) {
             return Err(FrameError::HeaderChecksum);
         }
         let body_len = length.checked_sub(AFTER_LENGTH).ok_or(FrameError::TooShort(length))?;
@@ -189,7 +190,7 @@ pub(super) async fn read_body<R: AsyncRead + Unpin>(reader: &mut R, header: &Fra
             return Err(FrameError::Truncated);
         }
     }
-    if crc32c::crc32c(&body[..header.checked]) != header.body_crc {
+    if crc32c(&body[..header.checked]) != header.body_crc {
         return Err(FrameError::BodyChecksum);
     }
     Ok(body.freeze())

@@ -13,6 +13,7 @@
 
 use super::{Lane, PeerError, PeerIdentity, Refusal};
 use bytes::{Buf, BufMut, TryGetError};
+use rookery_protocol::checksum::{crc32c, crc32c_append};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -219,7 +220,7 @@ pub(super) fn message(payload: &[u8]) -> Vec<u8> {
     bytes.put_slice(MAGIC);
     bytes.put_u16(u16::try_from(payload.len()).expect("a handshake message is a few hundred bytes"));
     bytes.put_slice(payload);
-    bytes.put_u32(crc32c::crc32c(&bytes));
+    bytes.put_u32(crc32c(&bytes));
     bytes
 }
 
@@ -236,7 +237,7 @@ async fn read_message<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Vec<u8>, H
     let mut payload = vec![0u8; length];
     stream.read_exact(&mut payload).await?;
     let checksum = stream.read_u32().await?;
-    if checksum != crc32c::crc32c_append(crc32c::crc32c(&head), &payload) {
+    if checksum != crc32c_append(crc32c(&head), &payload) {
         return Err(HelloError::Checksum);
     }
     Ok(payload)

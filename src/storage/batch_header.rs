@@ -3,6 +3,7 @@
 use super::error::StorageError;
 use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
+use rookery_protocol::checksum::crc32c;
 
 /// The header of a slice that holds exactly one batch, with its checksum.
 pub fn checked(batch: &Bytes) -> Result<RecordBatchHeader, BatchError> {
@@ -88,7 +89,7 @@ pub mod testing {
             out.put_i32(sequence);
             out.put_i32(self.records);
             out.put_slice(&self.payload);
-            let crc = crc32c::crc32c(&out[21..]);
+            let crc = crc32c(&out[21..]);
             out[17..21].copy_from_slice(&crc.to_be_bytes());
             out.freeze()
         }

@@ -6,6 +6,8 @@
 //! probability of `bits / 2³²`, which is 0.8 % for 4 MiB: callers need a second check before they
 //! trust a correction of that many bytes.
 
+use rookery_protocol::checksum::crc32c;
+
 /// Castagnoli's polynomial, reflected. Also the syndrome of the last bit of any message.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// Bytes at the start of a record batch that its CRC does not cover. The CRC is the last four.
@@ -22,7 +24,7 @@ pub struct Bit {
 
 /// The one bit that makes `message` match `expected` when it is flipped, if there is one.
 pub fn flipped_bit(message: &[u8], expected: u32) -> Option<Bit> {
-    let syndrome = crc32c::crc32c(message) ^ expected;
+    let syndrome = crc32c(message) ^ expected;
     let mut candidate = POLYNOMIAL;
     for bit in (0..message.len() * 8).rev() {
         if candidate == syndrome {
@@ -36,7 +38,7 @@ pub fn flipped_bit(message: &[u8], expected: u32) -> Option<Bit> {
 /// Corrects one flipped bit in `message`, or tolerates one in `stored`. Returns whether the two
 /// match after that.
 pub fn correct(message: &mut [u8], stored: u32) -> bool {
-    if (crc32c::crc32c(message) ^ stored).count_ones() <= 1 {
+    if (crc32c(message) ^ stored).count_ones() <= 1 {
         return true;
     }
     let Some(Bit { byte, mask }) = flipped_bit(message, stored) else { return false };

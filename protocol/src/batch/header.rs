@@ -1,5 +1,6 @@
 //! [`RecordBatchHeader`]: the first 61 bytes of a batch.
 
+use crate::checksum::crc32c;
 use bytes::{Buf, BufMut};
 
 use super::BatchError;
@@ -120,7 +121,7 @@ impl RecordBatchHeader {
             return Err(BatchError::Truncated { needed: HEADER_BYTES, actual: size });
         };
         self.write(&mut room);
-        self.crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+        self.crc = crc32c(&batch[ATTRIBUTES_AT..]);
         batch[CRC_AT..][..4].copy_from_slice(&self.crc.to_be_bytes());
         Ok(())
     }

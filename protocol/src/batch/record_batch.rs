@@ -1,5 +1,6 @@
 //! [`RecordBatch`]: one batch as a view over its bytes.
 
+use crate::checksum::crc32c;
 use bytes::{Bytes, BytesMut};
 
 use super::header::{ATTRIBUTES_AT, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT};
@@ -72,7 +73,7 @@ impl RecordBatch {
 
     /// The checksum of the bytes and the codec: what a batch from a leader or from the disk must hold.
     pub fn check(&self) -> Result<(), BatchError> {
-        let computed = crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..]);
+        let computed = crc32c(&self.bytes[ATTRIBUTES_AT..]);
         if computed != self.header.crc {
             return Err(BatchError::Checksum { stored: self.header.crc, computed });
         }
@@ -118,7 +119,7 @@ impl RecordBatch {
         let mut bytes = own(self.bytes);
         bytes[ATTRIBUTES_AT..][..2].copy_from_slice(&self.header.attributes.to_be_bytes());
         bytes[MAX_TIMESTAMP_AT..][..8].copy_from_slice(&self.header.max_timestamp.to_be_bytes());
-        self.header.crc = crc32c::crc32c(&bytes[ATTRIBUTES_AT..]);
+        self.header.crc = crc32c(&bytes[ATTRIBUTES_AT..]);
         bytes[CRC_AT..][..4].copy_from_slice(&self.header.crc.to_be_bytes());
         Self { bytes: bytes.freeze(), ..self }
     }

@@ -205,7 +205,7 @@ fn read_chunk(from: &mut impl Read, number: u64, payload: &mut Vec<u8>) -> Resul
     if payload.len() != length as usize {
         return Err(SnapshotError::Io(io::ErrorKind::UnexpectedEof.into()));
     }
-    if crc32c::crc32c(payload) != crc {
+    if crc_fast::crc32_iscsi(payload) != crc {
         return Err(SnapshotError::Corrupt(number));
     }
     Ok(())
@@ -232,7 +232,7 @@ impl<W: Write> ChunkWriter<W> {
         let length = u32::try_from(self.chunk.len()).ok().filter(|length| *length <= MAX_CHUNK_BYTES);
         let length = length.ok_or(SnapshotError::Inconsistent("an item is larger than any log entry"))?;
         self.to.write_all(&length.to_be_bytes())?;
-        self.to.write_all(&crc32c::crc32c(self.chunk.as_slice()).to_be_bytes())?;
+        self.to.write_all(&crc_fast::crc32_iscsi(self.chunk.as_slice()).to_be_bytes())?;
         self.to.write_all(self.chunk.as_slice())?;
         self.chunk.clear();
         Ok(())

@@ -55,7 +55,7 @@ pub enum DecodeError {
 pub(crate) fn seal(body: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(body.len() + 5);
     out.put_u8(FORMAT);
-    out.put_u32(crc32c::crc32c(body));
+    out.put_u32(crc_fast::crc32_iscsi(body));
     out.put_slice(body);
     out.freeze()
 }
@@ -69,7 +69,7 @@ pub(crate) fn unseal(bytes: &Bytes) -> Result<Bytes, DecodeError> {
     }
     let expected = reader.u32("checksum")?;
     let body = reader.rest();
-    let found = crc32c::crc32c(&body);
+    let found = crc_fast::crc32_iscsi(&body);
     if found != expected {
         return Err(DecodeError::Checksum { found, expected });
     }

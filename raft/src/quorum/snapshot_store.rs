@@ -16,6 +16,8 @@ use super::codec::{DecodeError, Encode, Reader, seal, unseal};
 use super::types::{LogIndexId, StoredMembershipConfig};
 use crate::ids::ClusterId;
 use bytes::{BufMut, Bytes, BytesMut};
+use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use crc_fast::Digest;
 use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -94,7 +96,7 @@ fn invalid(what: impl std::fmt::Display) -> io::Error {
 /// Writes the frame of a snapshot around an image's bytes.
 pub(crate) struct SnapshotWriter {
     sink: Box<dyn SnapshotSink>,
-    crc: u32,
+    crc: Digest,
     length: u64,
 }
 
@@ -108,13 +110,13 @@ impl SnapshotWriter {
         head.put_u32(metadata.len() as u32);
         head.put_slice(&metadata);
         sink.write(&head)?;
-        Ok(Self { sink, crc: 0, length: 0 })
+        Ok(Self { sink, crc: Digest::new(Crc32Iscsi), length: 0 })
     }
 
     pub(crate) fn finish(mut self) -> io::Result<Arc<dyn SnapshotBlob>> {
         let mut tail = BytesMut::new();
         tail.put_u64(self.length);
-        tail.put_u32(self.crc);
+        tail.put_u32(self.crc.finalize() as u32);
         self.sink.write(&tail)?;
         self.sink.finish()
     }
@@ -123,7 +125,7 @@ impl SnapshotWriter {
 impl Write for SnapshotWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.sink.write(bytes)?;
-        self.crc = crc32c::crc32c_append(self.crc, bytes);
+        self.crc.update(bytes);
         self.length += bytes.len() as u64;
         Ok(bytes.len())
     }
@@ -168,16 +170,16 @@ impl VerifiedSnapshot {
         let mut trailer = Reader::new(self.blob.read_at(self.end, TRAILER as usize)?);
         let length = trailer.u64("length").map_err(invalid)?;
         let expected = trailer.u32("checksum").map_err(invalid)?;
-        let mut crc = 0;
+        let mut crc = Digest::new(Crc32Iscsi);
         let mut reader = self.body();
         let mut chunk = vec![0; CHUNK];
         loop {
             match reader.read(&mut chunk)? {
                 0 => break,
-                n => crc = crc32c::crc32c_append(crc, &chunk[..n]),
+                n => crc.update(&chunk[..n]),
             }
         }
-        if length != self.end - self.body || crc != expected {
+        if length != self.end - self.body || crc.finalize() != u64::from(expected) {
             return Err(invalid("checksum mismatch"));
         }
         Ok(())

@@ -4,6 +4,7 @@ use crate::coordinator::group::share::FencingToken;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut};
+use rookery_protocol::checksum::crc32c;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -38,7 +39,7 @@ impl fmt::Display for Receipt {
         bytes.put_i64(self.offset);
         bytes.put_u64(self.token.0);
         bytes.put_u64(self.acquisition);
-        bytes.put_u32(crc32c::crc32c(&bytes));
+        bytes.put_u32(crc32c(&bytes));
         f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
     }
 }
@@ -49,7 +50,7 @@ impl FromStr for Receipt {
     fn from_str(text: &str) -> Result<Self, MalformedReceipt> {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| MalformedReceipt)?;
         let (mut body, checksum) = bytes.split_at_checked(BODY_BYTES).ok_or(MalformedReceipt)?;
-        if checksum != crc32c::crc32c(body).to_be_bytes() || body.get_u8() != VERSION {
+        if checksum != crc32c(body).to_be_bytes() || body.get_u8() != VERSION {
             return Err(MalformedReceipt);
         }
         let topic_id = TopicId(Uuid::from_u128(body.get_u128()));

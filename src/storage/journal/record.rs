@@ -35,6 +35,7 @@ use crate::storage::checksum::{self, Bit};
 use crate::storage::error::StorageError;
 use crate::storage::fs::io_error;
 use bytes::{Buf, BufMut};
+use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::borrow::Cow;
 use std::path::Path;
 
@@ -103,8 +104,8 @@ impl<'a> Record<'a> {
         rest.put_slice(&numbers.encode());
         rest.put_u32(length(self.bytes));
         rest.put_u32(length(changes.len()));
-        rest.put_u32(self.batches().chain([changes]).fold(0, crc32c::crc32c_append));
-        let crc = crc32c::crc32c(&header[..HEADER - 4]);
+        rest.put_u32(self.batches().chain([changes]).fold(0, crc32c_append));
+        let crc = crc32c(&header[..HEADER - 4]);
         header[HEADER - 4..].copy_from_slice(&crc.to_be_bytes());
         header
     }
@@ -129,7 +130,7 @@ fn header_in(bytes: &[u8], salt: u64) -> Option<[u8; HEADER]> {
     let mut header: [u8; HEADER] = bytes.try_into().ok()?;
     let (fields, crc) = header.split_last_chunk_mut()?;
     let matches = checksum::correct(fields, u32::from_be_bytes(*crc)) && fields[..8] == salt.to_be_bytes();
-    *crc = crc32c::crc32c(fields).to_be_bytes();
+    *crc = crc32c(fields).to_be_bytes();
     matches.then_some(header)
 }
 
@@ -143,7 +144,7 @@ fn next_record<'a>(content: &'a [u8], at: &mut usize, salt: u64) -> Option<Found
     let (batches, changes, crc) = (fields.get_u32() as usize, fields.get_u32() as usize, fields.get_u32());
     let body_at = begin + HEADER;
     let body = content[body_at..].get(..batches + changes).map(|bytes| Body { bytes, batches_end: batches, crc });
-    let is_body_intact = body.is_some_and(|body| crc32c::crc32c(body.bytes) == crc);
+    let is_body_intact = body.is_some_and(|body| crc32c(body.bytes) == crc);
     *at = if is_body_intact { body_at + batches + changes } else { body_at };
     Some(Found { numbers, has_flipped_header: content[begin..body_at] != header, body_at, body, is_body_intact })
 }

@@ -3,6 +3,7 @@
 //! The body is record batches, each with a CRC of its own, followed by the index changes.
 
 use crate::storage::checksum::{self, BATCH_PREFIX, Bit, batch_crc};
+use rookery_protocol::checksum::{crc32c, crc32c_append, crc32c_combine};
 
 /// Bytes of a batch up to and including its length field.
 const LENGTH_END: usize = 12;
@@ -38,17 +39,17 @@ impl<'a> Body<'a> {
     /// intact. The body's CRC is computed with each batch's CRC field in place of those bytes.
     pub fn has_intact_changes(&self) -> bool {
         let add = |crc, batch: &[u8]| {
-            let crc = crc32c::crc32c_append(crc, &batch[..BATCH_PREFIX]);
-            Some(crc32c::crc32c_combine(crc, batch_crc(batch)?, batch.len() - BATCH_PREFIX))
+            let crc = crc32c_append(crc, &batch[..BATCH_PREFIX]);
+            Some(crc32c_combine(crc, batch_crc(batch)?, batch.len() - BATCH_PREFIX))
         };
         let of_batches = split(&self.bytes[..self.batches_end]).and_then(|all| all.into_iter().try_fold(0, add));
-        of_batches.is_some_and(|crc| crc32c::crc32c_append(crc, self.changes()) == self.crc)
+        of_batches.is_some_and(|crc| crc32c_append(crc, self.changes()) == self.crc)
     }
 }
 
 /// Whether the bytes are a record batch that matches its CRC.
 pub fn matches_its_crc(batch: &[u8]) -> bool {
-    batch_crc(batch).is_some_and(|crc| crc == crc32c::crc32c(&batch[BATCH_PREFIX..]))
+    batch_crc(batch).is_some_and(|crc| crc == crc32c(&batch[BATCH_PREFIX..]))
 }
 
 /// Splits batches by their length fields; `None` if those do not add up.

@@ -7,6 +7,7 @@
 
 use crate::storage::fs::write_durably;
 use parking_lot::{Condvar, Mutex};
+use rookery_protocol::checksum::crc32c;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -88,7 +89,7 @@ fn slot(counter: u64, commit: u64) -> [u8; SLOT_BYTES] {
     slot[..8].copy_from_slice(&MAGIC);
     slot[8..16].copy_from_slice(&counter.to_be_bytes());
     slot[16..24].copy_from_slice(&commit.to_be_bytes());
-    let checksum = crc32c::crc32c(&slot[..24]);
+    let checksum = crc32c(&slot[..24]);
     slot[24..].copy_from_slice(&checksum.to_be_bytes());
     slot
 }
@@ -109,7 +110,7 @@ fn read_slot(file: &File, at: u64) -> io::Result<Option<(u64, u64)>> {
 
 fn parse_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64)> {
     let (content, checksum) = slot.split_last_chunk::<4>()?;
-    if content[..8] != MAGIC || crc32c::crc32c(content).to_be_bytes() != *checksum {
+    if content[..8] != MAGIC || crc32c(content).to_be_bytes() != *checksum {
         return None;
     }
     let counter = u64::from_be_bytes(*content[8..].first_chunk()?);

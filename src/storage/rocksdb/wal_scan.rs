@@ -25,6 +25,7 @@
 
 use super::keys::COMMIT;
 use crate::storage::journal::{COMMIT_VALUE, CommitNumbers};
+use rookery_protocol::checksum::{crc32c, crc32c_append};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
@@ -216,7 +217,7 @@ fn physical_record(block: &[u8]) -> Option<(u8, &[u8], &[u8])> {
         return None;
     }
     let (payload, rest) = rest.split_at(length);
-    let checksum = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload);
+    let checksum = crc32c_append(crc32c(&[kind]), payload);
     let masked = checksum.rotate_right(15).wrapping_add(0xa282_ead8);
     (masked.to_le_bytes() == header[..4]).then_some((kind, payload, rest))
 }
