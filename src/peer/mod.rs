@@ -10,6 +10,7 @@
 //! | `writer` | one task per connection that writes frames vectored, without copying their segments |
 //! | `connection` | the dialling end: calls by correlation id |
 //! | [`pool`](PeerPool) | one connection per (node, lane), made when first needed; backoff |
+//! | `threads` | single-threaded runtimes for connections and their callers |
 //! | [`probe`](ProbeOutcome) | "is that process there?", on a fresh connection |
 //! | [`server`](PeerServer) | the accepting end: handshake, services, bounds, graceful end |
 //! | `message`, `retry` | for services: MessagePack bodies, and retries that follow a leader |
@@ -64,6 +65,7 @@ mod session;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod writer;
 
 pub use address_book::{AddressBook, PeerAddress};

@@ -17,6 +17,7 @@ use super::connection::{Connection, Surroundings};
 use super::metrics;
 use super::probe::{self, ProbeOutcome};
 use super::service::KIND_PING;
+use super::threads::PeerThreads;
 use super::{AddressBook, Lane, LocalIdentity, PeerAddress, PeerConfig, PeerError, PeerEvents, PeerSecurity};
 use bytes::Bytes;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,9 +45,10 @@ pub(crate) trait Carrier: Send + Sync {
     fn probe(&self, node: NodeId) -> BoxFuture<'static, ProbeOutcome>;
 }
 
-/// Calls to peers. A cheap handle.
+/// Calls to peers. A cheap handle. Its connections run on their lane's runtime, unless it has one
+/// of its own.
 #[derive(Clone)]
-pub struct PeerPool(Arc<Inner>, Purpose);
+pub struct PeerPool(Arc<Inner>, Purpose, Option<Handle>);
 
 /// Handles with the same purpose share their connections.
 type Purpose = Option<&'static str>;
@@ -62,6 +65,7 @@ struct Inner {
     closing: CancellationToken,
     abort: CancellationToken,
     tracker: TaskTracker,
+    threads: PeerThreads,
     #[cfg(test)]
     carrier: Option<Arc<dyn Carrier>>,
 }
@@ -122,9 +126,11 @@ impl PeerPool {
                 closing: CancellationToken::new(),
                 abort: CancellationToken::new(),
                 tracker: TaskTracker::new(),
+                threads: PeerThreads::default(),
                 #[cfg(test)]
                 carrier: None,
             }),
+            None,
             None,
         )
     }
@@ -132,7 +138,20 @@ impl PeerPool {
     /// A handle with its own connections and in-flight limits, so that its calls never wait behind
     /// the lane's other traffic. It shuts down with this pool.
     pub(crate) fn dedicated(&self, purpose: &'static str) -> Self {
-        Self(self.0.clone(), Some(purpose))
+        Self(self.0.clone(), Some(purpose), None)
+    }
+
+    /// A [dedicated](Self::dedicated) handle whose connections run on the thread for `node`, and
+    /// that thread's runtime. `None` without [`PeerConfig::runtimes`], or if no thread can start.
+    pub(crate) fn on_thread_for(&self, node: NodeId, purpose: &'static str) -> Option<(Self, Handle)> {
+        self.0.config.runtimes.as_ref()?;
+        match self.0.threads.runtime(node) {
+            Ok(runtime) => Some((Self(self.0.clone(), Some(purpose), Some(runtime.clone())), runtime)),
+            Err(error) => {
+                tracing::warn!(node = node.0, %error, "cannot start a thread for this peer; using the shared threads");
+                None
+            }
+        }
     }
 
     /// A pool over something else than sockets.
@@ -143,9 +162,9 @@ impl PeerPool {
         events: PeerEvents,
         carrier: Arc<dyn Carrier>,
     ) -> Self {
-        let Self(inner, _) = Self::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5));
+        let Self(inner, ..) = Self::new(identity, book, PeerConfig::default(), events, Arc::new(|| 0.5));
         let inner = Arc::into_inner(inner).expect("nobody else has it yet");
-        Self(Arc::new(Inner { carrier: Some(carrier), ..inner }), None)
+        Self(Arc::new(Inner { carrier: Some(carrier), ..inner }), None, None)
     }
 
     /// One request and its response. `segments` are written one after the other without being copied together; on
@@ -305,7 +324,9 @@ impl PeerPool {
         }
         let (over, attempt) = watch::channel(());
         state.link = Link::Connecting(attempt.clone());
-        let (pool, slot, runtime) = (self.clone(), slot.clone(), inner.config.runtime(lane));
+        let pool = self.clone();
+        let slot = slot.clone();
+        let runtime = self.2.clone().unwrap_or_else(|| inner.config.runtime(lane));
         let _there = runtime.enter();
         inner.tracker.spawn(async move {
             let around = Surroundings {

@@ -145,3 +145,7 @@ mod tests {
         assert!(error.to_string().contains("`rocksdb` feature"));
     }
 }
+
+pub(crate) fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
+    append()
+}

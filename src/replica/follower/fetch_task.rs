@@ -10,6 +10,11 @@
 //! **One message for two.** After records have come, the leader has to hear two things: that they are synced, and what is wanted next. Where the disk is quick the next fetch
 //! waits for it ([`SYNC_WAIT`] at most) and says both, which saves a progress message and its answer, and a tenth of the CPU under a load of single records.
 //! Where it is not, the fetch goes ahead, and network and disks work side by side.
+//!
+//! **One thread.** In a server, the task runs on a thread together with its connection, and commits
+//! small responses itself. A record then costs one wake-up, one read, one commit and one write. If
+//! the disk stalls in such a commit, the thread's streams fetch nothing until it ends. Their leaders
+//! treat them as slow followers, because probes are served by other threads.
 
 use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::peer::{Lane, PeerPool};
@@ -24,12 +29,13 @@ use crate::storage::{self, StorageError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
-use std::future::pending;
+use std::future::{pending, poll_fn};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
 /// The kind of a follower's fetch on the lane `Replication`.
 pub const KIND_FETCH: u16 = 1;
@@ -59,7 +65,6 @@ pub struct FetchTask {
     fetcher: Arc<Mutex<Fetcher>>,
     wake: Arc<Notify>,
     clock: Arc<dyn Clock>,
-    stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
@@ -73,17 +78,12 @@ impl FetchTask {
         let fetcher = Fetcher::new(cluster, node, broker_epoch, surroundings.config.clone());
         let (fetcher, wake) = (Arc::new(Mutex::new(fetcher)), Arc::new(Notify::new()));
         let clock = surroundings.clock.clone();
-        let stop = CancellationToken::new();
-        let stream = Stream { source, fetcher: fetcher.clone(), wake: wake.clone(), surroundings };
-        let stopped = stop.clone();
-        let task = tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = stopped.cancelled() => {}
-                () = stream.run() => {}
-            }
-        });
-        FetchTask { fetcher, wake, clock, stop, task }
+        let thread = surroundings.pool.on_thread_for(source, "replica fetch");
+        let may_block = thread.is_some();
+        let (pool, runtime) = thread.unwrap_or_else(|| (surroundings.pool.clone(), Handle::current()));
+        let surroundings = FetchSurroundings { pool, ..surroundings };
+        let stream = Stream { source, fetcher: fetcher.clone(), wake: wake.clone(), surroundings, may_block };
+        FetchTask { fetcher, wake, clock, task: runtime.spawn(stream.run()) }
     }
 
     /// Whether the stream is over though nobody ended it: it panicked.
@@ -141,7 +141,7 @@ impl FetchTask {
 
 impl Drop for FetchTask {
     fn drop(&mut self) {
-        self.stop.cancel();
+        self.task.abort();
     }
 }
 
@@ -150,6 +150,8 @@ struct Stream {
     fetcher: Arc<Mutex<Fetcher>>,
     wake: Arc<Notify>,
     surroundings: FetchSurroundings,
+    /// Whether the task's thread may wait for the disk.
+    may_block: bool,
 }
 
 impl Stream {
@@ -157,17 +159,18 @@ impl Stream {
         let mut fetch = None;
         let mut progress = None;
         loop {
-            if fetch.is_none() {
-                let request = self.fetcher.lock().next_request(self.surroundings.clock.now());
-                fetch = request.map(|request| Box::pin(self.fetch(request)));
-            }
-            if progress.is_none() {
-                let message = self.fetcher.lock().next_progress(self.surroundings.clock.now());
-                progress = message.map(|message| Box::pin(self.progress(message)));
-            }
-            // With both under way, nothing can be sent when something falls due.
-            let idle = fetch.is_none() || progress.is_none();
-            let due = self.fetcher.lock().next_due().filter(|_| idle);
+            let due = {
+                let now = self.surroundings.clock.now();
+                let mut fetcher = self.fetcher.lock();
+                if fetch.is_none() {
+                    fetch = fetcher.next_request(now).map(|request| Box::pin(self.fetch(request)));
+                }
+                if progress.is_none() {
+                    progress = fetcher.next_progress(now).map(|message| Box::pin(self.progress(message)));
+                }
+                // With both in flight, nothing can be sent when a pause ends.
+                fetcher.next_due().filter(|_| fetch.is_none() || progress.is_none())
+            };
             tokio::select! {
                 biased;
                 response = wait_for(&mut fetch) => {
@@ -236,8 +239,16 @@ impl Stream {
             |event: &FetchEvent| matches!(event, FetchEvent::Records { batches, .. } if !batches.is_empty());
         let awaits_sync = events.iter().any(has_records);
         let mut writing = Vec::new();
-        for event in events {
-            writing.extend(self.apply(event, &states).await);
+        let apply_all = async {
+            for event in events {
+                writing.extend(self.apply(event, &states).await);
+            }
+        };
+        if self.may_block {
+            let mut apply_all = pin!(apply_all);
+            poll_fn(|context| storage::commit_on_this_thread(|| apply_all.as_mut().poll(context))).await;
+        } else {
+            apply_all.await;
         }
         // One commit, or a few, takes all of them; of a log that fails nothing is said.
         for written in writing {

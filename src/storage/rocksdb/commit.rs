@@ -1,4 +1,4 @@
-//! The queue in front of the disk, and the one thread that writes.
+//! The queue in front of the disk, and the thread that commits it.
 //!
 //! The thread takes what has gathered (at most [`GROUP_BYTES`] or [`GROUP_WRITES`]), makes one commit of it (`writer`), and completes its writes in order.
 //! While it waits for the disk the next group gathers. (Another thread that syncs, while the next group is written here, was slower: the median of an
@@ -12,14 +12,19 @@
 //! | open | closing | `close`: takes nothing new, commits what is queued, then the thread ends |
 //! | open, closing | failed | a write that fails: every queued write is completed with the error; for ever |
 //!
+//! While the thread is idle, a caller that may block can commit in its place: see `by_caller`.
+//!
 //! The queue's lock guards its state; it is never held during a write or a completion.
+
+pub(super) mod by_caller;
 
 use super::super::error::StorageError;
 use super::super::log_store::{ExtendedWrite, WriteCompletion};
 use super::open_mark::OpenMark;
 use super::writer::Writer;
-use metrics::{Counter, Histogram};
-use parking_lot::{Condvar, Mutex};
+use by_caller::{Failure, SmallCommitTime};
+use metrics::{Counter, Gauge, Histogram};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rookery_raft::image::config_def::{DURABILITY_FSYNC, DURABILITY_OS};
 use std::collections::VecDeque;
 use std::sync::{Arc, mpsc};
@@ -47,6 +52,9 @@ enum Work {
     Chore(Chore),
     /// A sync or a checkpoint is due.
     Nothing,
+    Failed(Failure),
+    /// The queue is closing and empty.
+    Close,
 }
 
 #[derive(Default)]
@@ -56,7 +64,12 @@ struct State {
     bytes: usize,
     closing: bool,
     failed: Option<StorageError>,
-    /// Since when the thread is at its present work.
+    /// Present while no thread commits.
+    committer: Option<Box<Committer>>,
+    /// When the sleeping commit thread wakes by itself.
+    asleep_until: Option<Instant>,
+    caller_failure: Option<Failure>,
+    /// When the current commit or chore began.
     committing_since: Option<Instant>,
     /// Writes ever queued, and ever completed.
     queued: u64,
@@ -64,6 +77,10 @@ struct State {
 }
 
 impl State {
+    fn has_work(&self) -> bool {
+        !self.writes.is_empty() || !self.chores.is_empty() || self.closing || self.caller_failure.is_some()
+    }
+
     fn failure(&self) -> Option<StorageError> {
         self.failed.clone().or_else(|| self.closing.then_some(StorageError::Closed))
     }
@@ -76,16 +93,23 @@ pub struct CommitQueue {
     /// A group was completed.
     done: Condvar,
     bytes_max: usize,
+    queued_bytes: Gauge,
 }
 
 impl CommitQueue {
     /// An empty queue that holds at most `bytes_max`.
     pub fn new(bytes_max: usize) -> Self {
-        Self { state: Mutex::default(), wake: Condvar::new(), done: Condvar::new(), bytes_max }
+        let queued_bytes = metrics::gauge!("rookery_storage_queued_bytes");
+        Self { state: Mutex::default(), wake: Condvar::new(), done: Condvar::new(), bytes_max, queued_bytes }
     }
 
     /// Adds a write. One that is larger than all the room there is finds it when nothing else waits.
-    pub fn push(&self, write: ExtendedWrite, done: Arc<dyn WriteCompletion>, ticket: u64) -> Result<(), StorageError> {
+    pub fn push(
+        self: &Arc<Self>,
+        write: ExtendedWrite,
+        done: Arc<dyn WriteCompletion>,
+        ticket: u64,
+    ) -> Result<(), StorageError> {
         let bytes = write.size();
         let mut state = self.state.lock();
         if let Some(error) = state.failure() {
@@ -97,11 +121,20 @@ impl CommitQueue {
         }
         state.bytes += bytes;
         state.queued += 1;
-        metrics::gauge!("rookery_storage_queued_bytes").set(state.bytes as f64);
+        self.queued_bytes.set(state.bytes as f64);
         state.writes.push_back(QueuedWrite { write, done, ticket, bytes, queued_at: Instant::now() });
-        drop(state);
-        self.wake.notify_one();
+        if !self.is_deferred(state.bytes) {
+            self.wake_unless_busy(state);
+        }
         Ok(())
+    }
+
+    /// A thread that is committing checks the queue again when it has finished.
+    fn wake_unless_busy(&self, state: MutexGuard<'_, State>) {
+        if state.committer.is_some() {
+            drop(state);
+            self.wake.notify_one();
+        }
     }
 
     /// Has the thread do something before the next group, and waits for it. An error fails the store.
@@ -154,6 +187,7 @@ impl CommitQueue {
             if let Some(error) = &state.failed {
                 return Err(error.clone());
             }
+            self.wake.notify_one();
             self.done.wait(&mut state);
         }
         Ok(())
@@ -166,25 +200,41 @@ impl CommitQueue {
         oldest.map(|since| since.elapsed())
     }
 
-    /// Waits for something to do; `None` when the queue is closing and empty.
-    fn next_work(&self, next_due: Option<Instant>) -> Option<Work> {
+    /// Waits for work. Meanwhile callers can borrow the committer.
+    fn next_work(&self, committer: Box<Committer>) -> (Box<Committer>, Work) {
         let mut state = self.state.lock();
         state.committing_since = None;
-        while state.writes.is_empty() && state.chores.is_empty() {
-            match next_due {
-                _ if state.closing => return None,
-                Some(due) if due <= Instant::now() => break,
+        state.committer = Some(committer);
+        let committer = loop {
+            let due = state.committer.as_ref().and_then(|committer| committer.writer.next_due());
+            if (state.has_work() || due.is_some_and(|due| due <= Instant::now()))
+                && let Some(committer) = state.committer.take()
+            {
+                break committer;
+            }
+            state.asleep_until = due;
+            match due {
                 Some(due) => drop(self.wake.wait_until(&mut state, due)),
                 None => self.wake.wait(&mut state),
             }
-        }
+        };
+        let work = if let Some(failure) = state.caller_failure.take() {
+            Work::Failed(failure)
+        } else if let Some(chore) = state.chores.pop_front() {
+            Work::Chore(chore)
+        } else if !state.writes.is_empty() {
+            Work::Group(self.take_group(&mut state))
+        } else if state.closing {
+            return (committer, Work::Close);
+        } else {
+            Work::Nothing
+        };
         state.committing_since = Some(Instant::now());
-        if let Some(chore) = state.chores.pop_front() {
-            return Some(Work::Chore(chore));
-        }
-        if state.writes.is_empty() {
-            return Some(Work::Nothing);
-        }
+        (committer, work)
+    }
+
+    /// Takes at least one write.
+    fn take_group(&self, state: &mut State) -> Vec<QueuedWrite> {
         let mut bytes = 0;
         let fits = |write: &&QueuedWrite| {
             bytes += write.bytes;
@@ -193,8 +243,8 @@ impl CommitQueue {
         let count = state.writes.iter().take(GROUP_WRITES).take_while(fits).count().max(1);
         let group: Vec<QueuedWrite> = state.writes.drain(..count).collect();
         state.bytes -= group.iter().map(|w| w.bytes).sum::<usize>();
-        metrics::gauge!("rookery_storage_queued_bytes").set(state.bytes as f64);
-        Some(Work::Group(group))
+        self.queued_bytes.set(state.bytes as f64);
+        group
     }
 
     /// Nothing is written any more; what was still queued.
@@ -218,10 +268,35 @@ pub struct CommitThread {
 
 impl CommitThread {
     /// Runs until the queue is closed and empty, or has failed.
-    pub fn run(mut self) {
+    pub fn run(self) {
         let _guard = FailOnPanic(self.queue.clone());
-        let mut group = Vec::new();
-        let Err(error) = self.work(&mut group) else { return };
+        let mut committer = Box::new(Committer {
+            writer: self.writer,
+            metrics: CommitMetrics::new(),
+            small_commit_time: SmallCommitTime::default(),
+        });
+        // `group` has the writes that were taken from the queue and are not completed.
+        let (error, group) = loop {
+            let work;
+            (committer, work) = self.queue.next_work(committer);
+            let result = match work {
+                Work::Group(group) => match committer.commit(&group, &self.queue) {
+                    Ok(()) => Ok(()),
+                    Err(error) => break (error, group),
+                },
+                Work::Chore(chore) => chore(&mut committer.writer),
+                Work::Nothing => Ok(()),
+                Work::Failed(Failure::Error(error, group)) => break (error, group),
+                Work::Failed(Failure::Panic(panic)) => std::panic::resume_unwind(panic),
+                Work::Close => match committer.writer.close() {
+                    Ok(()) => return,
+                    failed => failed,
+                },
+            };
+            if let Err(error) = result.and_then(|()| committer.writer.do_what_is_due(Instant::now())) {
+                break (error, Vec::new());
+            }
+        };
         tracing::error!(%error, "a commit failed: the store is offline until it is reopened");
         // The queue is failed before any waiter hears of it, so that nobody can queue in between.
         let abandoned = self.queue.fail(&error);
@@ -229,35 +304,33 @@ impl CommitThread {
         for queued in group.iter().chain(&abandoned) {
             queued.done.complete(queued.ticket, &result);
         }
-        if self.writer.sync_due().is_some()
+        if committer.writer.sync_due().is_some()
             && let Err(error) = self.open_mark.doubt()
         {
             tracing::error!(%error, "failed to persist the marker that records may be missing");
         }
         self.queue.state.lock().committing_since = None;
     }
+}
 
-    /// After an error, `group` holds the writes that were taken and are not completed.
-    fn work(&mut self, group: &mut Vec<QueuedWrite>) -> Result<(), StorageError> {
-        let metrics = CommitMetrics::new();
-        while let Some(work) = self.queue.next_work(self.writer.next_due()) {
-            match work {
-                Work::Group(taken) => {
-                    *group = taken;
-                    let started = Instant::now();
-                    let synced = self.writer.commit(group.iter().map(|queued| &queued.write))?;
-                    metrics.record(group, started, synced, self.writer.sync_due().is_none());
-                    let count = group.len() as u64;
-                    group.drain(..).for_each(|queued| queued.done.complete(queued.ticket, &Ok(())));
-                    self.queue.state.lock().completed += count;
-                    self.queue.done.notify_all();
-                }
-                Work::Chore(chore) => chore(&mut self.writer)?,
-                Work::Nothing => {}
-            }
-            self.writer.do_what_is_due(Instant::now())?;
-        }
-        self.writer.close()
+/// What a thread needs to commit. There is one per queue.
+struct Committer {
+    writer: Writer,
+    metrics: CommitMetrics,
+    small_commit_time: SmallCommitTime,
+}
+
+impl Committer {
+    /// Commits the group and completes its writes. After an error, none is completed.
+    fn commit(&mut self, group: &[QueuedWrite], queue: &CommitQueue) -> Result<(), StorageError> {
+        let started = Instant::now();
+        let synced = self.writer.commit(group.iter().map(|queued| &queued.write))?;
+        self.metrics.record(group, started, synced, self.writer.sync_due().is_none());
+        self.small_commit_time.record(group.iter().map(|queued| queued.bytes).sum(), synced);
+        group.iter().for_each(|queued| queued.done.complete(queued.ticket, &Ok(())));
+        queue.state.lock().completed += group.len() as u64;
+        queue.done.notify_all();
+        Ok(())
     }
 }
 

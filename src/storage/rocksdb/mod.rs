@@ -92,6 +92,7 @@ mod write_batch;
 mod writer;
 
 pub use super::RocksDbConfig;
+pub(crate) use commit::by_caller::commit_on_this_thread;
 pub use data_directory::{DataDirectory, DirectoryError};
 pub(crate) use ffi::exit::exit_process;
 pub use quorum_log::{QuorumLog, SyncedCommit};
