@@ -13,8 +13,8 @@
 //!
 //! **One thread.** In a server, the task runs on a thread together with its connection, and commits
 //! small responses itself. A record then costs one wake-up, one read, one commit and one write. If
-//! the disk stalls in such a commit, the thread's streams fetch nothing until it ends. Their leaders
-//! treat them as slow followers, because probes are served by other threads.
+//! the disk stalls in such a commit, the thread's streams fetch nothing until it ends. Their
+//! leaders treat them as slow followers, because probes are served by other threads.
 
 use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::peer::{Lane, PeerPool};
