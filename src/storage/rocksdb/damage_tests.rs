@@ -141,14 +141,17 @@ fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() 
     log.advance_log_start(10).unwrap();
     log.when_written().blocking_recv().unwrap().unwrap();
     let compacted = store.with_engine(|engine| {
-        engine.db.compact_range_cf(&class_family(&engine.db, LogClass::Hours1), None::<&[u8]>, None::<&[u8]>);
+        let db = engine.index.current()?;
+        db.compact_range_cf(&class_family(db, LogClass::Hours1), None::<&[u8]>, None::<&[u8]>);
         Ok(())
     });
     compacted.unwrap();
     let other = directory.get(&image.other).unwrap();
     let failed = std::iter::repeat_with(|| {
-        // A log that has failed refuses it, and says so when asked.
-        let _ = other.append_as_leader(TestBatch::default().build(), leader());
+        // The store can fail between two commits.
+        if other.append_as_leader(TestBatch::default().build(), leader()).is_err() {
+            return store.with_engine(|_| Ok(()));
+        }
         other.when_synced(other.offsets().log_end).blocking_recv().unwrap()
     });
     let failed = failed.take(10_000).find_map(Result::err).expect("it meets the damage");

@@ -1,12 +1,12 @@
 //! Damage in the part of the journal that is replayed after a crash.
 
 use super::RocksDbStore;
+use super::changes::is_well_formed;
 use super::errors::store_error;
 use super::journal_tests::{end, image_of, overwrite, position_of, put};
 use super::keys::COMMIT;
 use super::tests::{EVERYTHING, append, killed, logs, new_partition, newest_journal, open, recovered};
 use super::witness::last_commit;
-use super::write_batch::is_well_formed;
 use crate::storage::Durability;
 use crate::storage::batch_header::testing::TestBatch;
 use crate::storage::journal::*;
@@ -223,8 +223,8 @@ fn wait_for_checkpoint(store: &RocksDbStore) {
     on_disk.set_read_tier(ReadTier::Persisted);
     let is_flushed = || {
         store.with_engine(|engine| {
-            let flushed = engine.db.get_opt(COMMIT, &on_disk).map_err(store_error)?.unwrap();
-            Ok(CommitNumbers::decode(&flushed).unwrap().commit == last_commit(&engine.db)?)
+            let flushed = engine.index.current()?.get_opt(COMMIT, &on_disk).map_err(store_error)?.unwrap();
+            Ok(CommitNumbers::decode(&flushed).unwrap().commit == last_commit(engine.index.current()?)?)
         })
     };
     let begin = Instant::now();

@@ -183,7 +183,7 @@ fn written_over(directory: &Path) -> (Arc<RocksDbStore>, Arc<PartitionLog>) {
 fn old_records_of_a_segment_that_is_written_over_are_neither_replayed_nor_taken_for_loss() {
     let temp = tempfile::tempdir().unwrap();
     let (store, log) = written_over(temp.path());
-    store.with_engine(|engine| engine.db.disable_file_deletions().map_err(store_error)).unwrap();
+    store.with_engine(|engine| engine.index.current()?.disable_file_deletions().map_err(store_error)).unwrap();
     let path = newest_journal(temp.path());
     let before = fs::read(&path).unwrap();
     let [first, _, last] = [(); 3].map(|()| {

@@ -29,6 +29,7 @@
 //! | `store` | `RocksDbStore`: open, read, close, reopen |
 //! | `commit` | the commit queue and its thread |
 //! | `writer`, `write_batch` | that thread's work: commits, checkpoints, recovery |
+//! | `index`, `changes` | applies the index changes of many commits at once; their encoding |
 //! | `reclaim` | frees the space of deleted batches |
 //! | `quorum_log` | `QuorumLog`: the metadata log, in a RocksDB of its own |
 //! | `quorum_rebuild` | replaces a damaged metadata log on a stopped node |
@@ -59,6 +60,7 @@
 //! RocksDB does, in its manifest and in the metadata log's write-ahead log: those also assume that
 //! such a sector is left old or new, and are protected by the mark alone where it is not.
 
+mod changes;
 mod commit;
 #[cfg(test)]
 mod damage_tests;
@@ -68,6 +70,9 @@ mod errors;
 mod ffi;
 #[cfg(test)]
 mod incomplete_tests;
+mod index;
+#[cfg(test)]
+mod index_tests;
 mod inspection;
 #[cfg(test)]
 mod journal_damage_tests;

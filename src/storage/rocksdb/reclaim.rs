@@ -42,8 +42,8 @@ use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::StagedBatch;
 use super::commit::CommitQueue;
+use super::keys;
 use super::writer::{Engine, Writer};
-use super::{keys, properties};
 use crate::storage::fs::io_error;
 use crate::storage::journal::{Location, SegmentId};
 use ::rocksdb::BoundColumnFamily;
@@ -158,7 +158,7 @@ impl Reclaimer {
             return Ok(Vec::new());
         }
         // Compaction has to go on during a shortage, but relocation needs space to finish its work.
-        let free = FileSystemSpace::of(self.engine.db.path()).map_err(io_error)?.available;
+        let free = FileSystemSpace::of(self.engine.index.path()).map_err(io_error)?.available;
         if free.saturating_sub(bytes) <= pressure.refused_below / 2 {
             return Err(StorageError::DiskFull("too little free space for compacted batches".into()));
         }
@@ -330,15 +330,15 @@ impl<'a> Pass<'a> {
     }
 
     fn free(&self) -> Result<u64, StorageError> {
-        FileSystemSpace::of(self.engine.db.path()).map(|space| space.available).map_err(io_error)
+        FileSystemSpace::of(self.engine.index.path()).map(|space| space.available).map_err(io_error)
     }
 
     fn family(&self, name: &str) -> Arc<BoundColumnFamily<'a>> {
-        self.engine.db.cf_handle(name).expect("opened with the database")
+        self.engine.index.family(name)
     }
 
     fn number(&self, family: &str, property: &str) -> u64 {
-        properties::of_family(&self.engine.db, &self.family(family), property)
+        self.engine.index.property(family, property)
     }
 
     /// Something that flushes the index.

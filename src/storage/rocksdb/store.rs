@@ -24,10 +24,10 @@ use super::super::partition_meta::PartitionMeta;
 use super::super::time_index::TimeIndexEntry;
 use super::commit::{CommitQueue, CommitThread};
 use super::data_directory::{DataDirectory, DirectoryError, FORMAT_VERSION, JOURNAL_FORMAT, Part};
-use super::database::{Database, class_family, families, family_names, time_index};
+use super::database::{Database, class_family, family_names, time_index};
 use super::errors::{damaged, directory_error, store_error};
 use super::ffi::flush_pace::FlushPace;
-use super::ffi::unwrapped;
+use super::index::Index;
 use super::keys::{self, META_PREFIX, NEXT_PARTITION, offset_key};
 use super::open_mark::OpenMark;
 use super::reclaim::{DamagedTables, Reclaimer};
@@ -221,8 +221,8 @@ impl RocksDbStore {
     }
 
     /// The store failed since a compaction met a damaged table: which family's it is.
-    fn note_damage_met_by_compaction(&self, db: &Database, what: &str) {
-        let files = db.live_files().unwrap_or_default();
+    fn note_damage_met_by_compaction(&self, index: &Index, what: &str) {
+        let files = index.live_files().unwrap_or_default();
         let of_text = files.iter().find(|file| what.contains(file.name.as_str()));
         match of_text {
             Some(file) => drop(self.damaged.lock().insert(file.column_family_name.clone())),
@@ -285,7 +285,12 @@ impl RocksDbStore {
         let told = pace.clone();
         let teller = properties::teller("log", Arc::downgrade(&db), move |pending| told.compactions_pending(pending));
         let mark = SyncMarkWriter::start(mark, self.config.mark_interval, teller).map_err(io_error)?;
-        let engine = Arc::new(Engine { db, segments, pace, changes_written: AtomicU64::new(0) });
+        let failing = Arc::downgrade(&queue);
+        let index = Arc::new(Index::new(db, move |error| {
+            // A queue that refuses this has failed already, or meets the error when it closes.
+            let _ = failing.upgrade().map(|queue| queue.post(|_| Err(error)));
+        }));
+        let engine = Arc::new(Engine { index, segments, pace, changes_written: AtomicU64::new(0) });
         let writer = match Writer::begin(engine.clone(), mark.handle(), last_commit, next_partition) {
             Ok(writer) => writer,
             Err(error) => {
@@ -332,13 +337,13 @@ impl RocksDbStore {
         // Nobody commits any more. Whoever holds the store open just now is to be done soon.
         if let Some(open) = self.open.read().as_ref() {
             open.engine.pace.hurry();
-            unwrapped::abandon_compactions(&open.engine.db);
+            open.engine.index.abandon_compactions();
         }
         let Some(open) = self.open.write().take() else { return Ok(()) };
         match open.queue.failure() {
             Some(error) if error != StorageError::Closed => {
                 if let StorageError::Corrupt(what) = &error {
-                    self.note_damage_met_by_compaction(&open.engine.db, what);
+                    self.note_damage_met_by_compaction(&open.engine.index, what);
                 }
                 Err(error)
             }
@@ -374,7 +379,7 @@ impl RocksDbStore {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Result<T, StorageError> {
-        self.with_engine(|engine| read(&engine.db))
+        self.with_engine(|engine| read(engine.index.current()?))
     }
 }
 
@@ -451,7 +456,7 @@ fn batches(
     let (mut found, mut size) = (Vec::new(), 0);
     // Those that lie in segments: which they are, and where.
     let (mut places, mut locations) = (Vec::new(), Vec::new());
-    let mut at = iterator(&engine.db, family, partition, last_offsets.end, blocks);
+    let mut at = iterator(engine.index.current()?, family, partition, last_offsets.end, blocks);
     at.seek(offset_key(partition, last_offsets.start));
     while let Some((key, value)) = at.item() {
         let location = Location::decode(value);
@@ -608,7 +613,7 @@ impl LogStore for RocksDbStore {
         max_bytes: usize,
     ) -> Result<Vec<StoredBatch>, StorageError> {
         self.with_engine(|engine| {
-            let db = &engine.db;
+            let db = engine.index.current()?;
             let family = class_family(db, class);
             let read = |blocks| batches(engine, &family, partition, last_offsets.clone(), max_bytes, blocks);
             match read(Blocks::Checked) {
@@ -751,8 +756,8 @@ impl LogStore for RocksDbStore {
 
     fn unflushed_bytes(&self) -> u64 {
         let open = self.open.read();
-        let Some(db) = open.as_ref().map(|open| &open.engine.db) else { return 0 };
-        families(db).map(|family| properties::of_family(db, &family, "rocksdb.cur-size-all-mem-tables")).sum()
+        let Some(open) = open.as_ref() else { return 0 };
+        family_names().map(|family| open.engine.index.property(family, "rocksdb.cur-size-all-mem-tables")).sum()
     }
 
     fn reclaim(&self) -> Result<(), StorageError> {
@@ -760,13 +765,13 @@ impl LogStore for RocksDbStore {
         self.commit_queue(self.generation())?.settle()?;
         let open = self.open.read();
         let open = online(&open)?;
-        open.reclaimer.pass(&(self, &*open.engine.db), self.space_pressure())
+        open.reclaimer.pass(&(self, &**open.engine.index.current()?), self.space_pressure())
     }
 
     fn merge_tables(&self) -> Result<(), StorageError> {
         let open = self.open.read();
         let open = online(&open)?;
-        open.reclaimer.merge_tables(&(self, &*open.engine.db), self.space_pressure())
+        open.reclaimer.merge_tables(&(self, &**open.engine.index.current()?), self.space_pressure())
     }
 
     fn expect_deletions(&self) {

@@ -72,7 +72,7 @@ fn assert_finds_index_damage<T>(find: impl FnOnce(&PartitionLog) -> Result<T, St
     append_aborted(&logs(&store).get_or_create(new_partition(), LogClass::Hours1).unwrap(), 3000);
     store.reopen().unwrap();
     let log = logs(&store).logs().remove(0);
-    let tables = store.with_engine(|engine| Ok(engine.db.live_files().unwrap())).unwrap();
+    let tables = store.with_engine(|engine| Ok(engine.index.live_files().unwrap())).unwrap();
     let table =
         tables.iter().filter(|table| table.column_family_name == DEFAULT).max_by_key(|table| table.size).unwrap();
     let path = directory.path().join(format!("log{}", table.name));

@@ -1,6 +1,7 @@
-//! Keeps journal and index in step. It belongs to the commit thread: nobody else writes to either.
+//! Keeps journal and index in step. All commits go through the one [`Writer`] of a store.
 //!
-//! A commit goes to the journal, then to the index, in memory, together with its number and where it ends in the journal. A **checkpoint** flushes
+//! A commit goes to the journal, then to the `index`, in memory, together with its number and where
+//! it ends in the journal. A **checkpoint** flushes
 //! the index: replay begins there from then on. One is begun when a segment is full, when the index
 //! has enough in memory, [`CHECKPOINT_WITHIN`] after a commit, and when damage is found. That
 //! bounds what damage in the journal can cost after a crash. An idle store writes nothing.
@@ -17,17 +18,19 @@
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{Durability, ExtendedWrite};
+use super::changes::{self, Changes, FamilyId};
 use super::database::{Database, class_family, families};
 use super::errors::{damaged, store_error};
 use super::ffi::flush_pace::FlushPace;
-use super::keys::{COMMIT, JOURNAL_END, NEXT_PARTITION};
+use super::index::{self, Index};
+use super::keys::{JOURNAL_END, NEXT_PARTITION};
 use super::options::WRITE_BUFFERS;
 use super::sync_mark::SyncMarkHandle;
 use super::witness::{self};
 use super::write_batch::{self};
 use crate::storage::fs::io_error;
 use crate::storage::journal::{self, CommitNumbers, Journal, Location, Position, Record, Segments};
-use ::rocksdb::{FlushOptions, ReadOptions, ReadTier, WriteBatch, WriteOptions};
+use ::rocksdb::{FlushOptions, ReadOptions, ReadTier};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,6 +43,9 @@ const SYNC_EVERY: Duration = Duration::from_secs(1);
 const CHECKPOINT_WITHIN: Duration = Duration::from_secs(60);
 /// Between the previous checkpoint and one for damage, of which a scrub may find much.
 const CHECKPOINT_GAP: Duration = Duration::from_secs(1);
+/// A commit makes the pending index changes due if they were last applied this long ago. So each
+/// write to RocksDB is short, a failure of RocksDB shows soon, and an idle store needs no timer.
+const APPLY_EVERY: Duration = Duration::from_millis(100);
 /// Whether a flush is done.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The index is flushed when it has as much in memory; less where memory is short.
@@ -49,7 +55,7 @@ const PER_KEY: usize = 32;
 
 /// What the writer shares with those who read and reclaim.
 pub struct Engine {
-    pub db: Arc<Database>,
+    pub index: Arc<Index>,
     pub segments: Arc<Segments>,
     pub pace: Arc<FlushPace>,
     /// Bytes of changes and padding in the journal, which are garbage there after a checkpoint;
@@ -60,12 +66,13 @@ pub struct Engine {
 impl Engine {
     /// Afterwards the index is on disk, as it was before or newer. See the invariants for who may.
     pub fn checkpoint(&self) -> Result<(), StorageError> {
-        let end_in = |tier| journal_end(&self.db, tier).map(|end| end.map(|end| (end.segment, end.offset)));
+        let db = self.index.current()?;
+        let end_in = |tier| journal_end(db, tier).map(|end| end.map(|end| (end.segment, end.offset)));
         let wanted = end_in(ReadTier::All)?;
         // RocksDB (11.8) mixes up whose memtable it waits for, and may come back flushes too early or too late: it is asked only why it has failed.
         self.flush(false)?;
         while end_in(ReadTier::Persisted)? < wanted {
-            if self.db.property_int_value("rocksdb.background-errors").map_err(store_error)? != Some(0) {
+            if db.property_int_value("rocksdb.background-errors").map_err(store_error)? != Some(0) {
                 self.flush(true)?;
             }
             std::thread::sleep(LOOK_EVERY);
@@ -74,11 +81,12 @@ impl Engine {
     }
 
     fn flush(&self, wait: bool) -> Result<(), StorageError> {
+        let db = self.index.current()?;
         let mut flush = FlushOptions::default();
         flush.set_wait(wait);
         // By name: a flush that somebody asks for takes along only what it names, also where flushes are atomic.
-        let families: Vec<_> = families(&self.db).collect();
-        self.db.flush_cfs_opt(&families.iter().collect::<Vec<_>>(), &flush).map_err(store_error)
+        let families: Vec<_> = families(db).collect();
+        db.flush_cfs_opt(&families.iter().collect::<Vec<_>>(), &flush).map_err(store_error)
     }
 }
 
@@ -101,9 +109,9 @@ pub fn check_journal(db: &Database) -> Result<(), StorageError> {
 pub fn recover(db: &Database, segments: &Segments, synced: u64) -> Result<u64, StorageError> {
     let Some(from) = journal_end(db, ReadTier::All)? else { return Ok(0) };
     let known = CommitNumbers { commit: witness::last_commit(db)?, synced };
-    journal::replay(segments, from, known, write_batch::is_well_formed, |numbers, changes| {
+    journal::replay(segments, from, known, changes::is_well_formed, |numbers, changes| {
         // The position stays behind, and goes nowhere: the next flush is that of `Writer::begin`.
-        apply(db, WriteBatch::from_data(changes), numbers, from)
+        index::write(db, changes, numbers, from)
     })
 }
 
@@ -112,14 +120,6 @@ fn journal_end(db: &Database, tier: ReadTier) -> Result<Option<Position>, Storag
     options.set_read_tier(tier);
     let value = db.get_opt(JOURNAL_END, &options).map_err(store_error)?;
     value.map(|value| Position::decode(&value).ok_or_else(|| damaged("the end of the journal"))).transpose()
-}
-
-fn apply(db: &Database, mut changes: WriteBatch, numbers: CommitNumbers, end: Position) -> Result<(), StorageError> {
-    changes.put(COMMIT, numbers.encode());
-    changes.put(JOURNAL_END, end.encode());
-    let mut options = WriteOptions::default();
-    options.disable_wal(true);
-    db.write_opt(changes, &options).map_err(store_error)
 }
 
 /// Of one open. Of no use after an error.
@@ -140,6 +140,10 @@ pub struct Writer {
     checkpointed: Instant,
     /// `None` while nothing was committed since then.
     checkpoint_due: Option<Instant>,
+    /// When the writer last applied the pending index changes.
+    applied: Instant,
+    /// Never in the future.
+    apply_due: Option<Instant>,
 }
 
 impl Writer {
@@ -150,10 +154,10 @@ impl Writer {
         last: u64,
         next_partition: u32,
     ) -> Result<Self, StorageError> {
-        let behind = journal_end(&engine.db, ReadTier::All)?.map(|end| end.segment);
+        let behind = journal_end(engine.index.current()?, ReadTier::All)?.map(|end| end.segment);
         let journal = Journal::begin(engine.segments.clone(), behind).map_err(io_error)?;
         let numbers = CommitNumbers { commit: last, synced: last };
-        apply(&engine.db, WriteBatch::default(), numbers, journal.end())?;
+        engine.index.record(Changes::default(), numbers, journal.end())?;
         engine.checkpoint()?;
         Ok(Self {
             engine,
@@ -166,6 +170,8 @@ impl Writer {
             unflushed: 0,
             checkpointed: Instant::now(),
             checkpoint_due: None,
+            applied: Instant::now(),
+            apply_due: None,
         })
     }
 
@@ -176,7 +182,7 @@ impl Writer {
 
     /// When [`do_what_is_due`](Self::do_what_is_due) has work even if nothing more is committed.
     pub fn next_due(&self) -> Option<Instant> {
-        self.sync_due().into_iter().chain(self.checkpoint_due).min()
+        self.sync_due().into_iter().chain(self.checkpoint_due).chain(self.apply_due).min()
     }
 
     /// Brings the next checkpoint forward, so that no replay depends on a damaged record.
@@ -186,18 +192,18 @@ impl Writer {
 
     /// One commit of all these. Tells how long the journal took.
     pub fn commit<'a>(&mut self, writes: impl Iterator<Item = &'a ExtendedWrite>) -> Result<Duration, StorageError> {
-        let (mut record, mut changes) = (self.journal.record(), WriteBatch::default());
+        let (mut record, mut changes) = (self.journal.record(), Changes::default());
         let (mut next_partition, mut durability) = (self.next_partition, Durability::Os);
         for extended in writes {
             let write = &extended.write;
-            write_batch::add(&self.engine.db, &mut changes, &mut record, extended);
+            write_batch::add(&self.engine.index, &mut changes, &mut record, extended);
             next_partition = next_partition.max(write.partition.0 + 1);
             if write.durability == Durability::Fsync {
                 durability = Durability::Fsync;
             }
         }
         if std::mem::replace(&mut self.next_partition, next_partition) < next_partition {
-            changes.put(NEXT_PARTITION, next_partition.to_be_bytes());
+            changes.put(FamilyId::DEFAULT, NEXT_PARTITION, &next_partition.to_be_bytes());
         }
         self.write(&record, changes, durability)
     }
@@ -205,12 +211,15 @@ impl Writer {
     /// Points to the copies, which are on disk, of those batches that have been neither deleted nor written anew meanwhile. The inner error: the index
     /// could not be read, nothing was changed, and the store goes on.
     pub fn relocate(&mut self, class: LogClass, moves: &[Move]) -> Result<Result<(), StorageError>, StorageError> {
-        let mut changes = WriteBatch::default();
+        let mut changes = Changes::default();
+        self.engine.index.apply()?;
         {
-            let family = class_family(&self.engine.db, class);
+            let db = self.engine.index.current()?;
+            let family = class_family(db, class);
+            let id = self.engine.index.class_id(class);
             for Move { key, from, to } in moves {
-                match self.engine.db.get_pinned_cf(&family, key) {
-                    Ok(Some(now)) if *now == from.encode() => changes.put_cf(&family, key, to.encode()),
+                match db.get_pinned_cf(&family, key) {
+                    Ok(Some(now)) if *now == from.encode() => changes.put(id, key, &to.encode()),
                     Ok(_) => {}
                     Err(error) => return Ok(Err(store_error(error))),
                 }
@@ -219,17 +228,23 @@ impl Writer {
         self.write(&self.journal.record(), changes, Durability::Fsync).map(|_| Ok(()))
     }
 
-    fn write(&mut self, record: &Record<'_>, changes: WriteBatch, asked: Durability) -> Result<Duration, StorageError> {
+    fn write(&mut self, record: &Record<'_>, changes: Changes, asked: Durability) -> Result<Duration, StorageError> {
         let durability = if self.syncs_all { Durability::Fsync } else { asked };
         let numbers = CommitNumbers { commit: self.numbers.commit + 1, ..self.numbers };
         let begin = Instant::now();
-        self.journal.append(record, numbers, changes.data(), durability).map_err(io_error)?;
+        self.journal.append(record, numbers, changes.bytes(), durability).map_err(io_error)?;
         let took = begin.elapsed();
-        self.unflushed += changes.size_in_bytes() + (changes.len() + 4) * PER_KEY;
-        self.checkpoint_due.get_or_insert(begin + CHECKPOINT_WITHIN);
-        let garbage = changes.size_in_bytes() as u64 + self.journal.take_padding();
+        self.unflushed += changes.bytes().len() + (changes.count() + 4) * PER_KEY;
+        let due = self.checkpoint_due.get_or_insert_with(|| begin + CHECKPOINT_WITHIN);
+        if self.journal.is_full() || self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS) {
+            *due = begin.min(*due);
+        }
+        if begin - self.applied >= APPLY_EVERY {
+            self.apply_due.get_or_insert(begin);
+        }
+        let garbage = changes.bytes().len() as u64 + self.journal.take_padding();
         self.engine.changes_written.fetch_add(garbage, Ordering::Relaxed);
-        apply(&self.engine.db, changes, numbers, self.journal.end())?;
+        self.engine.index.record(changes, numbers, self.journal.end())?;
         self.numbers = numbers;
         match durability {
             Durability::Fsync => self.note_synced(),
@@ -277,17 +292,21 @@ impl Writer {
     fn seal(&mut self) -> Result<(), StorageError> {
         self.sync()?;
         self.journal.seal().map_err(io_error)?;
-        apply(&self.engine.db, WriteBatch::default(), self.numbers, self.journal.end())
+        self.engine.index.record(Changes::default(), self.numbers, self.journal.end())
     }
 
-    /// Between two commits: the sync, the new segment or the checkpoint that is due.
+    /// Between two commits: the index write, sync, new segment or checkpoint that is due.
     pub fn do_what_is_due(&mut self, now: Instant) -> Result<(), StorageError> {
         let is_full = self.journal.is_full();
         if is_full {
             self.seal()?;
         }
-        let is_large = self.unflushed >= UNFLUSHED_MAX.min(self.engine.pace.limit() / WRITE_BUFFERS);
-        if is_full || is_large || self.checkpoint_due.is_some_and(|due| due <= now) {
+        let needs_checkpoint = is_full || self.checkpoint_due.is_some_and(|due| due <= now);
+        if self.apply_due.take().is_some() || needs_checkpoint {
+            self.engine.index.apply()?;
+            self.applied = now;
+        }
+        if needs_checkpoint {
             self.sync()?;
             self.unflushed = 0;
             self.checkpointed = now;
@@ -300,6 +319,7 @@ impl Writer {
     /// The next open has nothing to replay.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.sync()?;
+        self.engine.index.apply()?;
         self.engine.pace.hurry();
         self.engine.checkpoint()
     }

@@ -52,7 +52,8 @@ impl Indexed {
         let old_segment = newest_journal(temp.path());
         store.reclaim().unwrap();
         let compact = |engine: &Engine| {
-            engine.db.compact_range_cf(&class_family(&engine.db, CLASS), None::<&[u8]>, None::<&[u8]>);
+            let db = engine.index.current()?;
+            db.compact_range_cf(&class_family(db, CLASS), None::<&[u8]>, None::<&[u8]>);
             Ok(())
         };
         store.with_engine(compact).unwrap();
@@ -215,7 +216,7 @@ fn a_restart_does_not_extend_the_pin_of_an_illegible_block() {
 fn a_damaged_blob_of_format_1_starts_no_compaction_and_fails_none() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let db = store.with_engine(|engine| Ok(engine.db.clone())).unwrap();
+    let db = store.with_engine(|engine| Ok(engine.index.current()?.clone())).unwrap();
     let family = class_family(&db, CLASS);
     db.set_options_cf(&family, &[("enable_blob_files", "true")]).unwrap();
     let directory = logs(&store);
@@ -233,7 +234,7 @@ fn a_damaged_blob_of_format_1_starts_no_compaction_and_fails_none() {
     db.compact_range_cf(&family, None::<&[u8]>, None::<&[u8]>);
     assert_eq!(tables(&store, CLASS).len(), 1);
     append(&both[1], 1, 400);
-    store.with_engine(|engine| engine.db.flush_cf(&family).map_err(store_error)).unwrap();
+    store.with_engine(|engine| engine.index.current()?.flush_cf(&family).map_err(store_error)).unwrap();
     assert_eq!((store.health(), store.damaged_tables()), (StoreHealth::Online, 0));
 }
 

@@ -27,7 +27,7 @@ const NEWEST_SEGMENTS_PREFIX: u8 = b'o';
 impl Pass<'_> {
     /// Whether a table may have a live key in `gap`. True if that cannot be ruled out.
     pub(super) fn may_hold_live_keys(&self, family: &str, table: u64, gap: &Range<u128>) -> bool {
-        let tables = self.engine.db.live_files().unwrap_or_default();
+        let tables = self.engine.index.live_files().unwrap_or_default();
         let table = tables.into_iter().find(|file| table_number(&file.name) == Some(table));
         let Some((first, last)) = table.and_then(|table| table.start_key.zip(table.end_key)) else { return true };
         let (first, last) = (first.max(key_of(gap.start).into()), last.min(key_of(gap.end - 1).into()));
@@ -36,7 +36,8 @@ impl Pass<'_> {
                 && offset_key(id, offsets.start)[..] <= last[..]
                 && first[..] < offset_key(id, offsets.end)[..]
         };
-        let mut entries = self.engine.db.raw_iterator();
+        let Ok(db) = self.engine.index.current() else { return true };
+        let mut entries = db.raw_iterator();
         entries.seek([META_PREFIX]);
         while let Some((key, value)) = entries.item().filter(|(key, _)| key.starts_with(&[META_PREFIX])) {
             let Some((id, meta)) = partition_of_meta(key).zip(PartitionMeta::decode(value)) else { return true };
@@ -57,7 +58,7 @@ impl Pass<'_> {
     pub(super) fn older_segments(&self, table: u64) -> Result<Vec<SegmentId>, StorageError> {
         let mut segments = self.all_segments()?;
         let key = [&[NEWEST_SEGMENTS_PREFIX][..], &table.to_be_bytes()].concat();
-        match self.engine.db.get(&key) {
+        match self.engine.index.current()?.get(&key) {
             Ok(Some(value)) => {
                 let newest: Vec<Location> = value.chunks(Location::BYTES).filter_map(Location::decode).collect();
                 segments.retain(|id| {
@@ -68,8 +69,8 @@ impl Pass<'_> {
                 let newest = [true, false].map(|kind| segments.iter().filter(|id| id.is_journal() == kind).max());
                 let value: Vec<u8> =
                     newest.into_iter().flatten().flat_map(|id| Location::of(&[], *id, 0).encode()).collect();
-                let db = self.engine.db.clone();
-                // Only the commit thread writes to the index. The pass's checkpoint flushes this.
+                let db = self.engine.index.current()?.clone();
+                // An error on the commit thread fails the store. The pass's checkpoint flushes it.
                 self.reclaimer.queue.run(move |_| {
                     let mut options = WriteOptions::default();
                     options.disable_wal(true);

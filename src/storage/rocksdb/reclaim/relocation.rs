@@ -70,7 +70,8 @@ impl Pass<'_> {
             if self.damaged.contains(family) {
                 // The commit thread has to look up each key, which a newer damaged block prevents.
                 let handle = self.family(family);
-                for one in moves.iter().filter(|one| self.engine.db.get_pinned_cf(&handle, &one.key).is_err()) {
+                let db = self.engine.index.current()?;
+                for one in moves.iter().filter(|one| db.get_pinned_cf(&handle, &one.key).is_err()) {
                     portion.segments.remove(&one.from.segment);
                     self.history.retry_at.insert(one.from.segment, Instant::now() + RETRY_AFTER);
                 }

@@ -29,7 +29,6 @@ use super::selection::{AGE_MIN, FILE_GARBAGE_MIN};
 use super::walk::LiveKeys;
 use super::{MIB, PORTION, Pass, TABLE_BYTES};
 use crate::storage::rocksdb::database::family_names;
-use crate::storage::rocksdb::errors::store_error;
 use crate::storage::rocksdb::ffi::tables::{DropKey, Scope, TableFilter, compact_tables};
 use ::rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions, ReadTier};
 use std::collections::HashSet;
@@ -113,7 +112,7 @@ impl Pass<'_> {
     /// Frees the space of a column family's deleted keys. Returns how soon there is more to do.
     pub(super) fn compact(&mut self, family: &'static str, live: LiveKeys) -> Result<Option<Duration>, StorageError> {
         // RocksDB's estimate already subtracts the keys that log compaction deleted one by one.
-        let units = compaction_units(&self.engine.db.live_files().map_err(store_error)?, family);
+        let units = compaction_units(&self.engine.index.live_files()?, family);
         let stored = self.number(family, "rocksdb.estimate-num-keys").max(units.iter().map(|unit| unit.values).sum());
         let is_worthwhile = !live.is_partial && stored * 9 / 10 > live.count;
         let fits = live.bytes.min(self.number(family, TABLE_BYTES)) <= self.free()? / 2;
@@ -123,7 +122,12 @@ impl Pass<'_> {
             options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
             self.while_all_is_synced(|| {
                 // An error takes the store offline, which says why.
-                self.engine.db.compact_range_cf_opt(&self.family(family), None::<&[u8]>, None::<&[u8]>, &options);
+                self.engine.index.current()?.compact_range_cf_opt(
+                    &self.family(family),
+                    None::<&[u8]>,
+                    None::<&[u8]>,
+                    &options,
+                );
                 Ok(())
             })?;
             return Ok(None);
@@ -135,7 +139,7 @@ impl Pass<'_> {
     fn purge(&mut self, family: &'static str) -> Result<Option<Duration>, StorageError> {
         let mut candidates = Vec::new();
         let mut purged = HashSet::new();
-        for unit in compaction_units(&self.engine.db.live_files().map_err(store_error)?, family) {
+        for unit in compaction_units(&self.engine.index.live_files()?, family) {
             let Some(live) = self.read_tables(family, &unit, false)? else { continue };
             let deleted = unit.values.saturating_sub(live.count);
             let share = deleted as f64 / unit.values.max(1) as f64;
@@ -171,7 +175,7 @@ impl Pass<'_> {
                     tracing::warn!(family, needed, free, "too little free space to purge deleted records from a table");
                     next = Some(AGE_MIN);
                 }
-            } else if self.rewrite(family, &unit, Some(self.is_deleted(family)))? {
+            } else if self.rewrite(family, &unit, Some(self.is_deleted(family)?))? {
                 written += needed;
                 self.history.purged.entry(family).or_default().insert(contents);
             } else {
@@ -182,18 +186,18 @@ impl Pass<'_> {
     }
 
     /// Returns a test for keys that the flushed index does not have.
-    pub(super) fn is_deleted(&self, family: &'static str) -> DropKey {
-        let db = self.engine.db.clone();
+    pub(super) fn is_deleted(&self, family: &'static str) -> Result<DropKey, StorageError> {
+        let db = self.engine.index.current()?.clone();
         let mut flushed = ReadOptions::default();
         flushed.set_read_tier(ReadTier::Persisted);
-        Box::new(move |key| {
+        Ok(Box::new(move |key| {
             db.cf_handle(family).is_some_and(|family| matches!(db.get_pinned_cf_opt(&family, key, &flushed), Ok(None)))
-        })
+        }))
     }
 
     /// Merges each long run of small tables, as far as the free space allows.
     pub(super) fn merge_tables(&mut self) -> Result<(), StorageError> {
-        let tables = self.engine.db.live_files().map_err(store_error)?;
+        let tables = self.engine.index.live_files()?;
         for family in family_names() {
             let units = compaction_units(&tables, family);
             let runs = units.split(|unit| !unit.is_mergeable() || self.is_damaged(unit) || self.is_held_by_link(unit));
@@ -213,12 +217,12 @@ impl Pass<'_> {
 
     /// Whether the disk is short of space and a table of the run has another hard link.
     fn is_held_by_link(&self, run: &TableRun) -> bool {
-        let metadata = |number| self.engine.db.path().join(format!("{number:06}.sst")).metadata();
+        let metadata = |number| self.engine.index.path().join(format!("{number:06}.sst")).metadata();
         self.pressure.is_short && run.numbers.iter().any(|number| metadata(number).is_ok_and(|file| file.nlink() > 1))
     }
 
     fn has_linked_table(&self, family: &str) -> Result<bool, StorageError> {
-        let units = compaction_units(&self.engine.db.live_files().map_err(store_error)?, family);
+        let units = compaction_units(&self.engine.index.live_files()?, family);
         Ok(units.iter().any(|unit| self.is_held_by_link(unit)))
     }
 
@@ -249,7 +253,8 @@ impl Pass<'_> {
         if self.read_tables(family, run, true)?.is_none() {
             return Ok(false);
         }
-        let rewritten = compact_tables(&self.engine.db, &self.family(family), run.level, &run.numbers, drop_key);
+        let rewritten =
+            compact_tables(self.engine.index.current()?, &self.family(family), run.level, &run.numbers, drop_key);
         // Either RocksDB's own compaction has the tables, or the store goes offline and logs why.
         Ok(rewritten.inspect_err(|error| tracing::debug!(family, %error, "failed to rewrite index tables")).is_ok())
     }

@@ -27,7 +27,7 @@ pub(super) fn seal(store: &RocksDbStore) {
 }
 
 pub(super) fn tables(store: &RocksDbStore, class: LogClass) -> Vec<LiveFile> {
-    let mut tables = store.with_engine(|engine| engine.db.live_files().map_err(store_error)).unwrap();
+    let mut tables = store.with_engine(|engine| engine.index.live_files()).unwrap();
     tables.retain(|table| table.column_family_name == class.column_family());
     tables
 }
@@ -82,7 +82,7 @@ fn a_deleted_log_kept_its_space_as_long_as_another_lived_beside_it() {
     shared.relocate();
     shared.assert_all_is_kept();
     let image = tempfile::tempdir().unwrap();
-    shared.store.with_engine(|engine| engine.db.disable_file_deletions().map_err(store_error)).unwrap();
+    shared.store.with_engine(|engine| engine.index.current()?.disable_file_deletions().map_err(store_error)).unwrap();
     copy(shared.temp.path(), image.path());
     assert_eq!(recovered(image.path(), shared.kept.topic_id_partition()), (false, 20));
     assert!(shared.store.wants_to_reclaim(), "there may be another portion");
@@ -132,7 +132,8 @@ fn a_segment_stays_for_a_reader_who_has_asked_the_index_before() {
 
 /// Of a batch of the log that is kept.
 fn location(engine: &Engine, offset: i64) -> Option<Location> {
-    let value = engine.db.get_cf(&class_family(&engine.db, LogClass::Hours256), key(offset)).unwrap()?;
+    let db = engine.index.current().unwrap();
+    let value = db.get_cf(&class_family(db, LogClass::Hours256), key(offset)).unwrap()?;
     Location::decode(&value)
 }
 
@@ -182,7 +183,7 @@ fn an_index_is_written_anew_once_a_tenth_of_it_is_dead() {
         log.advance_log_start(start).unwrap();
         synced(&log);
         store.reclaim().unwrap();
-        let live = store.with_engine(|engine| engine.db.live_files().map_err(store_error)).unwrap();
+        let live = store.with_engine(|engine| engine.index.live_files()).unwrap();
         assert_eq!(live.iter().any(|file| table.ends_with(&file.name[1..])), stays);
     }
 }
@@ -193,7 +194,7 @@ fn reclaimer(store: &RocksDbStore) -> Reclaimer {
     let engine = store
         .with_engine(|engine| {
             Ok(Engine {
-                db: engine.db.clone(),
+                index: engine.index.clone(),
                 segments: engine.segments.clone(),
                 pace: engine.pace.clone(),
                 changes_written: 0.into(),
@@ -205,14 +206,19 @@ fn reclaimer(store: &RocksDbStore) -> Reclaimer {
 
 pub(super) fn with_pass<T>(store: &RocksDbStore, step: impl FnOnce(&mut Pass<'_>) -> T) -> T {
     let reclaimer = reclaimer(store);
-    step(&mut Pass::new(&reclaimer, &mut History::default(), &(store, &*reclaimer.engine.db), SHORT))
+    step(&mut Pass::new(
+        &reclaimer,
+        &mut History::default(),
+        &(store, &**reclaimer.engine.index.current().unwrap()),
+        SHORT,
+    ))
 }
 
 #[test]
 fn a_walk_kept_its_processor_from_the_first_key_to_the_last() {
     let temp = tempfile::tempdir().unwrap();
     let store = open(temp.path());
-    let db = store.with_engine(|engine| Ok(engine.db.clone())).unwrap();
+    let db = store.with_engine(|engine| Ok(engine.index.current()?.clone())).unwrap();
     let family = class_family(&db, LogClass::Hours1);
     (0..3 * STRIDE as i64).for_each(|offset| db.put_cf(&family, key(offset), b"small").unwrap());
     let taken_after = |taken| {
@@ -274,7 +280,7 @@ fn a_segment_larger_than_the_budget_is_relocated_in_parts_that_each_free_what_th
         shared.assert_all_is_kept();
     }
     let image = tempfile::tempdir().unwrap();
-    shared.store.with_engine(|engine| engine.db.disable_file_deletions().map_err(store_error)).unwrap();
+    shared.store.with_engine(|engine| engine.index.current()?.disable_file_deletions().map_err(store_error)).unwrap();
     copy(shared.temp.path(), image.path());
     assert_eq!(recovered(image.path(), shared.kept.topic_id_partition()), (false, 20));
     assert!(relocate(750_000) && !segment.exists());
@@ -291,7 +297,8 @@ fn a_shortage_purges_a_table_of_which_less_than_a_tenth_is_deleted() {
     log.advance_log_start(500).unwrap();
     log.when_written().blocking_recv().unwrap().unwrap();
     // A crash could undo a deletion that is not flushed.
-    let is_deleted = |offset| with_pass(&store, |pass| pass.is_deleted(LogClass::Hours1.column_family())(&key(offset)));
+    let is_deleted =
+        |offset| with_pass(&store, |pass| pass.is_deleted(LogClass::Hours1.column_family()).unwrap()(&key(offset)));
     assert!(!is_deleted(499));
     store.reclaim().unwrap();
     assert!(is_deleted(499) && !is_deleted(500) && bytes() >= before);
@@ -345,7 +352,9 @@ fn tables_of_tombstones_and_of_live_keys_do_not_accumulate() {
     let store = open(temp.path());
     let directory = logs(&store);
     let count = |class| {
-        store.with_engine(|engine| engine.db.wait_for_compact(&Default::default()).map_err(store_error)).unwrap();
+        store
+            .with_engine(|engine| engine.index.current()?.wait_for_compact(&Default::default()).map_err(store_error))
+            .unwrap();
         tables(&store, class).len()
     };
     let emptied = directory.get_or_create(new_partition(), LogClass::Hours1).unwrap();
@@ -499,7 +508,9 @@ fn a_shortage_merges_no_hard_linked_table() {
         append(&log, 1, 100);
         store.with_engine(Engine::checkpoint).unwrap();
     }
-    store.with_engine(|engine| engine.db.wait_for_compact(&Default::default()).map_err(store_error)).unwrap();
+    store
+        .with_engine(|engine| engine.index.current()?.wait_for_compact(&Default::default()).map_err(store_error))
+        .unwrap();
     let linked = table_names(&store);
     for name in &linked {
         fs::hard_link(temp.path().join("log").join(&name[1..]), temp.path().join(&name[1..])).unwrap();

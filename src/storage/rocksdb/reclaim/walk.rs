@@ -104,7 +104,7 @@ impl Pass<'_> {
         start: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<Option<String>, StorageError> {
-        let mut cursor = Cursor::at(&self.engine.db, &self.family(family), scope, start);
+        let mut cursor = Cursor::at(self.engine.index.current()?, &self.family(family), scope, start);
         let mut count = 0_u64;
         loop {
             match cursor.entry() {
@@ -153,9 +153,9 @@ impl Pass<'_> {
             gaps += 1;
             let mut gap = keys.clone();
             if gaps <= GAPS_MAX {
-                gap.end = self.end_of_gap(family, &scope, keys.clone(), &damage);
+                gap.end = self.end_of_gap(family, &scope, keys.clone(), &damage)?;
             }
-            match damaged_block::segments(self.engine.db.path(), &damage) {
+            match damaged_block::segments(self.engine.index.path(), &damage) {
                 Some(segments) if gaps <= GAPS_MAX => self.pinned.extend(segments),
                 _ if self.may_hold_live_keys(family, table, &gap) => {
                     let older = self.older_segments(table)?;
@@ -174,16 +174,22 @@ impl Pass<'_> {
 
     /// Bisects `keys`, whose first is in a gap, for the first key at which a seek does not fail
     /// with `damage`. The message includes the block's offset, so it identifies the block.
-    fn end_of_gap(&self, family: &str, scope: &Scope<'_>, keys: Range<u128>, damage: &str) -> u128 {
+    fn end_of_gap(
+        &self,
+        family: &str,
+        scope: &Scope<'_>,
+        keys: Range<u128>,
+        damage: &str,
+    ) -> Result<u128, StorageError> {
         let (mut inside, mut outside) = (keys.start, keys.end);
         while inside + 1 < outside {
             let middle = inside.midpoint(outside);
-            match Cursor::at(&self.engine.db, &self.family(family), scope, &key_of(middle)).entry() {
+            match Cursor::at(self.engine.index.current()?, &self.family(family), scope, &key_of(middle)).entry() {
                 Err(StorageError::Corrupt(found)) if *found == *damage => inside = middle,
                 _ => outside = middle,
             }
         }
-        outside
+        Ok(outside)
     }
 
     /// All that a table can point into by now.
