@@ -10,14 +10,26 @@
 //! A sync of a file that has grown has to write its inode too, and commit the file system's journal where there is one. So where commits are small, one that makes the file longer
 //! writes zeros ahead, into which the next ones go: a quarter less CPU and time for each (ext4). Blocks that are only allocated (`fallocate`) gain nothing, as
 //! their first write changes the inode as well. For large commits it would double what is written.
+//!
+//! | a write | takes |
+//! |---|---|
+//! | is to be synced, overwrites synced blocks, and follows a sync | one `pwrite` with O_DSYNC |
+//! | is to be synced otherwise | `pwrite` and `fdatasync` |
+//! | is large and goes through the page cache | `pwritev` from the caller's memory, without a copy |
+//!
+//! # Invariants
+//!
+//! 1. **O_DSYNC replaces the sync only if all earlier writes are synced**: it covers no others.
+//! 2. **An O_DSYNC write never extends the file.** Before Linux 6.7, ext4 could acknowledge such a
+//!    direct write without having synced the new size.
 
 use super::buffer::{BLOCK, Buffer};
 use crate::storage::log_store::Durability;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, IoSlice};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 /// Written at once.
@@ -28,6 +40,8 @@ const SMALL: usize = 3 * BLOCK;
 const SMALL_IN_A_ROW: usize = 16;
 /// ... and so many zeros are written ahead.
 const AHEAD: usize = 64 << 10;
+/// A part of this size costs more to copy than to write with a system call of its own.
+const UNCOPIED_MIN: usize = 32 << 10;
 
 /// Whether files in a directory can be read and written with O_DIRECT in units of [`BLOCK`]. Some
 /// file systems in memory, in user space or on the network refuse it, and so do larger sectors.
@@ -55,12 +69,21 @@ fn sector_bytes(file: &File) -> usize {
         .map_or(BLOCK, |found| (found.stx_dio_offset_align as usize).next_power_of_two().clamp(BLOCK, AHEAD))
 }
 
+/// Whether a file is on tmpfs, which accepts O_DIRECT but copies to the page cache all the same.
+fn is_in_memory(file: &File) -> bool {
+    const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+    rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type == TMPFS_MAGIC)
+}
+
 /// The end of a file. Of no use after an error.
 pub struct Appender {
     cached: File,
     direct: Option<File>,
+    /// Opened with O_DSYNC, and with O_DIRECT if `direct` is.
+    synchronous: File,
+    has_unsynced_writes: bool,
     /// The file from `block` on, `filled` bytes.
-    buffer: Buffer,
+    buffer: Option<Buffer>,
     filled: usize,
     block: u64,
     /// Writes begin and end at multiples of it.
@@ -71,11 +94,27 @@ pub struct Appender {
 }
 
 impl Appender {
-    /// From the beginning of a file, opened in both ways. What it holds is written over.
-    pub fn new(cached: File, direct: Option<File>) -> io::Result<Self> {
-        let size = cached.metadata()?.len();
-        let sector = sector_bytes(&cached);
-        Ok(Self { cached, direct, buffer: Buffer::new(BUFFER), filled: 0, block: 0, sector, size, small_in_a_row: 0 })
+    /// Writes over the file at `path` from its beginning. `cached` is that file, which is synced.
+    pub fn new(path: &Path, cached: File, takes_direct_io: bool) -> io::Result<Self> {
+        let open = |flags| File::options().write(true).custom_flags(flags).open(path);
+        let is_direct = takes_direct_io && !is_in_memory(&cached);
+        Ok(Self {
+            direct: is_direct.then(|| open(libc::O_DIRECT)).transpose()?,
+            synchronous: open(if is_direct { libc::O_DSYNC | libc::O_DIRECT } else { libc::O_DSYNC })?,
+            has_unsynced_writes: false,
+            buffer: None,
+            filled: 0,
+            block: 0,
+            sector: sector_bytes(&cached),
+            size: cached.metadata()?.len(),
+            small_in_a_row: 0,
+            cached,
+        })
+    }
+
+    /// Continues with `next`, which is unused, and keeps the buffer, whose pages are mapped by now.
+    pub fn continue_with(&mut self, next: Self) {
+        *self = Self { buffer: self.buffer.take(), ..next };
     }
 
     /// Bytes of the file.
@@ -90,27 +129,15 @@ impl Appender {
 
     /// Writes the parts, and syncs the file if that is asked for.
     pub fn append<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>, durability: Durability) -> io::Result<()> {
-        for mut part in parts {
-            while !part.is_empty() {
-                if self.filled == BUFFER {
-                    self.write(durability)?;
-                }
-                let (now, later) = part.split_at(part.len().min(BUFFER - self.filled));
-                self.buffer[self.filled..][..now.len()].copy_from_slice(now);
-                self.filled += now.len();
-                part = later;
-            }
-        }
-        self.write(durability)?;
-        match durability {
-            Durability::Fsync => self.sync(),
-            Durability::Os => Ok(()),
-        }
+        self.write_parts(parts, durability)?;
+        if durability == Durability::Fsync && self.has_unsynced_writes { self.sync() } else { Ok(()) }
     }
 
     /// Everything appended is on disk afterwards.
     pub fn sync(&mut self) -> io::Result<()> {
-        self.cached.sync_data()
+        self.cached.sync_data()?;
+        self.has_unsynced_writes = false;
+        Ok(())
     }
 
     /// Leaves the rest of the last sector as the zeros that were written there, so that no later
@@ -121,23 +148,142 @@ impl Appender {
         self.block - before
     }
 
+    fn write_parts<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>, durability: Durability) -> io::Result<()> {
+        let mut buffer = self.buffer.take().unwrap_or_else(|| Buffer::new(BUFFER));
+        let is_cached = self.direct.is_none() || durability == Durability::Os;
+        for mut part in parts {
+            if is_cached && part.len() >= UNCOPIED_MIN.max(self.sector) {
+                part = self.write_uncopied(&buffer, part)?;
+            }
+            while !part.is_empty() {
+                if self.filled == BUFFER {
+                    // One sync at the end is cheaper than one for each buffer.
+                    self.has_unsynced_writes = true;
+                    self.write(&mut buffer, durability)?;
+                }
+                let (now, later) = part.split_at(part.len().min(BUFFER - self.filled));
+                buffer[self.filled..][..now.len()].copy_from_slice(now);
+                self.filled += now.len();
+                part = later;
+            }
+        }
+        self.write(&mut buffer, durability)?;
+        self.buffer = Some(buffer);
+        Ok(())
+    }
+
+    /// Writes the buffer and `part`, up to its last sector boundary, through the page cache.
+    /// Returns the rest of `part`, which must be at least a sector long.
+    fn write_uncopied<'a>(&mut self, buffer: &[u8], part: &'a [u8]) -> io::Result<&'a [u8]> {
+        let filled = std::mem::take(&mut self.filled);
+        let (now, rest) = part.split_at(part.len() - (filled + part.len()) % self.sector);
+        let mut slices = &mut [IoSlice::new(&buffer[..filled]), IoSlice::new(now)][..];
+        self.has_unsynced_writes = true;
+        self.small_in_a_row = 0;
+        while !slices.is_empty() {
+            let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.cached, slices, self.block))?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            IoSlice::advance_slices(&mut slices, written);
+            self.block += written as u64;
+        }
+        self.size = self.size.max(self.block);
+        Ok(rest)
+    }
+
     /// Leaves in the buffer the sector that is not full.
-    fn write(&mut self, durability: Durability) -> io::Result<()> {
+    fn write(&mut self, buffer: &mut [u8], durability: Durability) -> io::Result<()> {
         let mut length = self.filled.next_multiple_of(self.sector);
         let is_small = durability == Durability::Fsync && length <= SMALL;
         self.small_in_a_row = if is_small { self.small_in_a_row + 1 } else { 0 };
-        if self.small_in_a_row > SMALL_IN_A_ROW && self.block + length as u64 > self.size {
+        let extends = self.block + length as u64 > self.size;
+        if extends && self.small_in_a_row > SMALL_IN_A_ROW {
             length += AHEAD;
         }
         self.size = self.size.max(self.block + length as u64);
-        let blocks = &mut self.buffer[..length];
+        let blocks = &mut buffer[..length];
         blocks[self.filled..].fill(0);
-        let direct = self.direct.as_ref().filter(|_| durability == Durability::Fsync);
-        direct.unwrap_or(&self.cached).write_all_at(blocks, self.block)?;
+        self.has_unsynced_writes |= extends || durability == Durability::Os;
+        let file = match durability {
+            Durability::Os => &self.cached,
+            Durability::Fsync if self.has_unsynced_writes => self.direct.as_ref().unwrap_or(&self.cached),
+            Durability::Fsync => &self.synchronous,
+        };
+        file.write_all_at(blocks, self.block)?;
         let full = self.filled / self.sector * self.sector;
         blocks.copy_within(full..self.filled, 0);
         self.filled -= full;
         self.block += full as u64;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Durability::{Fsync, Os};
+
+    /// Over a file of `old_bytes`, as a recycled segment is.
+    fn appender(directory: &Path, old_bytes: usize, is_direct: bool) -> Appender {
+        let path = directory.join("file");
+        std::fs::write(&path, vec![0xee; old_bytes]).unwrap();
+        let file = File::options().write(true).open(&path).unwrap();
+        Appender::new(&path, file, is_direct && takes_direct_io(directory)).unwrap()
+    }
+
+    #[test]
+    fn only_an_overwrite_that_follows_a_sync_goes_without_fdatasync() {
+        let temp = tempfile::tempdir().unwrap();
+        for is_direct in [false, true] {
+            for (old_bytes, earlier, bytes, needs_sync) in [
+                (AHEAD, Fsync, 1000, false),
+                (AHEAD, Os, 1000, true),
+                (BLOCK, Fsync, BLOCK, true),
+                (2 * BUFFER, Fsync, BUFFER, true),
+            ] {
+                let mut file = appender(temp.path(), old_bytes, is_direct);
+                file.append([&[1; 100][..]], earlier).unwrap();
+                // It accepts writes and refuses syncs.
+                file.cached = File::options().write(true).open("/dev/null").unwrap();
+                let appended = file.append([&vec![2; bytes][..]], Fsync);
+                assert_eq!(appended.is_err(), needs_sync, "{is_direct} {old_bytes} {earlier:?} {bytes}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_write_without_fdatasync_is_synchronous() {
+        let temp = tempfile::tempdir().unwrap();
+        for is_direct in [false, true] {
+            let mut file = appender(temp.path(), AHEAD, is_direct);
+            let flags = rustix::fs::fcntl_getfl(&file.synchronous).unwrap();
+            assert_ne!(flags.bits().cast_signed() & libc::O_DSYNC, 0);
+            // It refuses writes.
+            file.synchronous = File::open(temp.path().join("file")).unwrap();
+            assert!(file.append([&[1; 100][..]], Fsync).is_err());
+        }
+    }
+
+    #[test]
+    fn copied_and_uncopied_parts_are_stored_in_order_and_padded_with_zeros() {
+        let temp = tempfile::tempdir().unwrap();
+        let bytes: Vec<u8> = (0..251).collect::<Vec<u8>>().repeat(10_000);
+        let appends: [&[usize]; 5] =
+            [&[UNCOPIED_MIN], &[40, 70_001, UNCOPIED_MIN, 9], &[1], &[UNCOPIED_MIN - 1, BUFFER + 1], &[0, 5000]];
+        for (is_direct, durabilities) in [(false, [Os, Fsync]), (true, [Os, Fsync]), (true, [Fsync, Os])] {
+            let mut file = appender(temp.path(), AHEAD, is_direct);
+            let mut expected = Vec::new();
+            for (lengths, durability) in appends.into_iter().zip(durabilities.into_iter().cycle()) {
+                let parts: Vec<&[u8]> = lengths.iter().map(|length| &bytes[..*length]).collect();
+                expected.extend_from_slice(&parts.concat());
+                file.append(parts, durability).unwrap();
+                let stored = std::fs::read(temp.path().join("file")).unwrap();
+                assert_eq!((file.len(), file.size()), (expected.len() as u64, stored.len() as u64));
+                assert!(stored.starts_with(&expected));
+                let padding = expected.len()..expected.len().next_multiple_of(BLOCK);
+                assert!(stored[padding].iter().all(|byte| *byte == 0));
+            }
+        }
     }
 }

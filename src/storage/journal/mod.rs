@@ -128,7 +128,8 @@ impl Journal {
         let next = self.active.next();
         // Who has not filled one may never fill the space of an old one.
         let file = if self.is_full() { self.segments.recycle(next) } else { self.segments.create(next) };
-        (self.file, self.active) = (file?, next);
+        self.file.continue_with(file?);
+        self.active = next;
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ use rustix::fs::{Advice, OFlags};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -107,12 +107,11 @@ impl Segments {
         let path = self.path(id);
         cached.sync_all()?;
         sync_parent(&path)?;
-        let direct = || File::options().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
-        let direct = self.takes_direct_io.then(direct).transpose()?;
+        let appender = Appender::new(&path, cached, self.takes_direct_io)?;
         if id.is_journal() {
             self.active.store(id.0, Ordering::Release);
         }
-        Appender::new(cached, direct)
+        Ok(appender)
     }
 
     /// Like [`trim`](Self::trim), where batches after `end` were relocated: waits for reads in

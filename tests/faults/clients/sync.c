@@ -1,6 +1,6 @@
 /* A disk that cannot sync: loaded before a process's libraries, it lets every fsync and fdatasync of files below the
  * directory FAULTS_DATA fail with EIO, without syncing anything, while the file named by FAULTS_SYNC says so, and counts there
- * how often it has.
+ * how often it has. A pwrite with O_DSYNC fails likewise, after it has written.
  *
  * The file: two 64-bit numbers of the machine's own byte order, whether to fail and how often it was done. */
 #define _GNU_SOURCE
@@ -24,10 +24,12 @@ struct failing {
 static struct failing *failing;
 static const char *below;
 static int (*real_fsync)(int), (*real_fdatasync)(int);
+static ssize_t (*real_pwrite64)(int, const void *, size_t, off64_t);
 
 __attribute__((constructor)) static void begin(void) {
     real_fsync = (int (*)(int))dlsym(RTLD_NEXT, "fsync");
     real_fdatasync = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
+    real_pwrite64 = (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
     below = getenv("FAULTS_DATA");
     const char *path = getenv("FAULTS_SYNC");
     int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
@@ -65,4 +67,14 @@ int fdatasync(int file) {
         return -1;
     }
     return real_fdatasync(file);
+}
+
+ssize_t pwrite64(int file, const void *bytes, size_t length, off64_t offset) {
+    if (!real_pwrite64) begin();
+    ssize_t written = real_pwrite64(file, bytes, length, offset);
+    if (written > 0 && failing && atomic_load(&failing->on) && (fcntl(file, F_GETFL) & O_DSYNC) && fails(file)) {
+        errno = EIO;
+        return -1;
+    }
+    return written;
 }
