@@ -21,7 +21,7 @@ use super::produce_verification::{Unverified, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
 use crate::broker::Broker;
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
-use crate::storage::{AppendInfo, AppendOrigin, CheckedAppendError};
+use crate::storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rookery_protocol::batch::{
@@ -306,7 +306,7 @@ async fn append(
         let message = "the broker accepts no new producer ids: it has reached producer.state.max.bytes";
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
-    let appended = partition.append_checked(batch.into_bytes(), how, check)?;
+    let appended = partition.append_checked(LeaderRecords::Checked(batch), how, check)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
     Ok(appended)
 }

@@ -65,10 +65,15 @@ impl LeaderEpochCache {
         self.entries.last().copied()
     }
 
+    /// Whether the newest entry already covers a batch of `epoch` at `offset`.
+    pub(super) fn is_continued_by(&self, epoch: LeaderEpoch, offset: i64) -> bool {
+        self.latest().is_some_and(|last| last.epoch == epoch && last.start_offset <= offset)
+    }
+
     /// Notes that `epoch` starts at `start_offset`. Entries that contradict it (as new or newer, or starting at or after
     /// it) go: they had no records. Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: i64) -> bool {
-        if self.latest().is_some_and(|last| last.epoch == epoch && last.start_offset <= start_offset) {
+        if self.is_continued_by(epoch, start_offset) {
             return false;
         }
         // An entry of this very epoch stays where it began: what follows it had no records (a term that was led here and

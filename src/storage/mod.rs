@@ -105,6 +105,6 @@ pub use partition_log::{
     RepairError, Scrubbed, TimestampType,
 };
 pub(crate) use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
-pub(crate) use partition_log::{PeerBatch, Repaired};
+pub(crate) use partition_log::{LeaderRecords, PeerBatch, Repaired};
 pub use store_config::RocksDbConfig;
 pub(crate) use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

@@ -8,12 +8,11 @@ use crate::replica::error::ReplicaError;
 use crate::replica::leader::state::LeaderState;
 use crate::replica::message::{DivergingEpoch, FetchPartition, FetchedPartition};
 use crate::storage::{
-    AppendError, AppendInfo, AppendOrigin, CheckedAppendError, LeaderAppend, PartitionLog, ReadLimit, StorageError,
-    TimestampType, TransactionCheck,
+    AppendError, AppendInfo, AppendOrigin, CheckedAppendError, LeaderAppend, LeaderRecords, PartitionLog, ReadLimit,
+    StorageError, TimestampType, TransactionCheck,
 };
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 use std::sync::Arc;
@@ -139,12 +138,12 @@ impl Partition {
     /// The same with the checks of `storage::verification`. A refused append changes nothing.
     pub(crate) fn append_checked(
         &self,
-        records: Bytes,
+        records: impl Into<LeaderRecords>,
         how: AppendRequest,
         check: TransactionCheck,
     ) -> Result<AppendOutcome, CheckedAppendError<ReplicaError>> {
-        let header = RecordBatchHeader::parse(&records)
-            .map_err(|e| ReplicaError::Append(AppendError::CorruptBatch(e.to_string().into())))?;
+        let records = records.into();
+        let header = records.first_header().map_err(ReplicaError::Append)?;
         let first = ProducerBatch::from(&header);
         if let Some(refusal) = self.refused.refusal_before(first, || self.log()) {
             return Err(refusal.into());
@@ -173,7 +172,7 @@ impl Partition {
     fn try_append(
         &self,
         first: ProducerBatch,
-        records: Bytes,
+        records: LeaderRecords,
         how: AppendRequest,
         check: TransactionCheck,
     ) -> Result<AppendOutcome, CheckedAppendError<ReplicaError>> {

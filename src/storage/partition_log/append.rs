@@ -10,9 +10,10 @@ use super::super::verification::{CheckedAppendError, TransactionCheck, check_mar
 use super::{LogState, PartitionLog};
 use crate::planted::planted;
 use bytes::Bytes;
-use rookery_protocol::batch::{BatchError, RecordBatchHeader, TimestampType, TransactionMarker};
+use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader, TimestampType, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
+use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 
 /// How a leader appends.
@@ -44,8 +45,42 @@ pub struct AppendInfo {
     pub duplicate: bool,
 }
 
-/// A batch that has been checked, and its bytes as they will be stored.
-type LogBatch = (RecordBatchHeader, Bytes);
+/// The batches that a leader appends.
+pub(crate) enum LeaderRecords {
+    /// One or more batches, whose CRCs the log checks.
+    Unchecked(Bytes),
+    /// A batch whose CRC the caller has just checked or computed.
+    Checked(RecordBatch),
+}
+
+impl LeaderRecords {
+    /// The header of the first batch.
+    pub fn first_header(&self) -> Result<RecordBatchHeader, AppendError> {
+        match self {
+            Self::Unchecked(bytes) => RecordBatchHeader::parse(bytes).map_err(corrupt),
+            Self::Checked(batch) => Ok(*batch.header()),
+        }
+    }
+
+    fn into_batches(self) -> Result<LogBatches, AppendError> {
+        match self {
+            Self::Unchecked(bytes) => split_batches(bytes, false),
+            Self::Checked(batch) => {
+                debug_assert!(batch.check().is_ok(), "the caller has checked the batch");
+                Ok(smallvec![(*batch.header(), batch.into_bytes())])
+            }
+        }
+    }
+}
+
+impl From<Bytes> for LeaderRecords {
+    fn from(bytes: Bytes) -> Self {
+        Self::Unchecked(bytes)
+    }
+}
+
+/// Batches that have been checked, and their bytes as they will be stored.
+type LogBatches = SmallVec<[(RecordBatchHeader, Bytes); 1]>;
 
 impl PartitionLog {
     /// Assigns offsets to one or more whole batches and queues them. Header and CRC of each are checked here; callers need
@@ -57,11 +92,11 @@ impl PartitionLog {
     /// The same with the checks of `storage::verification`.
     pub(crate) fn append_checked(
         self: &Arc<Self>,
-        records: Bytes,
+        records: impl Into<LeaderRecords>,
         how: LeaderAppend,
         check: TransactionCheck,
     ) -> Result<AppendInfo, CheckedAppendError<AppendError>> {
-        let mut sent = split_batches(&records, false)?;
+        let mut sent = records.into().into_batches()?;
         // Before the lock, which the commit thread needs.
         sent.iter_mut().for_each(|(_, bytes)| *bytes = Bytes::copy_from_slice(bytes));
         let log_append_time = (how.timestamp_type == TimestampType::LogAppendTime).then_some(how.now_ms);
@@ -79,7 +114,7 @@ impl PartitionLog {
             duplicate,
         };
         let mut producers = state.producers.begin();
-        let mut batches = Vec::with_capacity(sent.len());
+        let mut batches = LogBatches::with_capacity(sent.len());
         let mut markers = Vec::new();
         let mut offset = first_offset;
         for (mut header, bytes) in sent {
@@ -125,7 +160,7 @@ impl PartitionLog {
         expected: OffsetAndEpoch,
         now_ms: i64,
     ) -> Result<OffsetAndEpoch, AppendError> {
-        let fetched = split_batches(&records, true)?;
+        let fetched = split_batches(records, true)?;
         let mut state = self.state.lock();
         state.check_online()?;
         state.check_end(expected)?;
@@ -159,25 +194,27 @@ impl PartitionLog {
     fn queue_batches(
         self: &Arc<Self>,
         state: &mut LogState,
-        batches: Vec<LogBatch>,
+        batches: LogBatches,
         changed: ChangedProducers,
         now_ms: i64,
     ) -> Result<u64, StorageError> {
         let class = state.class();
-        let mut epochs = state.epochs.clone();
+        let mut epochs = Cow::Borrowed(&state.epochs);
         // An epoch in which this replica led without writing must not come to cover a gap: the
         // records that compaction removed there belong to the epoch before it.
         if let Some((first, _)) = batches.first()
             && epochs.latest().is_some_and(|last| last.epoch.0 < first.partition_leader_epoch)
         {
-            epochs.truncate_from_end(state.log_end);
+            epochs.to_mut().truncate_from_end(state.log_end);
         }
         let mut new_epoch = false;
         let mut chunk = state.chunk.clone();
         let mut ops = SmallVec::with_capacity(batches.len() + 1);
         let mut bytes = 0;
         for (header, batch) in &batches {
-            let entry_changed = epochs.assign(LeaderEpoch(header.partition_leader_epoch), header.base_offset);
+            let epoch = LeaderEpoch(header.partition_leader_epoch);
+            let entry_changed =
+                !epochs.is_continued_by(epoch, header.base_offset) && epochs.to_mut().assign(epoch, header.base_offset);
             // An entry without records is only in memory and reaches the disk with this batch. On a
             // follower, the batch may begin after a gap.
             new_epoch |= entry_changed || epochs.latest().is_some_and(|last| last.start_offset >= state.log_end);
@@ -186,8 +223,9 @@ impl PartitionLog {
             bytes += batch.len() as u64;
         }
         if new_epoch {
-            ops.push(StoreOp::PutMeta(super::PartitionMeta { epochs: epochs.clone(), ..self.meta(state) }.encode()));
+            ops.push(StoreOp::PutMeta(super::PartitionMeta { epochs: (*epochs).clone(), ..self.meta(state) }.encode()));
         }
+        let changed_epochs = matches!(epochs, Cow::Owned(_)).then(|| epochs.into_owned());
         let is_transactional = batches.iter().any(|(header, _)| header.is_transactional());
         let due = state.bytes_since_snapshot >= self.config.producer_snapshot_bytes
             || (is_transactional && state.snapshots.is_empty());
@@ -207,7 +245,9 @@ impl PartitionLog {
         state.bytes_since_snapshot += bytes;
         changed.aborted.iter().for_each(|entry| state.aborted.push(*entry, state.synced_end));
         state.producers.apply(changed);
-        state.epochs = epochs;
+        if let Some(epochs) = changed_epochs {
+            state.epochs = epochs;
+        }
         state.chunk = chunk;
         state.log_end = log_end;
         state.arrivals.record(log_end, now_ms);
@@ -233,9 +273,8 @@ fn corrupt(error: BatchError) -> AppendError {
 }
 
 /// Cuts records into batches and checks each. At least one whole batch, or an error.
-fn split_batches(records: &Bytes, ignore_partial_tail: bool) -> Result<Vec<LogBatch>, AppendError> {
-    let mut batches = Vec::with_capacity(1);
-    let mut rest = records.clone();
+fn split_batches(mut rest: Bytes, ignore_partial_tail: bool) -> Result<LogBatches, AppendError> {
+    let mut batches = LogBatches::new();
     while !rest.is_empty() {
         let size = rest.get(8..12).and_then(|b| b.first_chunk().copied()).map(i32::from_be_bytes);
         let size = size

@@ -92,6 +92,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 pub use super::producer_state::AppendOrigin;
+pub(crate) use append::LeaderRecords;
 pub use append::{AppendInfo, LeaderAppend};
 pub(crate) use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use damage::{Damage, RepairError, Scrubbed};
