@@ -3,7 +3,6 @@
 use super::error::StorageError;
 use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
-use rookery_protocol::checksum::crc32c;
 
 /// The header of a slice that holds exactly one batch, with its checksum.
 pub fn checked(batch: &Bytes) -> Result<RecordBatchHeader, BatchError> {
@@ -37,6 +36,7 @@ pub fn stamped(
 #[cfg(test)]
 pub mod testing {
     use bytes::{BufMut, Bytes, BytesMut};
+    use rookery_protocol::checksum::crc32c;
 
     const HEADER_BYTES: usize = 61;
 
