@@ -148,10 +148,8 @@ fn a_table_that_compaction_could_not_read_took_the_directory_offline_for_ever() 
     compacted.unwrap();
     let other = directory.get(&image.other).unwrap();
     let failed = std::iter::repeat_with(|| {
-        // The store can fail between two commits.
-        if other.append_as_leader(TestBatch::default().build(), leader()).is_err() {
-            return store.with_engine(|_| Ok(()));
-        }
+        // A log that has failed refuses it, and says so when asked.
+        let _ = other.append_as_leader(TestBatch::default().build(), leader());
         other.when_synced(other.offsets().log_end).blocking_recv().unwrap()
     });
     let failed = failed.take(10_000).find_map(Result::err).expect("it meets the damage");

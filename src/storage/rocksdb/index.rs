@@ -17,7 +17,7 @@
 //!    the only way to the keys. A caller that needs a later commit calls it again.
 //! 2. **RocksDB is always at the end of one commit**, and has that commit's number and position:
 //!    whole commits are applied in order, atomically with both, under one lock.
-//! 3. **A failed index is neither read nor written**, and it takes the store offline.
+//! 3. **A failed index is neither read nor written.** An attempt at either takes the store offline.
 
 use super::changes::{Changes, FamilyId};
 use super::database::{Database, class_family, time_index};
@@ -54,7 +54,7 @@ pub struct Index {
 }
 
 impl Index {
-    /// `on_failure` has to take the store offline. It runs once, and must not use the index.
+    /// `on_failure` runs when a reader finds the index failed. It has to take the store offline.
     pub fn new(db: Arc<Database>, on_failure: impl Fn(StorageError) + Send + Sync + 'static) -> Self {
         let classes = LogClass::ALL.map(|class| (class, FamilyId::of(&class_family(&db, class))));
         let time = FamilyId::of(&time_index(&db));
@@ -63,9 +63,11 @@ impl Index {
 
     /// The database, with all commits so far. **Blocks.**
     pub fn current(&self) -> Result<&Arc<Database>, StorageError> {
+        let Err(error) = self.apply() else { return Ok(&self.db) };
         // A reader would take `Corrupt` for damage in the keys that it wanted.
-        self.apply().map_err(|error| StorageError::Offline(error.to_string().into()))?;
-        Ok(&self.db)
+        let offline = StorageError::Offline(error.to_string().into());
+        (self.on_failure)(error);
+        Err(offline)
     }
 
     /// Adds the changes of the next commit, which the journal has up to `end`. **Blocks.**
@@ -85,8 +87,7 @@ impl Index {
         if let Some((numbers, end)) = pending.last.take()
             && let Err(error) = write(&self.db, std::mem::take(&mut pending.changes).bytes(), numbers, end)
         {
-            pending.failure = Some(error.clone());
-            (self.on_failure)(error);
+            pending.failure = Some(error);
         }
         pending.failure.clone().map_or(Ok(()), Err)
     }

@@ -301,12 +301,15 @@ impl Writer {
         if is_full {
             self.seal()?;
         }
-        let needs_checkpoint = is_full || self.checkpoint_due.is_some_and(|due| due <= now);
-        if self.apply_due.take().is_some() || needs_checkpoint {
-            self.engine.index.apply()?;
+        if self.apply_due.take().is_some() {
+            // The next commit returns the error, and its logs report the failure at once. A store
+            // that fails between commits is noticed only when its health is polled.
+            let _ = self.engine.index.apply();
             self.applied = now;
         }
-        if needs_checkpoint {
+        if is_full || self.checkpoint_due.is_some_and(|due| due <= now) {
+            self.engine.index.apply()?;
+            self.applied = now;
             self.sync()?;
             self.unflushed = 0;
             self.checkpointed = now;
