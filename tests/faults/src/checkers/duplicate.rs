@@ -29,12 +29,14 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 /// Who wrote both: under one producer epoch a broker has let the second pass; under two, the client sent it anew.
 fn producers(facts: &Facts<'_>, one: (i32, Offset), other: (i32, Offset)) -> String {
     let of = |(p, o)| facts.reads.iter().find(|r| r.p == p).and_then(|r| r.producer_of(o));
-    match (of(one), of(other)) {
+    match (of(one.min(other)), of(one.max(other))) {
         (Some((id, epoch)), Some(second)) if (id, epoch) == second => {
             format!(": both written by producer {id} in its epoch {epoch}")
         }
         (Some((id, epoch)), Some((second, later))) => {
-            format!(": written by producer {id} in epoch {epoch}, then sent anew by producer {second} in epoch {later}")
+            format!(
+                ": written by producer {id} in epoch {epoch}, then sent again by producer {second} in epoch {later}"
+            )
         }
         _ => String::new(),
     }
