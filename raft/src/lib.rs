@@ -11,6 +11,7 @@
 //! | [`delta`] | `MetadataDelta`, the changes between two images; the loader and its publishers |
 //! | [`controller`] | the active controller, a state machine without I/O |
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
+//! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
 //!
 //! To add a stored format, a message between nodes or a feature, start at [`record::FeatureLevel`].
@@ -19,6 +20,8 @@
 //! a C++ compiler.
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod control_runtime;
 pub mod controller;
 pub mod delta;
 pub mod ids;

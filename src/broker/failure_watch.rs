@@ -16,6 +16,7 @@ use super::{Departures, MetadataQuorum};
 use crate::gossip::{GossipEvent, Liveness};
 use crate::peer::{ClosedReason, Direction, Lane, PeerError, PeerEvent, PeerPool, ProbeOutcome};
 use parking_lot::Mutex;
+use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::ControllerRequest;
 use rookery_raft::controller::failure_watcher::{Evidence, FailureWatcher, FailureWatcherConfig, Verdict};
 use rookery_raft::controller::leader_watch::{Followed, LeaderWatch};
@@ -23,15 +24,19 @@ use rookery_raft::ids::{BrokerEpoch, IncarnationId, NodeId};
 use rookery_raft::image::EventsImage;
 use rookery_raft::quorum::Leadership;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// Finer than any deadline of a case.
 const TICK: Duration = Duration::from_millis(20);
+/// While no node is overdue, one tick per heartbeat interval is enough. But the watchers measure
+/// their own pauses from tick to tick, so after a late tick they get every [`TICK`] for this long.
+const ALERT_AFTER_PAUSE: Duration = Duration::from_secs(2);
 
 /// A process that is being torn down still takes connections for a moment, and drops them: ask again after this.
 const ASK_AGAIN: Duration = Duration::from_millis(5);
@@ -84,8 +89,8 @@ impl FailureWatch {
         for kind in rookery_raft::image::events::kinds() {
             metrics::counter!("rookery_cluster_events_total", "kind" => kind).increment(0);
         }
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = pin!(sleep(Duration::ZERO));
+        let mut alert_until = Instant::now();
         let mut images = quorum.images();
         let mut leadership = quorum.leadership();
         let mut departures = self.departures.changes();
@@ -97,10 +102,17 @@ impl FailureWatch {
                 // The clock before what others can make come often.
                 biased;
                 () = stop.cancelled() => return,
-                _ = tick.tick() => {
-                    let verdicts = self.tick(&quorum);
+                () = &mut tick => {
+                    let now = Instant::now();
+                    if now > tick.deadline() + self.config.heartbeat_interval {
+                        alert_until = now + ALERT_AFTER_PAUSE;
+                    }
+                    let (verdicts, is_idle) = self.tick(&quorum);
                     self.tell_findings(&quorum);
-                    verdicts
+                    verdicts.into_iter().for_each(|verdict| self.carry_out(verdict, &quorum));
+                    let period = if is_idle && now >= alert_until { self.config.heartbeat_interval } else { TICK };
+                    tick.as_mut().reset(Instant::now() + until_tick(period.max(TICK)));
+                    continue;
                 }
                 changed = leadership.changed() => {
                     if changed.is_err() {
@@ -146,6 +158,9 @@ impl FailureWatch {
                     None => { gossip_open = false; Vec::new() }
                 },
             };
+            // The event may have opened a case.
+            let next_tick = tick.deadline().min(Instant::now() + TICK);
+            tick.as_mut().reset(next_tick);
             for verdict in verdicts {
                 self.carry_out(verdict, &quorum);
             }
@@ -157,13 +172,14 @@ impl FailureWatch {
         self.watching.lock().brokers.as_mut().map_or_else(Vec::new, |watcher| act(watcher, now))
     }
 
-    fn tick(&self, quorum: &MetadataQuorum) -> Vec<Verdict> {
+    /// Also returns whether the next tick can wait for a heartbeat interval.
+    fn tick(&self, quorum: &MetadataQuorum) -> (Vec<Verdict>, bool) {
         let (heard, image) = (quorum.leader_heard(), quorum.image());
         let now = self.began.elapsed();
         let mut watching = self.watching.lock();
         let stands_by = watching.stands_by.is_some();
         if let Some(watcher) = &mut watching.brokers {
-            return if stands_by { Vec::new() } else { watcher.tick(now) };
+            return if stands_by { (Vec::new(), false) } else { (watcher.tick(now), watcher.is_idle(now)) };
         }
         let followed = heard.and_then(|(id, at)| {
             let broker = image.cluster.broker(id)?;
@@ -171,11 +187,12 @@ impl FailureWatch {
             Some(Followed { id, epoch: broker.epoch(), heard: at.saturating_duration_since(self.began) })
         });
         let ping = watching.leader.tick(followed, now);
+        let is_idle = watching.leader.is_idle(followed, now);
         drop(watching);
         if let Some(Verdict::Ping { id, .. }) = ping {
             quorum.leader_is_silent(id);
         }
-        ping.into_iter().collect()
+        (ping.into_iter().collect(), is_idle)
     }
 
     /// How a ping went.
@@ -279,7 +296,7 @@ impl FailureWatch {
                         if !matches!(outcome, ProbeOutcome::Failed(PeerError::Handshake { .. })) {
                             break;
                         }
-                        tokio::time::sleep(ASK_AGAIN).await;
+                        sleep(ASK_AGAIN).await;
                         outcome = this.pool.probe(id, this.config.answer_within).await;
                     }
                     let evidence = match outcome {

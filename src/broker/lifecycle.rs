@@ -23,6 +23,7 @@
 use super::{ChannelError, ControllerChannel, Metadata};
 use crate::peer::{Lane, LocalIdentity};
 use futures_util::future::BoxFuture;
+use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, ControllerError, ControllerRequest, ControllerResponse, DiskSpace,
     RegisterBrokerRequest,
@@ -33,7 +34,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Where a broker is in its life.
@@ -335,8 +336,7 @@ impl Lifecycle {
 
     /// Returns true when the broker has left, false when its epoch is no longer known.
     async fn heartbeat_until_refused(&self, registration: Registration, stop: &CancellationToken) -> bool {
-        let mut beat = interval(self.config.heartbeat);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut next_beat = Instant::now();
         let mut leave_by: Option<Instant> = None;
         let mut answered = Instant::now();
         let mut confirmations = Confirmations::new(self.config.session);
@@ -348,7 +348,7 @@ impl Lifecycle {
                     tracing::warn!(epoch = registration.epoch.0, "this broker needs a new broker epoch after losing data; registering again");
                     return false;
                 }
-                _ = beat.tick() => {}
+                () = sleep_until(next_beat) => next_beat = Instant::now() + until_tick(self.config.heartbeat),
                 () = stop.cancelled(), if leave_by.is_none() => {
                     leave_by = Some(Instant::now() + self.config.leave_max);
                     self.enter(BrokerState::Leaving);

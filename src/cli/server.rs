@@ -138,9 +138,7 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     for variable in strange {
         tracing::warn!(variable, "ignoring an environment variable that matches no setting");
     }
-    // Two, so that gossip goes on while a large change of the metadata is applied.
-    let control =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("control").enable_all().build()?;
+    let control = rookery_raft::control_runtime::build()?;
     runtime.spawn(telemetry::keep_metrics(prometheus.clone()));
     // Waiting for the quorum would make `systemctl start` time out on the first node of a cluster.
     let on_bound = || notify_systemd(NotifyState::Ready);

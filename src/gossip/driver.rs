@@ -8,6 +8,7 @@ use super::swim::{Swim, SwimConfig};
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView, Signatures};
 use crate::security::secret::TAG_BYTES;
 use metrics::{counter, gauge};
+use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -124,7 +125,7 @@ impl Gossip {
         if config.identity.address.port() == 0 {
             config.identity.address.set_port(address.port());
         }
-        let swim = Swim::new(
+        let mut swim = Swim::new(
             SwimConfig {
                 identity: config.identity,
                 cluster_id: config.cluster_id,
@@ -133,6 +134,7 @@ impl Gossip {
             },
             now(),
         );
+        swim.align = until_tick;
         let (view_sender, view) = watch::channel(Arc::new(MembershipView::default()));
         let (leaving, leaving_receiver) = watch::channel(false);
         let stop = CancellationToken::new();
@@ -319,7 +321,7 @@ impl Resolver {
                     biased;
                     // Without a sender the names stay, and are still resolved.
                     Ok(()) = seeds.changed() => {}
-                    () = tokio::time::sleep(RESOLVE_EVERY) => {}
+                    () = tokio::time::sleep(until_tick(RESOLVE_EVERY)) => {}
                 }
             }
         }));

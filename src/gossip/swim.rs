@@ -64,6 +64,8 @@ pub struct Swim {
     renewed: Option<Instant>,
     cluster_size: usize,
     left: bool,
+    /// Adjusts the delay of a periodic timer, so that it shares a wake-up with other timers.
+    pub(super) align: fn(Duration) -> Duration,
 }
 
 enum SwimTimer {
@@ -118,6 +120,7 @@ impl Swim {
             renewed: None,
             cluster_size: 1,
             left: false,
+            align: |period| period,
         }
     }
 
@@ -234,10 +237,17 @@ impl Swim {
     }
 
     fn handle_swim(&mut self, payload: &[u8], now: Instant) -> Result<(), Dropped> {
-        let sender = self.inspect(payload, now)?;
+        let (sender, message) = self.inspect(payload, now)?;
         let handled = self.foca.handle_data(payload, &mut self.effects);
         if self.foca.iter_members().any(|member| *member.id() == sender) {
             self.reporter.hear(sender.node_id, now);
+        }
+        // After an ack this timer only does bookkeeping, which needs no wake-up of its own. If the
+        // ack belongs to an earlier probe, the indirect probes start early, which is harmless.
+        if matches!(message, Message::Ack(_))
+            && let Some(timer) = self.timers.take_indirect_probe(&sender)
+        {
+            self.fire(timer, false, now);
         }
         handled.map_err(|error| {
             tracing::debug!(%error, node = sender.node_id.0, "gossip datagram dropped");
@@ -247,7 +257,11 @@ impl Swim {
 
     // Looks through a message before the library does, for what the library leaves to us: how many nodes there may be, whose
     // identity is outdated, and whether we are suspected.
-    fn inspect(&mut self, mut payload: &[u8], now: Instant) -> Result<GossipIdentity, Dropped> {
+    fn inspect(
+        &mut self,
+        mut payload: &[u8],
+        now: Instant,
+    ) -> Result<(GossipIdentity, Message<GossipIdentity>), Dropped> {
         let malformed = |_| Dropped::Malformed;
         let buf = &mut payload;
         let Header { src, message, .. } = SwimCodec.decode_header(&mut *buf).map_err(malformed)?;
@@ -266,7 +280,7 @@ impl Swim {
                 }
             }
         }
-        if self.seen.len() + strangers > MEMBERS_MAX { Err(Dropped::Members) } else { Ok(src) }
+        if self.seen.len() + strangers > MEMBERS_MAX { Err(Dropped::Members) } else { Ok((src, message)) }
     }
 
     // Whether a believable identity belongs to a node we have not met.
@@ -344,7 +358,7 @@ impl Swim {
             }
             SwimTimer::Join => {
                 self.greet_seeds();
-                self.timers.add(now + self.profile.probe_period * 5, SwimTimer::Join);
+                self.timers.add(now + (self.align)(self.profile.probe_period * 5), SwimTimer::Join);
             }
             SwimTimer::Accuse { node_id, round } => self.accuse(node_id, round, now),
         }
@@ -394,6 +408,10 @@ impl Swim {
         }
         while let Some((delay, timer)) = self.effects.to_schedule() {
             let delay = match timer {
+                Timer::ProbeRandomMember(_) if self.health.is_well() => (self.align)(delay),
+                Timer::PeriodicGossip(_) | Timer::PeriodicAnnounce(_) | Timer::PeriodicAnnounceDown(_) => {
+                    (self.align)(delay)
+                }
                 Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } | Timer::ChangeSuspectToDown { .. } => {
                     self.health.stretch(delay)
                 }
@@ -507,6 +525,13 @@ impl Timers {
     fn pop_due(&mut self, now: Instant) -> Option<SwimTimer> {
         self.next().filter(|at| *at <= now)?;
         self.queue.pop_first().map(|(_, timer)| timer)
+    }
+
+    fn take_indirect_probe(&mut self, member: &GossipIdentity) -> Option<SwimTimer> {
+        let (&key, _) = self.queue.iter().find(|(_, timer)| {
+matches!(timer, SwimTimer::Foca(Timer::SendIndirectProbe { probed_id, .. }) if probed_id == member)
+})?;
+        self.queue.remove(&key)
     }
 
     fn postpone(&mut self, by: Duration) {

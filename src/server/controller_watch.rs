@@ -6,6 +6,7 @@
 
 use crate::broker::{ChannelError, ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterState};
 use parking_lot::Mutex;
+use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, LogProgress, QuorumDescription};
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use std::sync::Arc;
@@ -70,7 +71,8 @@ impl ControllerWatch {
                 tracing::info!("the metadata quorum is available again after {seconds} s");
             }
             last_response = Instant::now();
-            sleep(POLL_INTERVAL.max(POLL_INTERVAL_PER_BROKER * metadata.image().cluster.len() as u32)).await;
+            let interval = POLL_INTERVAL.max(POLL_INTERVAL_PER_BROKER * metadata.image().cluster.len() as u32);
+            sleep(until_tick(interval)).await;
         }
     }
 }

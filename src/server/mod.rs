@@ -37,7 +37,8 @@
 //! # Two runtimes
 //!
 //! With a thousand busy connections, a task can wait longer to be scheduled than gossip waits for a
-//! response. Failure detection therefore has its own threads.
+//! response. Failure detection therefore has its own thread, which long work must not block
+//! (`rookery_raft::control_runtime`).
 //!
 //! | runtime | tasks |
 //! |---|---|

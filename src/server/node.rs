@@ -123,7 +123,11 @@ impl Node {
         on_bound();
         let metadata = MetadataRole::start(&mut context, &disk, directory, connections).await?;
         let watch = view.controller_watch.clone();
-        context.tasks.spawn(watch.run(context.metadata.clone(), context.controller_channel(), view.admin.clone()));
+        context.tasks.spawn_on_control(watch.run(
+            context.metadata.clone(),
+            context.controller_channel(),
+            view.admin.clone(),
+        ));
         Ok(Node { context, disk, view, peers, http, metadata, broker: None, gossip: None, directory_lock: None })
     }
 

@@ -1,5 +1,6 @@
 //! A broker says that it lives only while the runtime that serves its clients does.
 
+use rookery_raft::control_runtime::until_tick;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
@@ -13,7 +14,7 @@ pub async fn while_it_beats<T>(there: Handle, work: impl Future<Output = T>) -> 
     tokio::pin!(work);
     loop {
         let mut beat = there.spawn(async {});
-        let is_felt = async { tokio::join!(timeout(PATIENCE, &mut beat), sleep(EVERY)).0.is_ok() };
+        let is_felt = async { tokio::join!(timeout(PATIENCE, &mut beat), sleep(until_tick(EVERY))).0.is_ok() };
         let is_felt = tokio::select! {
             done = &mut work => return done,
             is_felt = is_felt => is_felt,

@@ -1,7 +1,7 @@
-//! Looks at the space on the data directory's disk, several times a second, for as long as the node runs, and keeps its reserve.
+//! Monitors the free space on the data directory's disk, and maintains the reserve file.
 //!
-//! One task measures; everybody else reads the last reading. A reading is old by [`INTERVAL`] at most on a machine that has
-//! time, while the watermarks are many times what can be written meanwhile. Whoever met the end of the disk all the same says so
+//! One task measures, and the others use its last reading. Near the watermarks it measures every
+//! [`INTERVAL`], in which only a fraction of them can be written. A writer reports a full disk
 //! ([`Room::met_the_end`]): the reserve is given free, and the space measured at once.
 //!
 //! The reserve is released by whoever needs it and made by this task alone, once there is room for it (see
@@ -15,16 +15,21 @@ use crate::storage::{LogStore, RocksDbStore};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::DiskSpace;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 const INTERVAL: Duration = Duration::from_millis(200);
+/// The interval while [`AMPLE_BYTES`] are free above the soft watermark.
+const AMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// More than a broker writes in [`AMPLE_INTERVAL`].
+const AMPLE_BYTES: u64 = 4 << 30;
 /// Between two attempts to make the reserve that could not be made.
 const MAKE_AGAIN: Duration = Duration::from_secs(10);
 
@@ -70,14 +75,13 @@ impl SpaceWatch {
 
     /// Measure until told to stop.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut ticks = interval(INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut next = Instant::now();
         // Beside the measurements: it may have to be written.
         let mut making: Option<tokio::task::JoinHandle<()>> = None;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = ticks.tick() => {}
+                () = sleep_until(next) => {}
             }
             let this = self.clone();
             // A disk that hangs may hold the measurement up: the last reading stays.
@@ -85,6 +89,7 @@ impl SpaceWatch {
                 () = stop.cancelled() => return,
                 measured = tokio::task::spawn_blocking(move || this.measure()) => measured,
             };
+            next = Instant::now() + until_tick(self.interval());
             match measured {
                 Ok(true) if making.as_ref().is_none_or(tokio::task::JoinHandle::is_finished) => {
                     making = Some(tokio::spawn(self.clone().make_reserve()));
@@ -95,6 +100,12 @@ impl SpaceWatch {
                 Err(error) => tracing::error!(%error, "the disk space check panicked"),
             }
         }
+    }
+
+    fn interval(&self) -> Duration {
+        let reading = self.reading.borrow();
+        let headroom = reading.space.available.saturating_sub(self.watermarks.within(reading.space.total).soft);
+        if reading.level == DiskSpace::Ample && headroom > AMPLE_BYTES { AMPLE_INTERVAL } else { INTERVAL }
     }
 
     async fn make_reserve(self: Arc<Self>) {

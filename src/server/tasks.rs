@@ -49,6 +49,11 @@ impl Tasks {
         self.group.tracker.spawn(self.stop_token().run_until_cancelled_owned(task));
     }
 
+    /// Like [`Self::spawn`], on the control runtime.
+    pub fn spawn_on_control(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.group.tracker.spawn_on(self.stop_token().run_until_cancelled_owned(task), &self.control);
+    }
+
     /// Spawns a task that runs until [`Self::stop_token`] is cancelled. An earlier end stops the
     /// node.
     pub fn spawn_vital(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

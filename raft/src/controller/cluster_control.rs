@@ -53,6 +53,7 @@ use super::{
     ControllerResponse, DiskSpace, Fitness, LogProgress, QuorumDescription, RegisterBrokerRequest, Suitability,
     UpdateDirectoriesRequest,
 };
+use crate::control_runtime::blocking;
 use crate::ids::{BrokerEpoch, DirectoryId, MetadataOffset, NodeId, TopicIdPartition};
 use crate::image::config_def::CORDONED_LOG_DIRS;
 use crate::image::{BrokerRegistration, MetadataImage};
@@ -408,7 +409,7 @@ impl ClusterControl {
             };
             self.observations.note(Observation { broker: id, epoch: request.epoch, finding, count: 1 }, now);
         }
-        self.relieve(batch, Some(id), Cause::DiskReported { broker: id, disk: disk.report() })
+        blocking(|| self.relieve(batch, Some(id), Cause::DiskReported { broker: id, disk: disk.report() }))
     }
 
     /// Whether the disks of most brokers are at one commit for half the time that makes a stall. One disk that hangs makes nobody else wait: then it
@@ -555,7 +556,7 @@ impl ClusterControl {
         }
         self.sessions.retain(|id, _| image.cluster.broker(*id).is_some());
         if !expired.is_empty() {
-            self.fence_all(batch, &expired, Cause::SessionExpired)?;
+            blocking(|| self.fence_all(batch, &expired, Cause::SessionExpired))?;
         }
         Ok(ControllerResponse::Fenced(expired.into_iter().map(|(id, _)| id).collect()))
     }

@@ -389,7 +389,15 @@ impl FailureWatcher {
         self.due_pings(id, now)
     }
 
-    /// Time has passed; call about every 20 ms.
+    /// Whether [`Self::tick`] has nothing to do for a heartbeat interval, unless evidence arrives.
+    pub fn is_idle(&self, now: Duration) -> bool {
+        let mut watched = self.brokers.iter().filter(|(id, broker)| broker.unfenced && **id != self.own_id);
+        watched.all(|(_, broker)| {
+            broker.case.is_none() && now.saturating_sub(broker.last_heartbeat) <= self.config.heartbeat_interval * 2
+        })
+    }
+
+    /// Call about every 20 ms, or once per heartbeat interval while [`Self::is_idle`].
     pub fn tick(&mut self, now: Duration) -> Vec<Verdict> {
         let silence = self.config.heartbeat_interval * 3;
         let own_lag = now.saturating_sub(self.last_tick);
@@ -583,6 +591,35 @@ mod tests {
             found.extend(fences(&run(&mut w, lapsed + 320, lapsed + 440, 3, &[3])));
         }
         assert_eq!(found, [NodeId(3)], "and of the others' silence meanwhile nothing was made");
+    }
+
+    #[test]
+    fn skipping_ticks_while_idle_delays_no_verdict() {
+        for phase in (0..100).step_by(20) {
+            let mut every_tick = watcher(3);
+            let mut skipping = watcher(3);
+            let mut due = phase;
+            let mut skipped = 0;
+            let mut verdicts = Vec::new();
+            for at in (0..2000).step_by(20) {
+                for id in (1..=3).filter(|id| at % 100 == 0 && (*id != 3 || at < 1000)) {
+                    for watcher in [&mut every_tick, &mut skipping] {
+                        watcher.on_heartbeat(NodeId(id), BrokerEpoch(i64::from(id)), ms(at));
+                    }
+                }
+                let expected = every_tick.tick(ms(at));
+                if at < due {
+                    assert_eq!(expected, [], "at {at} ms");
+                    skipped += 1;
+                } else {
+                    assert_eq!(skipping.tick(ms(at)), expected, "at {at} ms");
+                    due = at + if skipping.is_idle(ms(at)) { 100 } else { 20 };
+                }
+                verdicts.extend(expected.into_iter().map(|verdict| (at, verdict)));
+            }
+            assert_eq!(fences(&verdicts), [NodeId(3)]);
+            assert!(skipped >= 40);
+        }
     }
 
     fn fences(verdicts: &[(u64, Verdict)]) -> Vec<NodeId> {

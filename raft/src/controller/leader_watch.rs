@@ -76,6 +76,12 @@ impl LeaderWatch {
         Some(Verdict::Ping { id: of.id, epoch: of.epoch })
     }
 
+    /// Whether [`Self::tick`] has nothing to do for a heartbeat interval.
+    pub fn is_idle(&self, leader: Option<Followed>, now: Duration) -> bool {
+        self.suspicion.is_none()
+            && leader.is_none_or(|leader| now.saturating_sub(leader.heard) <= self.config.heartbeat_interval)
+    }
+
     fn follow(&mut self, of: Followed, now: Duration) {
         // A case opens after two intervals of silence, so a message that ends it is later than the last one by more than one.
         let spoke = |before: Followed| of.heard.saturating_sub(before.heard) > self.config.heartbeat_interval;
@@ -130,6 +136,15 @@ mod tests {
     /// Ticks during which the leader says nothing; when pings went out.
     fn silence(watch: &mut LeaderWatch, from: u64, to: u64, heard: u64) -> Vec<u64> {
         (from..to).step_by(20).filter(|at| watch.tick(followed(heard), ms(*at)).is_some()).collect()
+    }
+
+    #[test]
+    fn no_ping_is_due_within_an_interval_of_being_idle() {
+        let mut watch = LeaderWatch::new(FailureWatcherConfig::default(), ms(0));
+        assert!(watch.is_idle(followed(0), ms(100)));
+        assert!(!watch.is_idle(followed(0), ms(101)));
+        assert_eq!(silence(&mut watch, 100, 240, 0), [220]);
+        assert!(!watch.is_idle(None, ms(240)), "an open case needs ticks");
     }
 
     #[test]

@@ -71,6 +71,7 @@ pub use placement::{Fitness, Placement, PlacementBroker};
 pub use producer_id_control::PRODUCER_ID_BLOCK;
 pub use request::*;
 
+use crate::control_runtime::blocking;
 use crate::delta::MetadataDelta;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::MetadataImage;
@@ -348,7 +349,7 @@ impl Controller {
         // A disk that cannot take records does not wait for an operator's idea of balance.
         if now.saturating_sub(self.last_relief) >= RELIEF_INTERVAL {
             self.last_relief = now;
-            self.cluster.relieve_impaired(batch)?;
+            blocking(|| self.cluster.relieve_impaired(batch))?;
         }
         let is_due = now.saturating_sub(self.last_rebalance) >= self.config.leader_rebalance_interval;
         if !self.config.leader_rebalance || !is_due {
@@ -356,7 +357,7 @@ impl Controller {
         }
         self.last_rebalance = now;
         let limit = self.config.leader_rebalance_partitions_max as usize;
-        self.partitions().rebalance_leaders(batch, limit, self.config.leader_imbalance_percent)
+        blocking(|| self.partitions().rebalance_leaders(batch, limit, self.config.leader_imbalance_percent))
     }
 }
 

@@ -34,6 +34,7 @@ use super::network::Peers;
 use super::raft_handle::Raft;
 use super::status::Leadership;
 use super::types::Decision;
+use crate::control_runtime::{blocking, until_tick};
 use crate::controller::{
     Author, Batch, CommandResponse, Controller, ControllerCommand, ControllerError, ControllerRequest,
     ControllerResponse, FormRequest,
@@ -113,8 +114,21 @@ impl Call {
     /// Whether this is a heartbeat that neither fences nor unfences its broker.
     fn is_routine_heartbeat(&self, image: &MetadataImage) -> bool {
         let Self::Request(queued, _) = self else { return false };
-        let ControllerRequest::BrokerHeartbeat(beat) = &queued.request else { return false };
-        !beat.want_fence && !beat.want_shutdown && image.cluster.is_active(beat.id)
+        matches!(queued.request, ControllerRequest::BrokerHeartbeat(_)) && is_periodic(&queued.request, image)
+    }
+}
+
+/// Whether an idle cluster sends this request. If such a request finds work to do, the controller
+/// calls [`blocking`] itself.
+fn is_periodic(request: &ControllerRequest, image: &MetadataImage) -> bool {
+    match request {
+        ControllerRequest::BrokerHeartbeat(beat) => {
+            !beat.want_fence && !beat.want_shutdown && image.cluster.is_active(beat.id)
+        }
+        ControllerRequest::ExpireSessions | ControllerRequest::RebalanceLeaders | ControllerRequest::DescribeQuorum => {
+            true
+        }
+        _ => false,
     }
 }
 
@@ -292,7 +306,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             let served = match Rt::select4(stop, changed, Box::pin(due), submission).await {
                 Select4::Second(Ok(())) => Ok(()),
                 Select4::Third(()) => {
-                    tick = Rt::Instant::now() + self.tick;
+                    tick = Rt::Instant::now() + until_tick(self.tick);
                     self.tick().await
                 }
                 Select4::Fourth(Some(first)) => self.batch(Some(first)).await,
@@ -348,12 +362,17 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             match self.sift(submission) {
                 Some(Call::Request(queued, responder)) => {
                     let QueuedRequest { request, poll } = *queued;
-                    let outcome = self.controller.handle_polled(&mut batch, &request, &poll.voters, now);
+                    let is_periodic = is_periodic(&request, batch.image());
+                    let mut decide = || self.controller.handle_polled(&mut batch, &request, &poll.voters, now);
+                    let outcome = if is_periodic { decide() } else { blocking(decide) };
                     voter_change_locks.extend(poll.voter_changes);
                     answers.push(after_write(responder, outcome));
                 }
                 Some(Call::Command(command, responder)) => {
-                    answers.push(after_write(responder, self.controller.handle_command(&mut batch, *command, now)));
+                    answers.push(after_write(
+                        responder,
+                        blocking(|| self.controller.handle_command(&mut batch, *command, now)),
+                    ));
                 }
                 None => {}
             }
@@ -397,7 +416,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             let lease = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await;
             return lease.map(|_| ()).map_err(|_| self.not_controller());
         }
-        let bytes = encode_records(records);
+        let bytes = blocking(|| encode_records(records));
         if bytes.len() > MAX_ENTRY_BYTES {
             let what = format!("the metadata batch has {} bytes, but the limit is {MAX_ENTRY_BYTES}", bytes.len());
             return Err(QuorumError::Refused(ControllerError::Internal(what)));

@@ -7,6 +7,7 @@ use super::error::QuorumError;
 use super::raft_handle::Raft;
 use super::status::Leadership;
 use super::types::TypeConfig;
+use crate::control_runtime::until_tick;
 use crate::ids::QuorumNodeId;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -31,7 +32,7 @@ pub(super) async fn finish_changes<Rt: AsyncRuntime>(
     changing: Changing,
 ) -> Result<(), String> {
     loop {
-        Rt::sleep(LOOK).await;
+        Rt::sleep(until_tick(LOOK)).await;
         if !leadership.borrow().active || intended(&raft).1 {
             continue;
         }

@@ -46,6 +46,12 @@
 //! limit of its own, so a proposal brought the lease back for a moment; but without a lease nobody may propose.) So openraft is told
 //! the time to answer, just below the shortest election time-out, and the heartbeats are asked for here.
 //!
+//! # When openraft ticks
+//!
+//! Its tick only starts elections, so it is off while a leader holds its lease, and while a
+//! follower hears its leader. A follower turns it on after at most two checks without a message.
+//! They take four fifths of the shortest election timeout, so no election is delayed.
+//!
 //! # Never two at once
 //!
 //! A voter keeps in memory whom it has heard, and when. One that starts anew therefore gives no vote and asks for none before a lease is over, unless it has never voted
@@ -56,10 +62,13 @@
 //! leader's own term and is safe all the same.
 
 use super::config::QuorumConfig;
+use super::network::Peers;
 use super::raft_handle::Raft;
 use super::types::TypeConfig;
+use crate::control_runtime::until_tick;
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The times of a lease.
@@ -69,6 +78,8 @@ pub(crate) struct Lease {
     pub(crate) length: Duration,
     interval: Duration,
     silence: Duration,
+    /// How often a follower checks that it still hears its leader.
+    follower_check: Duration,
 }
 
 /// How long a leader holds its lease, if it gets no further answer.
@@ -86,7 +97,12 @@ impl Lease {
     pub(crate) fn new(config: &QuorumConfig) -> Self {
         let (length, short) = (config.election_max, config.timeouts().short);
         // Their lease, their election time-out, a pre-vote and a vote.
-        Self { length, interval: config.heartbeat, silence: length + config.election_max + short * 2 }
+        Self {
+            length,
+            interval: config.heartbeat,
+            silence: length + config.election_max + short * 2,
+            follower_check: config.election_min * 2 / 5,
+        }
     }
 
     /// What these metrics say about the lease.
@@ -101,23 +117,29 @@ impl Lease {
         metrics.last_quorum_acked.map_or(Held::Not, |sent| Held::Since(sent.into_inner()))
     }
 
-    /// Sends the leader's heartbeats while this node leads; ends with Raft.
-    pub(crate) async fn keep<Rt: AsyncRuntime>(self, raft: Raft<Rt>) -> Result<(), String> {
+    /// Sends the leader's heartbeats while this node leads, and switches openraft's tick on and
+    /// off. Ends with Raft.
+    pub(crate) async fn keep<Rt: AsyncRuntime>(self, raft: Raft<Rt>, peers: Arc<Peers>) -> Result<(), String> {
         let metrics = raft.metrics();
         let mut leads: Option<(u64, Rt::Instant)> = None;
+        let mut follows = false;
         loop {
-            Rt::sleep(self.interval).await;
+            Rt::sleep(until_tick(if follows { self.follower_check } else { self.interval })).await;
             let now = Rt::Instant::now();
             let answered = {
                 let metrics = metrics.borrow_watched();
                 if metrics.state != ServerState::Leader {
                     leads = None;
+                    follows = peers.backoff.lock().heard().is_some_and(|(_, at)| at.elapsed() < self.follower_check);
+                    raft.runtime_config().tick(!follows);
                     continue;
                 }
                 let (_, since) = leads.filter(|(term, _)| *term == metrics.current_term).unwrap_or((0, now));
                 leads = Some((metrics.current_term, since));
                 metrics.last_quorum_acked.map_or(since, |sent| sent.into_inner())
             };
+            follows = false;
+            raft.runtime_config().tick(now - answered > self.length);
             // A Raft that has ended says why itself.
             if self.speaks(now - answered) && raft.trigger().heartbeat().await.is_err() {
                 return Ok(());
@@ -145,7 +167,7 @@ mod tests {
     #[test]
     fn a_leader_that_nobody_answers_falls_silent_and_probes_by_turns() {
         let ms = Duration::from_millis;
-        let lease = Lease { length: ms(350), interval: ms(40), silence: ms(1200) };
+        let lease = Lease { length: ms(350), interval: ms(40), silence: ms(1200), follower_check: ms(100) };
         let spoken: Vec<u64> = (0..6000).step_by(10).filter(|age| lease.speaks(ms(*age))).collect();
         let turns: Vec<(u64, u64)> = spoken.chunk_by(|a, b| a + 10 == *b).map(|t| (t[0], t[t.len() - 1])).collect();
         assert_eq!(turns, [(0, 690), (1900, 2240), (3450, 3790), (5000, 5340)]);

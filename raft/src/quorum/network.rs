@@ -10,6 +10,7 @@ use super::snapshot_store::SnapshotBlob;
 use super::transport::{QuorumTransport, TransportError};
 use super::types::{QuorumNode, TypeConfig, VoteValue};
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
+use crate::control_runtime::blocking;
 use crate::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -213,7 +214,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         let mut offset = 0;
         loop {
             let n = usize::try_from(total - offset).unwrap_or(PART).min(PART);
-            let part = blob.read_at(offset, n).map_err(|e| NetworkError::new(&e))?;
+            let part = blocking(|| blob.read_at(offset, n)).map_err(|e| NetworkError::new(&e))?;
             let request = Request::Snapshot { vote, session, offset, total, part };
             let reply = self.call(&request, self.peers.timeouts.snapshot).await?;
             let Reply::Snapshot { vote: theirs } = reply else { return Err(rpc_error(CallError::Unexpected).into()) };

@@ -18,6 +18,7 @@ use super::storage_thread::StorageExecution;
 use super::transport::QuorumTransport;
 use super::types::{LogIndexId, QuorumNode, TokioRuntime};
 use super::wire::{Refused, Reply, Request};
+use crate::control_runtime::blocking;
 use crate::controller::VoterFeatures;
 use crate::delta::{MetadataLoader, MetadataPublisher};
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
@@ -273,7 +274,8 @@ impl Task {
         }
         match answer? {
             Reply::Fetched { end, .. } if end < from => Err(Attempt::Behind),
-            Reply::Fetched { entries, end } => self.apply(from, entries, end),
+            Reply::Fetched { entries, end } if entries.is_empty() => self.apply(from, entries, end),
+            Reply::Fetched { entries, end } => blocking(|| self.apply(from, entries, end)),
             Reply::SnapshotNeeded => self.fetch_snapshot::<Rt>(target, node).await,
             _ => Err(CallError::Unexpected.into()),
         }
@@ -320,7 +322,7 @@ impl Task {
         target: QuorumNodeId,
         node: &QuorumNode,
     ) -> Result<(), Attempt> {
-        let mut sink = Some(self.snapshots.store().create()?);
+        let mut sink = Some(blocking(|| self.snapshots.store().create())?);
         let (mut last, mut offset): (Option<LogIndexId>, u64) = (None, 0);
         loop {
             let request = Request::FetchSnapshot { last, offset };
@@ -345,7 +347,7 @@ impl Task {
             });
             let image = Arc::new(read.await?);
             if image.offset > self.loader.image().offset {
-                self.loader.install_snapshot(image.clone());
+                blocking(|| self.loader.install_snapshot(image.clone()));
                 self.image.send_replace(image);
             }
             return Ok(());

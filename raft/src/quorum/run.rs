@@ -26,6 +26,7 @@ use super::storage::{MetaKey, QuorumStorage, QuorumStorageError, SavedState};
 use super::storage_thread::StorageThread;
 use super::transport::QuorumTransport;
 use super::types::TypeConfig;
+use crate::control_runtime::until_tick;
 use crate::controller::Controller;
 use crate::delta::MetadataLoader;
 use crate::ids::{ClusterId, MetadataOffset, QuorumNodeId};
@@ -47,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 /// A disk that has not answered for so long hangs: before leaderships move away from it, so that this node learns of that at once. What it
 /// costs a disk that is only slow is a few questions to another voter.
 const HANGS: Duration = Duration::from_millis(500);
-/// Between two looks at the disk.
+/// The interval between checks of a disk that has a pending operation.
 const DISK_CHECK: Duration = Duration::from_millis(50);
 
 /// What every run has in common.
@@ -169,7 +170,11 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             Rt::spawn(supervise("formation", until::<Rt>(stop.clone(), forming.run()), leadership.clone())),
             Rt::spawn(supervise("standby", standby.run::<Rt>(stop.clone()), leadership.clone())),
             Rt::spawn(supervise("leadership", until::<Rt>(stop.clone(), watching), leadership.clone())),
-            Rt::spawn(supervise("lease", until::<Rt>(stop.clone(), lease.keep(raft.clone())), leadership.clone())),
+            Rt::spawn(supervise(
+                "lease",
+                until::<Rt>(stop.clone(), lease.keep(raft.clone(), peers.clone())),
+                leadership.clone(),
+            )),
             Rt::spawn(supervise("voting", until::<Rt>(stop.clone(), voting), leadership.clone())),
             Rt::spawn(supervise("disk", until::<Rt>(stop.clone(), disk_watch), leadership.clone())),
             Rt::spawn(supervise("voters", until::<Rt>(stop.clone(), finishing), leadership.clone())),
@@ -238,7 +243,9 @@ async fn watch_disk<Rt: AsyncRuntime>(
     drop(raft);
     let mut was_too_long = false;
     loop {
-        Rt::sleep(DISK_CHECK).await;
+        // A write that starts during the longer sleep cannot exceed the limit before it ends.
+        let interval = if storage.stalled_for().is_zero() { DISK_CHECK.max(stall_max * 2 / 3) } else { DISK_CHECK };
+        Rt::sleep(until_tick(interval)).await;
         let stalled = storage.stalled_for();
         // Twice in a row: in a process that was stopped a write seems to have taken as long as that.
         if !std::mem::replace(&mut was_too_long, stalled > stall_max) || stalled <= stall_max {

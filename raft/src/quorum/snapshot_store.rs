@@ -14,6 +14,7 @@
 
 use super::codec::{DecodeError, Encode, Reader, seal, unseal};
 use super::types::{LogIndexId, StoredMembershipConfig};
+use crate::control_runtime::blocking;
 use crate::ids::ClusterId;
 use bytes::{BufMut, Bytes, BytesMut};
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
@@ -308,7 +309,7 @@ impl Drop for SnapshotFile {
     fn drop(&mut self) {
         if let Some(path) = &self.temporary {
             // Already gone when it was renamed; left for the next open when the disk refuses.
-            let _ = fs::remove_file(path);
+            let _ = blocking(|| fs::remove_file(path));
         }
     }
 }

@@ -32,6 +32,7 @@ use super::observer::{MetadataObserver, ObserverConfig};
 use super::publication::Publication;
 use super::snapshot_store::SnapshotStore;
 use super::transport::QuorumTransport;
+use crate::control_runtime::until_tick;
 use crate::ids::{ClusterId, MetadataOffset};
 use crate::image::MetadataImage;
 use openraft::AsyncRuntime;
@@ -46,6 +47,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const SILENT: Duration = Duration::from_secs(1);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(50);
+/// The poll interval while this node's own log is up to date.
+const HEALTHY_POLL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Standby {
     pub(crate) formation: FormationHandle,
@@ -106,7 +109,8 @@ impl Standby {
             match self.formation.standing() {
                 Standing::Joined(cluster_id) => return cluster_id,
                 Standing::Formed(cluster_id) if !(self.is_told)() => return cluster_id,
-                Standing::Formed(_) | Standing::Empty | Standing::Prepared(_) => Rt::sleep(LOOK).await,
+                Standing::Formed(_) => Rt::sleep(until_tick(HEALTHY_POLL)).await,
+                Standing::Empty | Standing::Prepared(_) => Rt::sleep(LOOK).await,
             }
         }
     }

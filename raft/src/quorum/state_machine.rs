@@ -18,6 +18,7 @@ use super::membership;
 use super::snapshot_store::{SnapshotBlob, SnapshotMetadata, SnapshotStore, SnapshotWriter, VerifiedSnapshot};
 use super::storage_thread::StorageExecution;
 use super::types::{CommittedLeader, LogEntry, LogIndexId, QuorumNode, StoredMembershipConfig, TypeConfig};
+use crate::control_runtime::blocking;
 use crate::delta::MetadataLoader;
 use crate::ids::{ClusterId, MetadataOffset, QuorumNodeId};
 use crate::image::{MetadataImage, SnapshotError, read_snapshot, write_snapshot};
@@ -59,7 +60,7 @@ impl Snapshots {
         execution: StorageExecution,
         failure: DiskFailure,
     ) -> io::Result<Arc<Self>> {
-        let snapshot = store.current()?.map(VerifiedSnapshot::verify).transpose()?;
+        let snapshot = blocking(|| store.current()?.map(VerifiedSnapshot::verify).transpose())?;
         let current = Mutex::new(Current { snapshot, closed: false });
         Ok(Arc::new(Self { store, execution, failure, current }))
     }
@@ -70,7 +71,8 @@ impl Snapshots {
     }
 
     pub(crate) fn current(&self) -> Option<VerifiedSnapshot> {
-        self.current.lock().snapshot.clone()
+        // `promote` holds the lock while it syncs.
+        blocking(|| self.current.lock().snapshot.clone())
     }
 
     /// From here on nothing of this run becomes current; waits for what is just being made so, as long as the disk takes.
@@ -195,7 +197,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<TypeConfig<Rt>> for StateMachine<Rt> {
         let mut batches = entries.ready_chunks(BATCH);
         while let Some(batch) = batches.next().await {
             let batch = batch.into_iter().collect::<io::Result<Vec<_>>>()?;
-            if let Err(error) = self.apply_batch(batch) {
+            if let Err(error) = blocking(|| self.apply_batch(batch)) {
                 tracing::error!(%error, "cannot apply the metadata log; stopping the metadata quorum on this node");
                 return Err(error);
             }
@@ -230,7 +232,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<TypeConfig<Rt>> for StateMachine<Rt> {
         tracing::info!(last = ?snapshot.metadata.last.map(|id| id.index), "installed a metadata snapshot");
         self.applied = snapshot.metadata.last;
         self.membership = snapshot.metadata.membership;
-        self.loader.install_snapshot(image.clone());
+        blocking(|| self.loader.install_snapshot(image.clone()));
         self.image.send_replace(image);
         Ok(())
     }

@@ -28,6 +28,7 @@ use crate::replica::ReplicaLinks;
 use followers::FollowerDetector;
 use isolation::IsolationDetector;
 use probe::{Probed, Prober};
+use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
@@ -84,10 +85,17 @@ impl LinkMonitor {
                 }
                 () = sleep_until(next_tick) => {
                     self.tick();
-                    next_tick = Instant::now() + TICK;
+                    next_tick = Instant::now() + if self.can_skip_tick() { until_tick(TICK * 2) } else { TICK };
                 }
             }
         }
+    }
+
+    /// Whether neither the controller nor a follower can be overdue at the next tick.
+    fn can_skip_tick(&mut self) -> bool {
+        let limit = self.suspect_after - TICK;
+        self.replicas.unconfirmed_for().is_some_and(|age| age < limit)
+            && self.replicas.silent_followers(limit).is_empty()
     }
 
     fn tick(&mut self) {

@@ -4,6 +4,7 @@
 //! [`StateTable::Maintenance`] maps its id to a deadline in milliseconds since 1970. That is wall
 //! clock time because it must outlast a controller; a wrong clock only shifts the end of the mode.
 
+use crate::control_runtime::blocking;
 use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::{NodeId, TopicPartition};
@@ -135,7 +136,7 @@ impl ClusterControl {
         let image = batch.image().clone();
         for id in brokers_in_maintenance(&image) {
             if maintenance_deadline(&image, id) <= Some(batch.author.unix_ms) && !batch.is_full() {
-                self.end_maintenance(batch, id)?;
+                blocking(|| self.end_maintenance(batch, id))?;
             }
         }
         Ok(())
