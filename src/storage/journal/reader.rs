@@ -105,7 +105,7 @@ impl Found {
     fn read(&mut self, segment: &OpenSegment, locations: &[Location]) -> io::Result<()> {
         let mut left = runs(locations).peekable();
         while let Some(first) = left.peek() {
-            let buffer = self.buffer.get_or_insert_with(|| Buffer::new(segment.extent(first).1));
+            let buffer = self.buffer.get_or_insert_with(|| Buffer::for_read(segment.extent(first).1));
             let (mut taken, mut pieces) = (Vec::new(), Vec::new());
             self.filled = self.filled.next_multiple_of(segment.block as usize);
             while let Some(run) = left.next_if(|run| self.filled + segment.extent(run).1 <= buffer.len()) {
