@@ -16,6 +16,17 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     }
 }
 
+/// Starts `work` on a blocking thread now. A spawned task that calls [`blocking`] would start it
+/// only after the caller yields, because tokio keeps a new task for the worker that spawned it.
+pub(crate) fn start_blocking(work: impl FnOnce() + Send + 'static) {
+    #[cfg(test)]
+    if inline::is_on() {
+        tokio::spawn(async move { work() });
+        return;
+    }
+    tokio::task::spawn_blocking(work);
+}
+
 /// A simulation has one thread and a disk that waits for nobody: there the caller does the work.
 #[cfg(test)]
 pub(crate) mod inline {

@@ -88,9 +88,9 @@ pub(crate) use self::rocksdb::{commit_on_this_thread, exit_process, quorum_rebui
 #[cfg(not(feature = "rocksdb"))]
 pub(crate) use self::without_rocksdb::*;
 pub use aborted_index::AbortedTransaction;
-pub(crate) use blocking::blocking;
 #[cfg(test)]
 pub(crate) use blocking::inline;
+pub(crate) use blocking::{blocking, start_blocking};
 pub(crate) use cleaner_meta::CompactionState;
 pub use error::{AppendError, StorageError};
 pub use leader_epoch_cache::{EpochEndOffset, EpochEntry, LeaderEpochCache, OffsetAndEpoch};

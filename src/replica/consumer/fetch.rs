@@ -9,7 +9,7 @@
 use super::answer_budget;
 use super::fetch_clock::FetchClock;
 use super::fetch_session::{Asked, FetchContext};
-use super::read_ahead::Served;
+use super::read_ahead::{ReadAheadJob, Served};
 use super::replica_selector::ClientLocation;
 use crate::memory::Held;
 use crate::replica::context::ReplicaContext;
@@ -24,6 +24,7 @@ use crate::replica::traffic::TopicTraffic;
 use crate::storage::{self, ReadLimit};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
+use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,8 +128,6 @@ impl ConsumerFetches {
     ) -> FetchResult {
         fetch.set_isolation(isolation);
         let mut clock = FetchClock::start();
-        let deadline = tokio::time::sleep(bounds.max_wait);
-        tokio::pin!(deadline);
         let mut timed_out = bounds.max_wait.is_zero();
         let mut least = answer_budget::SMALL.min(bounds.max_bytes);
         loop {
@@ -141,9 +140,14 @@ impl ConsumerFetches {
             let asked = asked.unwrap_or_default();
             let count = asked.len();
             let pass = Pass { location: location.clone(), incremental: fetch.incremental, isolation, max_bytes: room };
-            let reads = match self.read_all(asked, &pass, |_| Break(())) {
-                Ok(reads) => reads,
-                Err(asked) => self.read_from_disk(asked, pass).await,
+            let reads = match self.read_all(&asked, &pass, |disk| Break(disk.read_ahead_job())) {
+                Continue(reads) => {
+                    // A waiting fetch keeps no copy of its partitions.
+                    drop(asked);
+                    reads
+                }
+                // Boxed, to keep the future of a fetch at the log end small.
+                Break(job) => Box::pin(self.read_from_disk(asked, pass, job)).await,
             };
             is_over |= reads.len() < count;
             let found = || reads.iter().filter_map(|read| Some((read, read.read()?)));
@@ -198,10 +202,7 @@ impl ConsumerFetches {
             // Who waits holds nothing.
             drop((reads, memory));
             let parked = Instant::now();
-            tokio::select! {
-                () = fetch.woken() => {}
-                () = &mut deadline => timed_out = true,
-            }
+            timed_out = !fetch.woken_before(clock.deadline(bounds.max_wait)).await;
             clock.waited_since(parked);
         }
     }
@@ -216,26 +217,41 @@ impl ConsumerFetches {
         self.context.read_ahead.go_on(served, &self.context.config.answer_budget);
     }
 
-    async fn read_from_disk(self: &Arc<Self>, asked: Vec<Asked>, pass: Pass) -> Vec<PartitionResult> {
-        let (this, of) = (Arc::clone(self), asked.clone());
-        let read = storage::blocking(move || this.read_all(of, &pass, |disk| Continue(disk.run()))).await;
+    /// Repeats a pass that missed in memory. `job` is reading ahead what it missed.
+    async fn read_from_disk(
+        self: &Arc<Self>,
+        asked: Vec<Asked>,
+        pass: Pass,
+        job: Option<ReadAheadJob>,
+    ) -> Vec<PartitionResult> {
+        if let Some(job) = job {
+            job.wait().await;
+            if let Continue(reads) = self.read_all(&asked, &pass, |_| Break(())) {
+                return reads;
+            }
+        }
+        let this = Arc::clone(self);
+        let asked = Arc::new(asked);
+        let shared = Arc::clone(&asked);
+        let read = storage::blocking(move || this.read_all::<Infallible>(&shared, &pass, |disk| Continue(disk.run())));
         let gone = |asked| PartitionResult { asked, id: None, result: Err(ReplicaError::NotLeaderOrFollower) };
-        read.and_then(Result::ok).unwrap_or_else(|| asked.into_iter().map(gone).collect())
+        read.await.and_then(ControlFlow::continue_value).unwrap_or_else(|| asked.iter().cloned().map(gone).collect())
     }
 
     /// One pass over the partitions, up to its `max_bytes`. `on_miss` either completes a read that
-    /// needs the disk, or abandons the pass, which returns the partitions as the error.
-    fn read_all(
+    /// needs the disk, or abandons the pass.
+    fn read_all<B>(
         &self,
-        asked: Vec<Asked>,
+        partitions: &[Asked],
         pass: &Pass,
-        on_miss: impl Fn(DiskRead<'_>) -> ControlFlow<(), Result<IsolatedRead, ReplicaError>>,
-    ) -> Result<Vec<PartitionResult>, Vec<Asked>> {
+        on_miss: impl Fn(DiskRead<'_>) -> ControlFlow<B, Result<IsolatedRead, ReplicaError>>,
+    ) -> ControlFlow<B, Vec<PartitionResult>> {
         let Pass { incremental, isolation, max_bytes: room, .. } = *pass;
         let (table, image) = (self.table.load(), self.table.image.load());
         let (mut left, mut nothing_yet) = (room, true);
-        let mut reads = Vec::with_capacity(asked.len());
-        for Asked { name, fetch, .. } in &asked {
+        let mut reads = Vec::with_capacity(partitions.len());
+        for asked in partitions {
+            let Asked { name, fetch, .. } = asked;
             let limit = ReadLimit { max_bytes: fetch.max_bytes.min(left), at_least_one: nothing_yet };
             let id = name.find(&image);
             let from = |partition: &Partition| {
@@ -246,10 +262,7 @@ impl ConsumerFetches {
                 Ok(None) => Err(ReplicaError::NotLeaderOrFollower),
                 Ok(Some(partition)) => match partition.try_read_from(from(partition), fetch, limit, isolation) {
                     Ok(ReadOutcome::Ready(read)) => Ok(read),
-                    Ok(ReadOutcome::NeedsDisk(disk)) => match on_miss(disk) {
-                        Continue(read) => read,
-                        Break(()) => return Err(asked),
-                    },
+                    Ok(ReadOutcome::NeedsDisk(disk)) => on_miss(disk)?,
                     Err(error) => Err(error),
                 },
             };
@@ -268,9 +281,8 @@ impl ConsumerFetches {
                 };
                 nothing_yet &= read.size == 0;
             }
-            reads.push((id.ok(), read));
+            reads.push(PartitionResult { asked: asked.clone(), id: id.ok(), result: read });
         }
-        let reads = asked.into_iter().zip(reads);
-        Ok(reads.map(|(asked, (id, result))| PartitionResult { asked, id, result }).collect())
+        Continue(reads)
     }
 }

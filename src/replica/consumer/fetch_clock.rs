@@ -10,6 +10,9 @@ static SECONDS: LazyLock<[Histogram; 2]> = LazyLock::new(|| {
     [metrics::histogram!("rookery_fetch_read_seconds"), metrics::histogram!("rookery_fetch_wait_seconds")]
 });
 
+/// Longer than any `fetch.max.wait.ms`, and short enough to add to an instant.
+const FOREVER: Duration = Duration::from_millis(1 << 32);
+
 /// Runs from a fetch until its records are there.
 pub struct FetchClock {
     began: Instant,
@@ -20,6 +23,11 @@ impl FetchClock {
     /// From now on.
     pub fn start() -> Self {
         Self { began: Instant::now(), waited: Duration::ZERO }
+    }
+
+    /// When a fetch that may wait for `max_wait` times out.
+    pub fn deadline(&self, max_wait: Duration) -> Instant {
+        self.began + max_wait.min(FOREVER)
     }
 
     /// Since `parked` there was nothing to read yet.

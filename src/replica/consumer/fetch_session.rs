@@ -49,6 +49,7 @@ use rookery_raft::image::AclsRevision;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The epoch of a fetch that wants no session, or closes one.
 pub const FINAL_EPOCH: i32 = -1;
@@ -166,14 +167,14 @@ impl Partitions {
     /// The queue in the order in which it is to be read.
     fn in_turn(&mut self) -> Vec<Asked> {
         let (mut asked, mut served) = (Vec::with_capacity(self.queue.len()), Vec::new());
-        for slot in std::mem::take(&mut self.queue) {
+        for slot in self.queue.drain(..) {
             let Some(cached) = self.cached.get_mut(&slot) else { continue };
             let behind = std::mem::take(&mut cached.served);
             let of = Asked { slot, name: cached.name.clone(), fetch: cached.fetch };
             if behind { served.push(of) } else { asked.push(of) }
         }
         asked.append(&mut served);
-        self.queue = asked.iter().map(|asked| asked.slot).collect();
+        self.queue.extend(asked.iter().map(|asked| asked.slot));
         asked
     }
 }
@@ -300,6 +301,11 @@ impl FetchContext {
         self.session.news.woken().await;
     }
 
+    /// The same, but returns false once `deadline` has passed.
+    pub(super) fn woken_before(&self, deadline: Instant) -> impl Future<Output = bool> {
+        self.session.news.woken_before(deadline)
+    }
+
     /// Whether later fetches go on where this one ends.
     pub fn is_kept(&self) -> bool {
         self.session_id != 0
@@ -409,12 +415,12 @@ impl FetchSessionCache {
         slot.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         slot.last_used = now;
         let (mut context, size) = slot.session.turn((session_id, true), fetches, forgotten);
-        slot.size = size;
+        let has_grown = size > std::mem::replace(&mut slot.size, size);
         if size == 0 {
             // Nothing is left to remember: the client is told so by session id 0.
             self.sessions.remove(&session_id);
             (context.session_id, context.incremental) = (0, false);
-        } else if self.partitions() > self.partitions_max {
+        } else if has_grown && self.partitions() > self.partitions_max {
             self.sessions.remove(&session_id);
             return Err(ReplicaError::FetchSessionNotFound);
         }

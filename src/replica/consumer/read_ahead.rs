@@ -5,8 +5,12 @@
 //!
 //! | a read ahead | becomes | when |
 //! |---|---|---|
-//! | planned | done | its task gets to it, or a fetch that needs it does so first; the other one waits |
+//! | planned | done | its job reads it, or a blocking read that needs it does so first |
 //! | planned, done | gone | an answer has been given from its place, it was too little for a fetch, or nobody has come for [`KEPT`] |
+//!
+//! The read-aheads of one response form a job, which starts before the response is written. A fetch
+//! that arrives early awaits the job and takes no thread. One task expires all read-aheads, and it
+//! ends when none is left.
 //!
 //! # Why it is never stale
 //!
@@ -25,8 +29,10 @@ use parking_lot::Mutex;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::SetOnce;
+use tokio::time::Instant;
 
 /// A consumer who takes longer over an answer is not held up by the disk.
 pub const KEPT: Duration = Duration::from_secs(2);
@@ -68,25 +74,52 @@ pub struct Served {
 /// Of one broker.
 #[derive(Default)]
 pub struct ReadAhead {
-    reads: Arc<Reads>,
+    table: Arc<Mutex<Table>>,
 }
 
-type Reads = Mutex<BTreeMap<Place, Arc<Ahead>>>;
-
-/// Takes out those that are still there when it is dropped, and none that has got their place since.
-struct Expiry {
-    reads: Arc<Reads>,
-    of: Vec<Weak<Ahead>>,
+#[derive(Default)]
+struct Table {
+    reads: BTreeMap<Place, Arc<Ahead>>,
+    has_expiry_task: bool,
 }
 
-impl Drop for Expiry {
+impl Table {
+    /// Removes expired read-aheads. Returns when to check again, or `None` to end the expiry task.
+    fn expire(&mut self, now: Instant) -> Option<Instant> {
+        let deadline = |ahead: &Arc<Ahead>| ahead.job.ended.get().copied().unwrap_or(now) + KEPT;
+        self.reads.retain(|_, ahead| deadline(ahead) > now);
+        self.has_expiry_task = !self.reads.is_empty();
+        self.reads.values().map(deadline).min()
+    }
+}
+
+async fn expire(table: Arc<Mutex<Table>>) {
+    loop {
+        let Some(next) = table.lock().expire(Instant::now()) else { return };
+        tokio::time::sleep_until(next).await;
+    }
+}
+
+/// The read-aheads that follow one response.
+#[derive(Clone, Default)]
+pub(crate) struct ReadAheadJob {
+    ended: Arc<SetOnce<Instant>>,
+}
+
+impl ReadAheadJob {
+    /// Completes when the job has ended, with or without records.
+    pub(crate) async fn wait(&self) {
+        self.ended.wait().await;
+    }
+}
+
+/// Ends a job when dropped, so also if its read panics or never starts.
+struct JobGuard(ReadAheadJob);
+
+impl Drop for JobGuard {
     fn drop(&mut self) {
-        for ahead in self.of.iter().filter_map(Weak::upgrade) {
-            let mut reads = self.reads.lock();
-            if reads.get(&ahead.place).is_some_and(|there| Arc::ptr_eq(there, &ahead)) {
-                reads.remove(&ahead.place);
-            }
-        }
+        // A job has one guard, so the time is not set yet.
+        let _ = self.0.ended.set(Instant::now());
     }
 }
 
@@ -96,6 +129,7 @@ struct Ahead {
     aborted_index_version: u64,
     cleaner_rewrites: u64,
     memory: Held,
+    job: ReadAheadJob,
     /// Empty after an error, or if the first batch is too large.
     read: OnceLock<LogRead>,
 }
@@ -137,6 +171,11 @@ impl ReadAhead {
         read.filter(|read| !read.batches.is_empty()).map(|read| read.part(place.offset, limit)).transpose()
     }
 
+    /// The job of the read-ahead at `place`. It may have ended.
+    pub(crate) fn job(&self, place: Place, log: &PartitionLog, upper_bound: i64) -> Option<ReadAheadJob> {
+        self.find(place, log, upper_bound).map(|ahead| ahead.job.clone())
+    }
+
     /// Completes the read-ahead at `place`, or reads the log if that yields nothing. **Blocks.**
     pub(crate) fn read_blocking(
         &self,
@@ -153,41 +192,52 @@ impl ReadAhead {
 
     /// Skips a read-ahead that was planned with a higher bound or before the log was compacted.
     fn find(&self, place: Place, log: &PartitionLog, upper_bound: i64) -> Option<Arc<Ahead>> {
-        let ahead = self.reads.lock().get(&place).filter(|ahead| ahead.high_watermark <= upper_bound).cloned()?;
+        let ahead = self.table.lock().reads.get(&place).filter(|ahead| ahead.high_watermark <= upper_bound).cloned()?;
         (ahead.aborted_index_version == log.aborted_index_version() && ahead.cleaner_rewrites == log.cleaner_rewrites())
             .then_some(ahead)
     }
 
     /// An answer is given: forgets what it has taken, and begins to read what follows, as far as that is on the disk too. Must be called inside a tokio runtime.
     pub fn go_on(&self, served: impl Iterator<Item = Served>, budget: &AnswerBudget) {
-        let planned: Vec<_> = served.filter_map(|served| Some((self.plan(&served, budget)?, served.log))).collect();
+        let mut served = served.peekable();
+        if served.peek().is_none() {
+            return;
+        }
+        let guard = JobGuard(ReadAheadJob::default());
+        let planned: Vec<_> =
+            served.filter_map(|served| Some((self.plan(&served, budget, &guard.0)?, served.log))).collect();
         if planned.is_empty() {
             return;
         }
-        let expiry =
-            Expiry { reads: self.reads.clone(), of: planned.iter().map(|(ahead, _)| Arc::downgrade(ahead)).collect() };
-        tokio::spawn(async move {
-            storage::blocking(move || planned.into_iter().for_each(|(ahead, log)| _ = ahead.done(&log))).await;
-            tokio::time::sleep(KEPT).await;
-            drop(expiry);
+        storage::start_blocking(move || {
+            for (ahead, log) in planned {
+                ahead.done(&log);
+            }
+            drop(guard);
         });
+        if !std::mem::replace(&mut self.table.lock().has_expiry_task, true) {
+            tokio::spawn(expire(self.table.clone()));
+        }
     }
 
     /// Whether there was one.
     pub fn forget(&self, place: Place) -> bool {
-        self.reads.lock().remove(&place).is_some()
+        // Its buffers are freed after the lock is released.
+        let removed = self.table.lock().reads.remove(&place);
+        removed.is_some()
     }
 
     /// Forgets the read-ahead that `read` came from, if reading the log with a limit of `max_bytes`
     /// could return more. Returns whether it did.
     pub(super) fn forget_if_short(&self, read: &FromDisk, max_bytes: usize) -> bool {
-        let is_short = self.reads.lock().get(&read.place).is_some_and(|ahead| {
+        let is_short = self.table.lock().reads.get(&read.place).is_some_and(|ahead| {
             ahead.memory.bytes() < max_bytes || (ahead.high_watermark..read.high_watermark).contains(&read.next_offset)
         });
         is_short && self.forget(read.place)
     }
 
-    fn plan(&self, Served { read, log, size, max_bytes }: &Served, budget: &AnswerBudget) -> Option<Arc<Ahead>> {
+    fn plan(&self, served: &Served, budget: &AnswerBudget, job: &ReadAheadJob) -> Option<Arc<Ahead>> {
+        let Served { read, log, size, max_bytes } = served;
         let FromDisk { place, next_offset, high_watermark } = *read;
         self.forget(place);
         // Batches that are larger than a fetch would be read for nothing.
@@ -197,7 +247,7 @@ impl ReadAhead {
         let place = Place { offset: next_offset, ..place };
         let aborted_index_version = log.aborted_index_version();
         let cleaner_rewrites = log.cleaner_rewrites();
-        match self.reads.lock().entry(place) {
+        match self.table.lock().reads.entry(place) {
             Entry::Occupied(_) => None,
             Entry::Vacant(vacant) => {
                 let ahead = Ahead {
@@ -206,6 +256,7 @@ impl ReadAhead {
                     aborted_index_version,
                     cleaner_rewrites,
                     memory: budget.spare(*max_bytes)?,
+                    job: job.clone(),
                     read: OnceLock::new(),
                 };
                 Some(vacant.insert(Arc::new(ahead)).clone())

@@ -19,8 +19,10 @@
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::Notify;
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// The readers of one partition.
 #[derive(Debug, Default)]
@@ -104,6 +106,9 @@ impl Drop for Watch {
 pub struct News {
     marked: Mutex<BTreeSet<usize>>,
     wake: Notify,
+    /// The timer of the last wait. Postponing a timer is one atomic operation, whereas a new one
+    /// locks the runtime's timer wheel twice and may wake the thread that polls it.
+    timer: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
 impl News {
@@ -128,6 +133,22 @@ impl News {
         }
     }
 
+    /// Like [`woken`](Self::woken), but returns false once `deadline` has passed.
+    pub(super) async fn woken_before(&self, deadline: Instant) -> bool {
+        let mut timer = self.timer.lock().take().unwrap_or_else(|| Box::pin(sleep_until(deadline)));
+        // A reset would clear an expiry, so constant marks could postpone the timeout.
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
+        }
+        let is_woken = tokio::select! {
+            biased;
+            () = &mut timer => false,
+            () = self.woken() => true,
+        };
+        *self.timer.lock() = Some(timer);
+        is_woken
+    }
+
     /// Lets all who wait look again.
     pub fn wake(&self) {
         self.wake.notify_waiters();
@@ -140,6 +161,23 @@ mod tests {
     use futures_util::FutureExt;
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::thread;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_wait_has_its_own_deadline_although_the_timer_is_reused() {
+        let news = News::default();
+        let after = |millis| Instant::now() + Duration::from_millis(millis);
+        for millis in [900, 100, 500] {
+            news.mark(0);
+            assert!(news.woken_before(after(500)).await);
+            news.take();
+            let deadline = after(millis);
+            assert!(!news.woken_before(deadline).await);
+            assert_eq!(Instant::now(), deadline);
+            news.mark(0);
+            assert!(!news.woken_before(deadline).await, "a mark does not postpone the timeout");
+        }
+    }
 
     #[test]
     fn a_reader_is_woken_by_news_and_leaves_nothing_behind() {

@@ -13,7 +13,7 @@ use super::leader_ops::diverges;
 use super::{Partition, Role};
 use crate::planted::planted;
 use crate::replica::consumer::fetch_session::ConsumerFetch;
-use crate::replica::consumer::read_ahead::{FromDisk, Place};
+use crate::replica::consumer::read_ahead::{FromDisk, Place, ReadAheadJob};
 use crate::replica::consumer::readers::Seen;
 use crate::replica::error::ReplicaError;
 use crate::replica::message::DivergingEpoch;
@@ -125,6 +125,11 @@ pub(crate) struct DiskRead<'a> {
 }
 
 impl DiskRead<'_> {
+    /// The job that is reading these records ahead, if there is one.
+    pub fn read_ahead_job(&self) -> Option<ReadAheadJob> {
+        self.partition.context.read_ahead.job(self.place, &self.log, self.result.upper_bound())
+    }
+
     /// Completes the read. **Blocks.**
     pub fn run(mut self) -> Result<IsolatedRead, ReplicaError> {
         let read_ahead = &self.partition.context.read_ahead;

@@ -6,8 +6,10 @@ use crate::replica::consumer::fetch_session::{ConsumerFetch, FINAL_EPOCH, FetchS
 use crate::replica::consumer::read_ahead::KEPT;
 use crate::replica::testing::*;
 use crate::storage::MemoryStore;
+use futures_util::FutureExt;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::compression::DecompressionLimits;
+use std::sync::mpsc;
 
 /// Nine batches of one record.
 struct Behind {
@@ -115,6 +117,53 @@ async fn a_consumer_who_does_not_come_back_holds_nothing() {
     let behind = Behind::read_ahead().await;
     tokio::time::sleep(KEPT).await;
     assert_eq!(behind.held(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_aheads_expire_one_by_one_and_again_after_an_idle_period() {
+    let behind = Behind::new();
+    for _ in 0..2 {
+        behind.fetch(0, 2).await.unwrap();
+        tokio::time::sleep(KEPT / 2).await;
+        behind.fetch(5, 1).await.unwrap();
+        tokio::time::sleep(KEPT / 2).await;
+        assert_eq!(behind.held(), behind.batch_bytes);
+        tokio::time::sleep(KEPT / 2).await;
+        assert_eq!(behind.held(), 0);
+    }
+}
+
+/// Serves batches 2 and 3 without yielding to the runtime, which must start the next read-ahead.
+/// That read stalls until it receives a message, and panics if the sender is dropped.
+async fn stalled_read_ahead() -> (Behind, mpsc::Sender<()>) {
+    let behind = Behind::read_ahead().await;
+    let (started, has_started) = mpsc::channel();
+    let (resume, resumed) = mpsc::channel();
+    behind.store.before_next_read(move || {
+        started.send(()).unwrap();
+        resumed.recv().unwrap();
+    });
+    behind.store.set_reads_left(Some(1));
+    let _ = behind.fetch(2, 2).now_or_never();
+    has_started.recv_timeout(Duration::from_secs(60)).expect("the read starts before the fetch yields");
+    (behind, resume)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_waits_for_a_slow_read_ahead_and_does_not_read_again() {
+    let (behind, resume) = stalled_read_ahead().await;
+    tokio::time::advance(2 * KEPT).await;
+    tokio::task::yield_now().await;
+    assert_eq!(behind.held(), 2 * behind.batch_bytes);
+    let (offsets, ()) = tokio::join!(biased; behind.fetch(4, 3), async { resume.send(()).unwrap() });
+    assert_eq!(offsets, Ok(vec![4, 5]), "a read of its own would return three batches");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_reads_the_log_itself_if_the_read_ahead_panics() {
+    let (behind, resume) = stalled_read_ahead().await;
+    let (offsets, ()) = tokio::join!(biased; behind.fetch(4, 2), async { drop(resume) });
+    assert_eq!(offsets, Ok(vec![4, 5]));
 }
 
 #[tokio::test(start_paused = true)]
