@@ -23,7 +23,7 @@
 use super::{ChannelError, ControllerChannel, Metadata};
 use crate::peer::{Lane, LocalIdentity};
 use futures_util::future::BoxFuture;
-use rookery_raft::control_runtime::until_tick;
+use rookery_raft::control_runtime::{blocking, until_tick};
 use rookery_raft::controller::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, ControllerError, ControllerRequest, ControllerResponse, DiskSpace,
     RegisterBrokerRequest,
@@ -276,11 +276,11 @@ impl Lifecycle {
         let mut duplicate: Option<(Option<NodeId>, Instant)> = None;
         loop {
             let previous = *self.registration.borrow();
-            let directories = self.hooks.directories();
+            let directories = blocking(|| self.hooks.directories());
             let request = RegisterBrokerRequest {
                 cluster_id,
                 directories: directories.clone(),
-                in_doubt: self.hooks.in_doubt(),
+                in_doubt: blocking(|| self.hooks.in_doubt()),
                 previous_epoch: previous.map_or(BrokerEpoch::UNKNOWN, |r| r.epoch),
                 ..self.template.clone()
             };
@@ -295,7 +295,7 @@ impl Lifecycle {
                     let registration = Registration { id: self.template.id, epoch };
                     self.identity.set_broker_epoch(epoch);
                     // The replicas know before anyone acts on it, and before the first heartbeat.
-                    self.hooks.registered(epoch, &directories);
+                    blocking(|| self.hooks.registered(epoch, &directories));
                     self.registration.send_replace(Some(registration));
                     tracing::info!(node = registration.id.0, epoch = epoch.0, "registered with the controller");
                     return Ok(Some(registration));

@@ -8,6 +8,7 @@
 use super::Metadata;
 use crate::peer::{PeerIdentity, PeerService, ServiceFuture};
 use bytes::Bytes;
+use rookery_raft::control_runtime::blocking;
 use rookery_raft::controller::{ControllerCommand, ControllerError, ControllerRequest};
 use rookery_raft::ids::MetadataOffset;
 use serde::Serialize;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 pub const KIND_CONTROLLER: u16 = 1;
 /// The kind of a [`ControllerCommand`], on the lane `Controller`.
 pub const KIND_COMMAND: u16 = 4;
+/// Decoding a larger request, or encoding its response, could delay heartbeats.
+const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
 /// Answers requests of other nodes with this node's controller.
 pub struct ControllerService {
@@ -35,14 +38,14 @@ impl PeerService for ControllerService {
     fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
             if kind == KIND_COMMAND {
-                let response = match rmp_serde::from_slice::<ControllerCommand>(&body) {
+                let response = match decode_request::<ControllerCommand>(&body) {
                     Ok(command) => self.metadata.submit_command(command).await,
                     // The decoder's message could quote a credential.
                     Err(_) => Err(ControllerError::InvalidRequest("malformed command".to_owned())),
                 };
                 return Ok(vec![encode_answer(&response, self.metadata.image().offset)]);
             }
-            let answer = match rmp_serde::from_slice::<ControllerRequest>(&body) {
+            let answer = match decode_request::<ControllerRequest>(&body) {
                 Ok(request) if request.speaker().is_some_and(|speaker| speaker != from.node_id) => {
                     tracing::warn!(node = from.node_id.0, speaker = ?request.speaker(), "rejected a request sent on behalf of another broker");
                     let why = format!("node {} may not send requests on behalf of another broker", from.node_id);
@@ -55,7 +58,8 @@ impl PeerService for ControllerService {
                     Err(ControllerError::InvalidRequest(format!("malformed request: {error}")))
                 }
             };
-            Ok(vec![encode_answer(&answer, self.metadata.image().offset)])
+            let encode = || encode_answer(&answer, self.metadata.image().offset);
+            Ok(vec![if body.len() > LARGE_REQUEST_BYTES { blocking(encode) } else { encode() }])
         })
     }
 }
@@ -68,6 +72,11 @@ fn is_from_outside(request: &ControllerRequest) -> bool {
 
 pub(super) fn encode_request(request: &impl Serialize) -> Bytes {
     rmp_serde::to_vec_named(request).expect("a request is plain data").into()
+}
+
+fn decode_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+    let decode = || rmp_serde::from_slice(body);
+    if body.len() > LARGE_REQUEST_BYTES { blocking(decode) } else { decode() }
 }
 
 pub(super) type Answer<T> = Result<T, ControllerError>;

@@ -24,6 +24,7 @@ use crate::state_budget::{Growth, StateAccount, StateBudget, StateUsage};
 use crate::storage::producer_state::NEW_PRODUCER_BYTES;
 use crate::storage::{self, LogDirectory};
 use parking_lot::Mutex;
+use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -105,7 +106,7 @@ impl ProducerAdmission {
     pub async fn run(self: Arc<Self>, replicas: Arc<ReplicaManager>, stop: CancellationToken) {
         let measuring = async {
             for round in 0_u64.. {
-                tokio::time::sleep(MEASURE_INTERVAL).await;
+                tokio::time::sleep(until_tick(MEASURE_INTERVAL)).await;
                 let shrinks = round.is_multiple_of(SHRINK_EVERY) && self.is_near_limit();
                 let replicas = replicas.clone();
                 let measure = move || {
