@@ -105,6 +105,19 @@ fn replacing<S: 'static>(
     Box::new(move |filter| handle.reload(filter))
 }
 
+/// The handle of a metric with constant labels, looked up once, for code that runs per request:
+/// `cached!(Counter, metrics::counter!(NAME)).increment(1)`.
+///
+/// A handle that is first used before the recorder is installed never records. The server installs
+/// the recorder before it starts a node.
+macro_rules! cached {
+    ($kind:ident, $register:expr) => {{
+        static HANDLE: std::sync::LazyLock<::metrics::$kind> = std::sync::LazyLock::new(|| $register);
+        &*HANDLE
+    }};
+}
+pub(crate) use cached;
+
 /// Seconds, from what a cache answers to what a person gives up on.
 const TIMES: [f64; 15] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
