@@ -129,7 +129,7 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
             "{address} is reachable only from this machine, but the cluster has remote nodes: set --listen and --peer"
         );
     }
-    let prometheus = telemetry::init_metrics()?;
+    let prometheus = telemetry::init_server_metrics()?;
     let security = Security::new(&config)?;
     for warning in security.warnings() {
         tracing::warn!("{warning}");
@@ -139,7 +139,6 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         tracing::warn!(variable, "ignoring an environment variable that matches no setting");
     }
     let control = rookery_raft::control_runtime::build()?;
-    runtime.spawn(telemetry::keep_metrics(prometheus.clone()));
     // Waiting for the quorum would make `systemctl start` time out on the first node of a cluster.
     let on_bound = || notify_systemd(NotifyState::Ready);
     let ended =

@@ -325,7 +325,7 @@ impl NodeView for View {
     fn metrics(&self, of_partitions: bool) -> BoxFuture<'_, String> {
         async move {
             node_metrics::measure(self);
-            let mut text = self.prometheus.render();
+            let mut text = crate::telemetry::render_metrics(&self.prometheus);
             if of_partitions {
                 node_metrics::of_partitions(self, &mut text).await;
             }

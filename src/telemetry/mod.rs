@@ -5,8 +5,10 @@
 
 pub mod catalogue;
 mod escaping;
+mod histograms;
 
 use escaping::{EscapedFields, EscapedLine};
+use histograms::{Histograms, SplitRecorder};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
@@ -122,13 +124,37 @@ pub(crate) use cached;
 const TIMES: [f64; 15] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 const COUNTS: [f64; 10] = [1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0];
+/// Histograms with this suffix use [`TIMES`], and all others [`COUNTS`].
+const TIMES_SUFFIX: &str = "_seconds";
 
-/// Collect the process's metrics; the handle renders them for `/metrics`. Needs [`keep_metrics`] beside it.
-pub fn init_metrics() -> Result<PrometheusHandle, TelemetryError> {
+static HISTOGRAMS: Histograms = Histograms::new();
+
+fn exporter() -> PrometheusBuilder {
     let builder = PrometheusBuilder::new().set_buckets(&COUNTS);
-    let builder = builder.and_then(|b| b.set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &TIMES));
-    let handle = builder.expect("there are buckets").install_recorder();
-    let handle = handle.map_err(|e| TelemetryError::Twice(e.to_string()))?;
+    let builder = builder.and_then(|b| b.set_buckets_for_metric(Matcher::Suffix(TIMES_SUFFIX.to_owned()), &TIMES));
+    builder.expect("there are buckets")
+}
+
+/// Collects the server's metrics for [`render_metrics`]. Needs no background task.
+pub(crate) fn init_server_metrics() -> Result<PrometheusHandle, TelemetryError> {
+    let recorder = SplitRecorder { exporter: exporter().build_recorder(), histograms: &HISTOGRAMS };
+    let handle = recorder.exporter.handle();
+    metrics::set_global_recorder(recorder).map_err(|e| TelemetryError::Twice(e.to_string()))?;
+    catalogue::describe();
+    Ok(handle)
+}
+
+/// The body of `GET /metrics`.
+pub(crate) fn render_metrics(handle: &PrometheusHandle) -> String {
+    let mut text = handle.render();
+    HISTOGRAMS.render(&mut text);
+    text
+}
+
+/// Collects the metrics of a program that embeds this crate. The handle renders all of them, and
+/// needs [`keep_metrics`] beside it.
+pub fn init_metrics() -> Result<PrometheusHandle, TelemetryError> {
+    let handle = exporter().install_recorder().map_err(|e| TelemetryError::Twice(e.to_string()))?;
     catalogue::describe();
     Ok(handle)
 }
