@@ -21,6 +21,9 @@ pub(super) struct Fields<F> {
 }
 
 /// Bytes from which a record is parsed.
+///
+/// Inlining is forced because the compiler otherwise makes three calls per record, which pass the
+/// cursor and each result through memory.
 pub(super) trait RecordInput {
     /// What [`take`](Self::take) returns: the bytes, or nothing if they are skipped.
     type Field;
@@ -30,7 +33,7 @@ pub(super) trait RecordInput {
     fn is_empty(&self) -> bool;
 
     /// A number of at most `bytes_max` bytes. Kafka's Java client fails on longer ones.
-    #[inline]
+    #[inline(always)]
     fn zigzag(&mut self, bytes_max: u32) -> Result<i64, &'static str> {
         let mut value = 0u64;
         for at in 0..bytes_max {
@@ -43,17 +46,17 @@ pub(super) trait RecordInput {
         Err(TOO_MANY_BITS)
     }
 
-    #[inline]
+    #[inline(always)]
     fn varlong(&mut self) -> Result<i64, &'static str> {
         self.zigzag(10)
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, &'static str> {
         i32::try_from(self.zigzag(5)?).map_err(|_| TOO_MANY_BITS)
     }
 
-    #[inline]
+    #[inline(always)]
     fn nullable(&mut self) -> Result<Option<Self::Field>, &'static str> {
         match self.varint()? {
             -1 => Ok(None),
@@ -61,12 +64,12 @@ pub(super) trait RecordInput {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn record_length(&mut self) -> Result<usize, &'static str> {
         usize::try_from(self.varint()?).map_err(|_| "its length is negative")
     }
 
-    #[inline]
+    #[inline(always)]
     fn fields(&mut self) -> Result<Fields<Self::Field>, &'static str> {
         self.byte()?; // attributes: none are defined
         Ok(Fields {
