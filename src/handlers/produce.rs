@@ -22,8 +22,8 @@ use super::record_validation::{RecordRules, RecordValidator};
 use crate::broker::Broker;
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
 use crate::storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords};
+use crate::telemetry::cached;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
 use rookery_protocol::batch::{
     BatchError, InvalidRecords, ProduceRules, RECORD_ERRORS_MAX, RecordBatch, TimestampType,
 };
@@ -139,13 +139,13 @@ struct Shared<'a> {
     verifications: Verifications,
 }
 
-/// A histogram with the label `durability`. Only literals make a key that is not allocated each time.
+/// A histogram with the label `durability`.
 macro_rules! by_durability {
     ($name:literal, $fsync:expr) => {
         if $fsync {
-            metrics::histogram!($name, "durability" => "fsync")
+            cached!(Histogram, metrics::histogram!($name, "durability" => "fsync"))
         } else {
-            metrics::histogram!($name, "durability" => "os")
+            cached!(Histogram, metrics::histogram!($name, "durability" => "os"))
         }
     };
 }
@@ -196,7 +196,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
         }
         topics.push((topic.name, topic.topic_id, found.ok().map(|(topic, _)| topic.id), partitions));
     }
-    by_durability!("rookery_produce_append_seconds", fsync).record(began.elapsed().as_secs_f64());
+    let appended = tokio::time::Instant::now();
+    by_durability!("rookery_produce_append_seconds", fsync).record((appended - began).as_secs_f64());
     if request.acks == 0 {
         let partitions = topics.into_iter().flat_map(|(.., partitions)| partitions);
         let errors = partitions.filter_map(|(.., appended)| appended.err()).map(|refusal| refusal.code);
@@ -207,37 +208,29 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     let broker = handlers.broker.clone();
     let connection = context.connection.clone();
     let latency = handlers.replicas.produce_latency().clone();
-    let appended = tokio::time::Instant::now();
     Outcome::Pending(
         async move {
             let waiting_since = tokio::time::Instant::now();
-            let mut responses = join_all(topics.into_iter().map(|(name, topic_id, id, partitions)| {
-                let broker = &broker;
-                async move {
-                    let answers = partitions.into_iter().map(|(index, timeout, appended)| async move {
-                        let deadline = waiting_since + timeout;
-                        let outcome = match appended {
-                            Err(refusal) => Err(refusal),
-                            Ok(outcome) => match tokio::time::timeout_at(deadline, outcome.acknowledged()).await {
-                                Ok(acknowledged) => acknowledged.map_err(Refusal::from),
-                                Err(_) => Err(ErrorCode::RequestTimedOut.into()),
-                            },
-                        };
-                        partition_response(broker, version, id, index, outcome)
-                    });
-                    let partition_responses = join_all(answers).await;
-                    TopicProduceResponse {
-                        name: if by_id { SmolStr::default() } else { name },
-                        topic_id: if by_id { topic_id } else { Default::default() },
-                        partition_responses,
-                    }
+            let mut responses = Vec::with_capacity(topics.len());
+            // The appends proceed whether or not they are awaited, and the deadlines are absolute.
+            // So waiting for one at a time takes no longer, and needs fewer timers and wake-ups.
+            for (name, topic_id, id, partitions) in topics {
+                let mut partition_responses = Vec::with_capacity(partitions.len());
+                for (index, timeout, appended) in partitions {
+                    let outcome = acknowledged(appended, waiting_since + timeout).await;
+                    partition_responses.push(partition_response(&broker, version, id, index, outcome));
                 }
-            }))
-            .await;
-            let waited = appended.elapsed();
+                responses.push(TopicProduceResponse {
+                    name: if by_id { SmolStr::default() } else { name },
+                    topic_id: if by_id { topic_id } else { Default::default() },
+                    partition_responses,
+                });
+            }
+            let finished = tokio::time::Instant::now();
+            let waited = finished - appended;
             latency.record(waited);
             by_durability!("rookery_produce_acknowledge_seconds", fsync).record(waited.as_secs_f64());
-            let took = began.elapsed();
+            let took = finished - began;
             latency.requests_by_time.record(took);
             if took > SLOW {
                 tracing::debug!(?took, appended = ?(appended - began), "slow produce");
@@ -248,6 +241,12 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
         }
         .boxed(),
     )
+}
+
+/// An append that is already acknowledged succeeds even after `deadline`.
+async fn acknowledged(appended: Appended, deadline: tokio::time::Instant) -> Result<AppendInfo, Refusal> {
+    let waiting = tokio::time::timeout_at(deadline, appended?.acknowledged());
+    Ok(waiting.await.map_err(|_| ErrorCode::RequestTimedOut)??)
 }
 
 /// There is nobody here to ask, for now: the client has seen newer metadata than this broker, or older.

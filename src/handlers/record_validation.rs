@@ -102,6 +102,8 @@ impl<'a> RecordValidator<'a> {
                 _ => {}
             }
         }
-        self.unpackers.stream(None, move |limits| store(rules.validate(batch, limits)?, limits), needs_more).await
+        let work = move |limits| store(rules.validate(batch, limits)?, limits);
+        // Boxed, because every request allocates and copies the future that contains this one.
+        Box::pin(self.unpackers.stream(None, work, needs_more)).await
     }
 }
