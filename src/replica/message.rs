@@ -18,6 +18,7 @@ pub(crate) use consumed::ConsumedPartitions;
 use super::error::ReplicaError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
+use smallvec::SmallVec;
 use uuid::Uuid;
 
 /// The format of the messages in this file. Version 1 prefixes them with compaction states.
@@ -201,6 +202,11 @@ pub struct BatchResponse {
     pub batch: Bytes,
 }
 
+// The buffers have exact sizes, because freezing one with spare capacity allocates again.
+const SENDER_LEN: usize = 4 + 8 + 8 + 4;
+const FETCH_LEN: usize = 1 + 16 + SENDER_LEN + 4 + 4 + 4 + 4;
+const FETCHED_LEN: usize = 1 + 2 + 8 + 4;
+const PROGRESS_LEN: usize = 1 + SENDER_LEN + 4;
 const PARTITION_LEN: usize = 20;
 const FETCH_PARTITION_LEN: usize = PARTITION_LEN + 4 + 8 + 8 + 4 + 8 + 4;
 const FETCHED_PARTITION_LEN: usize = PARTITION_LEN + 2 + 4 + 8 + 8 + 1 + 4;
@@ -209,7 +215,7 @@ const PROGRESS_PARTITION_LEN: usize = PARTITION_LEN + 4 + 8;
 impl ReplicaFetchRequest {
     /// Its bytes.
     pub fn encode(&self) -> Bytes {
-        let size = 64 + self.changed.len() * FETCH_PARTITION_LEN + self.forgotten.len() * PARTITION_LEN;
+        let size = FETCH_LEN + self.changed.len() * FETCH_PARTITION_LEN + self.forgotten.len() * PARTITION_LEN;
         let mut out = BytesMut::with_capacity(size);
         out.put_u8(VERSION);
         out.put_u128(self.cluster.0.as_u128());
@@ -266,7 +272,7 @@ impl ReplicaFetchResponse {
 
     /// Its segments: a header, then every batch as it is.
     pub fn encode(&self) -> Vec<Bytes> {
-        let mut head = BytesMut::with_capacity(16 + self.partitions.len() * (FETCHED_PARTITION_LEN + 12));
+        let mut head = BytesMut::with_capacity(FETCHED_LEN + self.partitions.len() * FETCHED_PARTITION_LEN);
         head.put_u8(VERSION);
         head.put_i16(self.error);
         head.put_u64(self.session_id);
@@ -295,7 +301,7 @@ impl ReplicaFetchResponse {
         let mut reader = Reader::open(bytes)?;
         let error = reader.i16()?;
         let session_id = reader.u64()?;
-        let mut lengths = Vec::new();
+        let mut lengths = SmallVec::<[usize; 8]>::new();
         let mut partitions = reader.list("partitions", FETCHED_PARTITION_LEN, |reader| {
             let id = reader.id()?;
             let error = reader.i16()?;
@@ -323,7 +329,7 @@ impl ReplicaFetchResponse {
 impl ReplicaProgress {
     /// Its bytes.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(32 + self.synced.len() * PROGRESS_PARTITION_LEN);
+        let mut out = BytesMut::with_capacity(PROGRESS_LEN + self.synced.len() * PROGRESS_PARTITION_LEN);
         out.put_u8(VERSION);
         put_sender(&mut out, self.broker, self.broker_epoch, self.session);
         out.put_u32(count(self.synced.len()));

@@ -25,7 +25,7 @@ use crate::replica::partition::horizon::FollowerLog;
 use crate::storage::{self, ReadLimit};
 use parking_lot::Mutex;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -233,11 +233,14 @@ impl ReplicaService {
     /// Reads the partitions with news. With `force` (the time is up), or if the follower waits for it, an answer goes out even if
     /// it is empty.
     pub fn collect(&self, slot: &SessionSlot, max_bytes: usize, may_block: bool, force: bool) -> Collected {
-        let max_bytes = max_bytes.min(self.max_bytes).min(self.replicas.answer_bytes_max());
         let (ready, force) = {
             let mut session = slot.session.lock();
             (session.take_ready(), force || session.is_called_back())
         };
+        if ready.is_empty() && !force {
+            return Collected::Quiet;
+        }
+        let max_bytes = max_bytes.min(self.max_bytes).min(self.replicas.answer_bytes_max());
         let (ready, waited_for) = self.in_turn(slot, ready);
         let mut answers = Vec::new();
         let (mut size, mut copied, mut is_full) = (0, 0, false);
@@ -286,12 +289,12 @@ impl ReplicaService {
     }
 
     /// First those that producers may wait for, and how many they are; then the others, beginning behind the one that was copied last.
-    fn in_turn(&self, slot: &SessionSlot, ready: Vec<FetchPartition>) -> (Vec<FetchPartition>, usize) {
+    fn in_turn(&self, slot: &SessionSlot, mut ready: Vec<FetchPartition>) -> (Vec<FetchPartition>, usize) {
         let is_waited_for = |asked: &FetchPartition| {
             let replica = self.replicas.replica(asked.id);
             replica.and_then(|replica| replica.with_leader(|term| term.isr().in_maximal(slot.broker))).unwrap_or(false)
         };
-        let (mut ready, mut copies): (Vec<_>, Vec<_>) = ready.into_iter().partition(is_waited_for);
+        let mut copies: Vec<_> = ready.extract_if(.., |asked| !is_waited_for(asked)).collect();
         let (waited_for, last) = (ready.len(), *slot.copied.lock());
         let behind = copies.partition_point(|copy| Some(copy.id) <= last);
         copies.rotate_left(behind);
@@ -301,10 +304,9 @@ impl ReplicaService {
 
     /// High watermarks and log starts that moved go along with any answer.
     fn add_quiet(&self, slot: &SessionSlot, answers: &mut Vec<FetchedPartition>) {
-        let quiet = slot.session.lock().take_quiet();
+        let quiet = slot.session.lock().take_quiet_except(answers);
         let nothing = ReadLimit { max_bytes: 0, at_least_one: false };
-        let mentioned: BTreeSet<TopicIdPartition> = answers.iter().map(|answer| answer.id).collect();
-        for asked in quiet.into_iter().filter(|asked| !mentioned.contains(&asked.id)) {
+        for asked in quiet {
             if let Some(answer) = self.read(slot, asked, nothing, false)
                 && !slot.session.lock().knows(&answer)
             {

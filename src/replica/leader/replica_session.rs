@@ -208,8 +208,7 @@ impl ReplicaSession {
 
     /// Takes the partitions to read now.
     pub fn take_ready(&mut self) -> Vec<FetchPartition> {
-        let ready = std::mem::take(&mut self.ready);
-        ready.iter().filter_map(|id| self.known.get(id)).filter(|known| !known.answered).map(|k| k.asked).collect()
+        take_marked(&mut self.ready, &self.known)
     }
 
     /// Gives partitions back that there was no room for; they are read for the next answer.
@@ -219,8 +218,15 @@ impl ReplicaSession {
 
     /// Takes the partitions that are worth a line only when an answer goes out anyway.
     pub fn take_quiet(&mut self) -> Vec<FetchPartition> {
-        let quiet = std::mem::take(&mut self.quiet);
-        quiet.iter().filter_map(|id| self.known.get(id)).filter(|known| !known.answered).map(|k| k.asked).collect()
+        take_marked(&mut self.quiet, &self.known)
+    }
+
+    /// [`take_quiet`](Self::take_quiet), without the partitions that the response already has.
+    pub(super) fn take_quiet_except(&mut self, response: &[FetchedPartition]) -> Vec<FetchPartition> {
+        for read in response {
+            self.quiet.remove(&read.id);
+        }
+        self.take_quiet()
     }
 
     /// Whether this read is worth an answer by itself. A changed high watermark or log start alone is not: it is kept as
@@ -249,6 +255,16 @@ impl ReplicaSession {
             .get(&read.id)
             .is_some_and(|known| known.told == Some((read.high_watermark, read.log_start, known.read_in)))
     }
+}
+
+/// Empties `marks`, and returns the positions of the marked partitions that can be served.
+fn take_marked(
+    marks: &mut BTreeSet<TopicIdPartition>,
+    known: &BTreeMap<TopicIdPartition, Known>,
+) -> Vec<FetchPartition> {
+    // Popping keeps the set's root node, so the next mark allocates nothing.
+    let marked = std::iter::from_fn(|| marks.pop_first()).filter_map(|id| known.get(&id));
+    marked.filter(|known| !known.answered).map(|known| known.asked).collect()
 }
 
 #[cfg(test)]
@@ -359,6 +375,15 @@ mod tests {
         session.told(&read(A, b"", 3));
         session.resume(&request(1, &[(A, 3)])).expect("in turn");
         assert!(!session.knows(&read(A, b"", 3)));
+    }
+
+    #[test]
+    fn a_quiet_mark_does_not_repeat_a_partition_in_a_response() {
+        let mut session = ReplicaSession::open(9, &request(0, &[(A, 3), (B, 3)]));
+        session.mark_quiet(A);
+        session.mark_quiet(B);
+        assert_eq!(ids(session.take_quiet_except(&[read(A, b"records", 3)])), [B]);
+        assert!(session.take_quiet().is_empty());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -25,18 +25,20 @@ pub struct PurgatoryLimit {
     permits: Arc<Semaphore>,
     kind: &'static str,
     max: usize,
+    gauge: OnceLock<metrics::Gauge>,
 }
 
 impl PurgatoryLimit {
     /// At most `max` waiting requests; `kind` labels the metric.
     pub fn new(kind: &'static str, max: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(max)), kind, max }
+        Self { permits: Arc::new(Semaphore::new(max)), kind, max, gauge: OnceLock::new() }
     }
 
     /// A place to wait, or `None` when all are taken.
     pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
-        metrics::gauge!("rookery_replica_purgatory_waiting", "kind" => self.kind).set(self.waiting() as f64);
+        let register = || metrics::gauge!("rookery_replica_purgatory_waiting", "kind" => self.kind);
+        self.gauge.get_or_init(register).set(self.waiting() as f64);
         if permit.is_none() {
             metrics::counter!("rookery_replica_purgatory_refused_total", "kind" => self.kind).increment(1);
         }
