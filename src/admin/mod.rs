@@ -56,6 +56,7 @@ mod guard;
 mod health;
 pub(crate) mod history;
 mod kafka;
+mod leaders;
 pub(crate) mod live;
 mod memory;
 mod moves;

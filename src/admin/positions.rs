@@ -1,16 +1,16 @@
 //! How far a consumer group is: the offsets it has committed, as its coordinator has them, and where those partitions end, as their leaders say.
 
 use super::kafka::Kafka;
+use super::leaders::{ByLeader, PartitionResults, partition_error, within};
 use crate::client::share_groups::{ShareProgress, WITH_LAG};
 use crate::client::{ClientError, IsolationLevel, LATEST, check, groups};
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ListOffsetsRequest;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_raft::ids::{NodeId, TopicPartition};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::timeout;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -56,7 +56,7 @@ pub async fn share_positions(
     for (id, progress) in offsets {
         let ShareProgress { start_offset, lag } = progress?;
         if let Some((committed, end)) = start_offset.zip(ends.remove(&id)) {
-            let lag = lag.ok_or_else(|| refused(ErrorCode::LeaderNotAvailable, &id.topic, id.partition))?;
+            let lag = lag.ok_or_else(|| partition_error(ErrorCode::LeaderNotAvailable, &id.topic, id.partition))?;
             positions.insert(id, (Position { committed, end: end? }, lag));
         }
     }
@@ -85,7 +85,7 @@ pub async fn list_offsets(
     for TopicPartition { topic, partition } in partitions {
         let Some(found) = image.topics.by_name(topic).and_then(|t| t.partition(*partition)) else { continue };
         if !found.has_leader() {
-            return Err(refused(ErrorCode::LeaderNotAvailable, topic, *partition));
+            return Err(partition_error(ErrorCode::LeaderNotAvailable, topic, *partition));
         }
         let end = ListOffsetsPartition { partition_index: *partition, timestamp, ..Default::default() };
         of.entry(found.leader).or_default().entry(topic).or_default().push(end);
@@ -104,7 +104,7 @@ pub async fn list_offsets(
     for topic in try_join_all(asked).await?.into_iter().flat_map(|answer| answer.topics) {
         for p in topic.partitions {
             let checked = check(p.error_code, None)
-                .map_err(|error| error.kafka().map_or(error, |e| refused(e, &topic.name, p.partition_index)));
+                .map_err(|error| error.kafka().map_or(error, |e| partition_error(e, &topic.name, p.partition_index)));
             ends.insert(partition(&topic.name, p.partition_index), checked.map(|()| p.offset));
         }
     }
@@ -112,7 +112,7 @@ pub async fn list_offsets(
 }
 
 /// An offset or an error for each partition.
-pub type PartialOffsets = BTreeMap<TopicPartition, Result<i64, ClientError>>;
+pub type PartialOffsets = PartitionResults<i64, TopicPartition>;
 
 /// Like [`list_offsets`] under `read_uncommitted`, but a leader that is missing or silent fails
 /// only its own partitions.
@@ -121,34 +121,13 @@ pub async fn partial_offsets(
     partitions: impl Iterator<Item = &TopicPartition>,
     timestamp: i64,
 ) -> PartialOffsets {
-    let image = kafka.image();
-    let mut offsets = PartialOffsets::new();
-    let mut by_leader = BTreeMap::<NodeId, Vec<TopicPartition>>::new();
-    for id in partitions {
-        let Some(found) = image.topics.by_name(&id.topic).and_then(|t| t.partition(id.partition)) else { continue };
-        if found.has_leader() {
-            by_leader.entry(found.leader).or_default().push(id.clone());
-        } else {
-            offsets.insert(id.clone(), Err(refused(ErrorCode::LeaderNotAvailable, &id.topic, id.partition)));
-        }
-    }
-    let requests = by_leader.into_iter().map(|(leader, led)| async move {
-        let listed =
-            timeout(LEADER_TIMEOUT, list_offsets(kafka, led.iter(), timestamp, IsolationLevel::ReadUncommitted)).await;
-        listed
-            .unwrap_or_else(|_| Err(ClientError::Interrupted(format!("broker {leader} did not respond in time"))))
-            .unwrap_or_else(|error| led.into_iter().map(|id| (id, Err(error.clone()))).collect())
-    });
-    let responses = join_all(requests).await;
-    offsets.extend(responses.into_iter().flatten());
-    offsets
+    let leaders = ByLeader::in_cluster(&kafka.image(), partitions);
+    let send = |_, led: Vec<TopicPartition>| async move {
+        within(LEADER_TIMEOUT, list_offsets(kafka, led.iter(), timestamp, IsolationLevel::ReadUncommitted)).await
+    };
+    leaders.request(send).await
 }
 
 fn partition(topic: &str, partition: i32) -> TopicPartition {
     TopicPartition { topic: topic.into(), partition }
-}
-
-fn refused(error: ErrorCode, topic: &str, partition: i32) -> ClientError {
-    let message = format!("partition {partition} of {topic}: {}", error.message());
-    ClientError::Refused { code: error.code(), message: Some(message.into()) }
 }

@@ -2,7 +2,7 @@
 
 mod delete;
 mod download;
-mod leaders;
+mod partitions;
 mod search;
 
 use super::super::record_reader::{FETCH_BYTES, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch};

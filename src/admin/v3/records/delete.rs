@@ -1,8 +1,9 @@
 //! DeleteRecords over HTTP. The leaders validate and audit it.
 
 use super::super::scope::Scope;
-use super::leaders::{self, PartitionResults, RecordsError, on_leaders};
+use super::partitions::{self, RecordsError};
 use crate::admin::kafka::Kafka;
+use crate::admin::leaders::{ByLeader, PartitionResults};
 use crate::admin::moves::refuse_query;
 use crate::admin::named::in_range;
 use crate::admin::{Api, Problem};
@@ -66,12 +67,12 @@ async fn delete_records(
     let Json(request) = request?;
     let topic = scope.topic()?;
     let partitions: Vec<_> = request.partitions.iter().map(|boundary| boundary.partition_id).collect();
-    let partitions = leaders::validate(topic, &partitions)?;
+    let partitions = partitions::validate(topic, &partitions)?;
     let mut offsets = BTreeMap::new();
     for DeletionBoundary { partition_id, before_offset } in request.partitions {
         offsets.insert(partition_id, in_range("before_offset", before_offset, 0..=i64::MAX)?);
     }
-    let results = on_leaders(topic, &partitions, |leader, led| {
+    let results = ByLeader::in_topic(topic, &partitions).request(|leader, led| {
         let led =
             led.into_iter().map(|index| DeleteRecordsPartition { partition_index: index, offset: offsets[&index] });
         send(scope.caller.kafka(), leader, DeleteRecordsTopic { name: (*topic.name).into(), partitions: led.collect() })

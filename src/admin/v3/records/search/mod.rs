@@ -14,7 +14,7 @@ mod tests;
 mod topic;
 
 use super::super::scope::Scope;
-use super::leaders::{self, RecordsError};
+use super::partitions::{self, RecordsError};
 use crate::admin::blocking::off_runtime;
 use crate::admin::memory::Held;
 use crate::admin::named::in_range;
@@ -188,7 +188,7 @@ async fn read_page(
     let topic = scope.topic()?;
     let order = request.order.unwrap_or(RecordOrder::Newest);
     let partitions = request.partitions.clone().unwrap_or_else(|| (0..).take(topic.partitions.len()).collect());
-    let partitions = leaders::validate(topic, &partitions)?;
+    let partitions = partitions::validate(topic, &partitions)?;
     let mut cursor = match &request.cursor {
         Some(text) => Cursor::decode(text, topic.id, order)?,
         None => Cursor { topic_id: topic.id, order, started_ms: now_ms(), partitions: BTreeMap::new() },

@@ -1,10 +1,10 @@
 //! The Kafka requests of a search, and where it starts in each partition.
 
-use super::super::leaders::{PartitionResults, on_leaders, within};
 use super::cursor::{Cursor, RecordOrder, Unread};
 use super::merge::RecordSource;
 use crate::admin::Problem;
 use crate::admin::kafka::Kafka;
+use crate::admin::leaders::{ByLeader, PartitionResults, within};
 use crate::admin::positions::list_offsets;
 use crate::admin::record_reader::fetch;
 use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
@@ -58,7 +58,8 @@ impl TopicReader<'_> {
         cursor: &Cursor,
         seek: Option<Seek>,
     ) -> PartitionResults<LogOffsets> {
-        on_leaders(self.topic, partitions, |_, led| within(OFFSETS_TIMEOUT, self.leader_offsets(led, cursor, seek)))
+        ByLeader::in_topic(self.topic, partitions)
+            .request(|_, led| within(OFFSETS_TIMEOUT, self.leader_offsets(led, cursor, seek)))
             .await
     }
 

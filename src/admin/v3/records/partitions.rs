@@ -1,0 +1,29 @@
+//! The partitions that a request names, and their failures.
+
+use crate::admin::{Problem, named};
+use rookery_raft::image::TopicImage;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use utoipa::ToSchema;
+
+/// Keeps a search's cursor within the size of a request body.
+const PARTITIONS_MAX: usize = 10_000;
+
+/// The failure of one partition in a request that covers several.
+#[derive(Serialize, ToSchema)]
+pub struct RecordsError {
+    pub partition_id: i32,
+    pub error: Problem,
+}
+
+/// Checks that each partition exists and is named once.
+pub fn validate(topic: &TopicImage, partitions: &[i32]) -> Result<BTreeSet<i32>, Problem> {
+    let unique: BTreeSet<i32> = partitions.iter().copied().collect();
+    if unique.len() < partitions.len() || !(1..=PARTITIONS_MAX).contains(&unique.len()) {
+        return Err(Problem::bad_request(format!(
+            "partitions must name from 1 to {PARTITIONS_MAX} distinct partitions"
+        )));
+    }
+    partitions.iter().try_for_each(|partition| named::partition(topic, *partition).map(drop))?;
+    Ok(unique)
+}
