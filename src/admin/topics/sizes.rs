@@ -1,11 +1,12 @@
 //! The sizes of partitions, from one DescribeLogDirs request to each broker that hosts them.
 
 use crate::admin::Caller;
+use crate::admin::blocking::off_runtime;
 use crate::admin::memory::Memory;
 use futures_util::future::join_all;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::DescribeLogDirsRequest;
-use rookery_protocol::messages::describe_log_dirs::DescribableLogDirTopic;
+use rookery_protocol::messages::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsResult};
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::TopicImage;
 use std::collections::{BTreeSet, HashMap};
@@ -45,7 +46,7 @@ impl LogSizes {
         if request.topics.is_none() {
             replicas = image.topics.partitions().map(|(_, partition)| partition.replicas.len()).sum();
         }
-        let Ok(_memory) = memory.take(replicas * REPLICA_BYTES) else { return Self::default() };
+        let Ok(held) = memory.take(replicas * REPLICA_BYTES) else { return Self::default() };
         let mut sizes = Self {
             unresponsive: BTreeSet::new(),
             topics: topics.iter().map(|topic| (topic.name.clone(), vec![None; topic.partitions.len()])).collect(),
@@ -61,15 +62,23 @@ impl LogSizes {
                 sizes.unresponsive.insert(broker);
             }
         }
+        let fold = move || {
+            sizes.add_replicas(directories);
+            drop(held);
+            sizes
+        };
+        off_runtime(fold).await.unwrap_or_default()
+    }
+
+    fn add_replicas(&mut self, directories: Vec<DescribeLogDirsResult>) {
         for topic in directories.into_iter().flat_map(|directory| directory.topics) {
-            let Some(partitions) = sizes.topics.get_mut(topic.name.as_str()) else { continue };
+            let Some(partitions) = self.topics.get_mut(topic.name.as_str()) else { continue };
             for replica in topic.partitions {
                 if let Some(size) = partitions.get_mut(replica.partition_index as usize) {
                     *size = (*size).max(Some(replica.partition_size));
                 }
             }
         }
-        sizes
     }
 
     /// A member of one of the topic's ISRs that did not respond.
