@@ -2,7 +2,7 @@
 
 use super::Problem;
 use rookery_protocol::error::ErrorCode;
-use rookery_raft::ids::NodeId;
+use rookery_raft::ids::{NodeId, TopicId};
 use rookery_raft::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -45,6 +45,16 @@ pub fn broker<'i>(image: &'i MetadataImage, id: &str) -> Result<&'i BrokerRegist
 pub fn topic<'i>(image: &'i MetadataImage, name: &str) -> Result<&'i Arc<TopicImage>, Problem> {
     let found = image.topics.by_name(name);
     found.ok_or_else(|| Problem::unknown_partition(format!("there is no topic `{name}`")))
+}
+
+/// Parses `id` and checks that it is the current id of the topic `name`.
+pub fn topic_id(image: &MetadataImage, name: &str, id: &str) -> Result<TopicId, Problem> {
+    let id: TopicId = id.parse().map_err(|_| Problem::bad_request("topic_id is not a valid topic id"))?;
+    if topic(image, name)?.id == id {
+        return Ok(id);
+    }
+    let detail = format!("topic `{name}` does not have the id {id}: it may have been deleted and created again");
+    Err(Problem::unknown_partition(detail).kafka(ErrorCode::UnknownTopicId))
 }
 
 /// The partition of it with that number.

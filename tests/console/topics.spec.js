@@ -70,6 +70,29 @@ test("the list keeps its filter and order in the link", async ({ page, cluster, 
   await expect(names).toHaveText([`${prefix}-b`, `${prefix}-a`]);
 });
 
+for (const [action, menu] of [
+  ["Delete topic", "Manage"],
+  ["Delete records", "More record actions"],
+]) {
+  test(`${action} spares a re-created topic of the same name`, async ({ page, cluster, open, unique }) => {
+    const topic = unique("recreated");
+    const dialog = page.getByRole("dialog");
+    await cluster.createTopic(topic);
+    await cluster.produce(topic, [{ value: "old", partition: 0 }]);
+    await open(`/topics/${topic}/records`);
+    await button(page, menu).click();
+    await button(page, action).click();
+    await dialog.getByLabel("to confirm").fill(topic);
+
+    await cluster.api("DELETE", `${cluster.v3}/topics/${topic}`);
+    await cluster.createTopic(topic);
+    await cluster.produce(topic, [{ value: "new", partition: 0 }]);
+    await button(dialog, action).click();
+    await expect(dialog.getByRole("alert")).toContainText("created again");
+    await expect.poll(async () => (await cluster.api("GET", `/admin/v1/topics/${topic}`)).records).toBe(1);
+  });
+}
+
 test("a config change or reset that deletes records asks first", async ({ page, cluster, open, unique }) => {
   const topic = unique("configs");
   const stored = async () => (await cluster.api("GET", `${cluster.v3}/topics/${topic}/configs/retention.ms`)).value;

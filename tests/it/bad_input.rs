@@ -239,6 +239,13 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
         let boundary = json!({ "partition_id": partition, "before_offset": offset });
         all.push(("POST", "/topics/orders/records:delete", json!({ "partitions": [boundary] })));
     }
+    for topic_id in ["", "AAAAAAAAAAAAAAAAAAAABw"] {
+        let body = json!({ "topic_id": topic_id, "partitions": [{ "partition_id": 0, "before_offset": 0 }] });
+        all.push(("POST", "/topics/orders/records:delete", body));
+    }
+    for path in ["/topics/orders?topic_id=", "/topics/orders?topic_id=AAAAAAAAAAAAAAAAAAAABw"] {
+        all.push(("DELETE", path, json!({})));
+    }
     for count in [-1, 0, i32::MAX] {
         all.push(("PATCH", "/topics/orders", json!({ "partitions_count": count })));
     }

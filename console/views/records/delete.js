@@ -70,6 +70,7 @@ export async function deleteRecords(topic, partition, signal, onDeleted) {
     canSubmit: () => form.name === topic && plan().ranges.length > 0,
     async onSubmit() {
       const body = {
+        topic_id: details.topic_id,
         partitions: plan().ranges.map(({ partition, end }) => ({ partition_id: partition, before_offset: end })),
       };
       const result = await api.post("/v3/clusters/{cluster_id}/topics/{topic_name}/records:delete", { path, body });

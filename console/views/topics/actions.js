@@ -110,7 +110,7 @@ function describePlan({ size_bytes, partitions }, factor, moves) {
 /** @param {string} name */
 async function deleteTopic(name) {
   const path = { topic_name: name };
-  const { topic, records } = await api.get("/admin/v1/topics/{topic_name}", { path, query: { limit: 1 } });
+  const { topic, topic_id, records } = await api.get("/admin/v1/topics/{topic_name}", { path, query: { limit: 1 } });
   const amount = records
     ? `about ${format.plural(records, "record")} (${format.bytes(topic.size_bytes)})`
     : "all records";
@@ -121,7 +121,7 @@ async function deleteTopic(name) {
     action: "Delete topic",
     typeName: name,
     async onConfirm() {
-      await api.delete(TOPIC, { path });
+      await api.delete(TOPIC, { path, query: { topic_id } });
       toast(`Deleted ${name}`);
       navigate(href(["topics"]));
     },

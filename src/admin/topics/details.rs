@@ -45,6 +45,8 @@ enum PartitionSort {
 #[derive(Serialize, ToSchema)]
 pub struct TopicDetails {
     topic: TopicSummary,
+    /// Changes when the topic is deleted and created again.
+    topic_id: String,
     /// What the caller may do with the topic, such as `READ` or `ALTER_CONFIGS`.
     authorized_operations: Vec<String>,
     /// Whether the caller has Delete on the topic or on the cluster.
@@ -155,6 +157,7 @@ pub(super) async fn get_topic_details(
     rows.retain(|row| query.matches(&row.partition.to_string()));
     Ok(Json(TopicDetails {
         topic: TopicSummary::new(&caller, &image, topic, &logs.sizes, rates),
+        topic_id: topic.id.to_string(),
         authorized_operations: authorized_operations(&caller, ResourceType::Topic, &name),
         may_delete: caller.may(Action::topic(Delete, &name)) || caller.may(Action::cluster(Delete)),
         records,

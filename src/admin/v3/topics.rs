@@ -1,16 +1,19 @@
 //! Topics.
 
-use super::super::{Api, Problem};
+use super::super::kafka::refused;
+use super::super::{Api, Problem, named};
 use super::operations;
 use super::resource::{Link, List, Metadata, Page};
 use super::scope::Scope;
 use crate::client::{ClientError, check};
+use crate::security::acl::Action;
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_partitions::CreatePartitionsTopic;
 use rookery_protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreatableTopicResult,
@@ -18,6 +21,7 @@ use rookery_protocol::messages::create_topics::{
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
 use rookery_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use rookery_protocol::topics::is_internal;
+use rookery_raft::ids::TopicId;
 use rookery_raft::image::config_def::DURABILITY;
 use rookery_raft::record::AclOperation;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
@@ -67,6 +71,14 @@ struct TopicData {
 struct TopicQuery {
     /// Include `authorized_operations` in the response.
     include_authorized_operations: bool,
+}
+
+/// A condition for deleting a topic.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct DeletionQuery {
+    /// A Rookery extension: if given, nothing is deleted unless the topic has this id.
+    topic_id: Option<String>,
 }
 
 /// The topic to create. Omitted fields take the cluster's defaults.
@@ -275,19 +287,36 @@ async fn grow_topic(
 #[utoipa::path(
     delete,
     path = "/v3/clusters/{cluster_id}/topics/{topic_name}",
+    params(DeletionQuery),
     responses((status = 204, description = "The topic is deleted"))
 )]
-async fn delete_topic(scope: Scope) -> Result<StatusCode, Problem> {
+async fn delete_topic(
+    scope: Scope,
+    query: Result<Query<DeletionQuery>, QueryRejection>,
+) -> Result<StatusCode, Problem> {
+    let Query(query) = query?;
     let name = SmolStr::new(scope.text("topic_name"));
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopicState { name: Some(name.clone()), ..Default::default() }],
-        topic_names: vec![name],
-        timeout_ms: CHANGE_MAX_MS,
-    };
+    let mut request = DeleteTopicsRequest { timeout_ms: CHANGE_MAX_MS, ..Default::default() };
+    if let Some(id) = query.topic_id {
+        // Deleting by id is safe even if this node's metadata is stale.
+        request.topics.push(DeleteTopicState { name: None, topic_id: id_to_delete(&scope, &name, &id)?.0 });
+    } else {
+        request.topics.push(DeleteTopicState { name: Some(name.clone()), ..Default::default() });
+        request.topic_names.push(name);
+    }
     let answer = scope.caller.kafka().ask_any(&request).await?.responses.into_iter().next();
     let answer = answer.ok_or_else(|| ClientError::nothing_said_of("the topic"))?;
     check(answer.error_code, answer.error_message.as_ref())?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// A caller that may not delete the topic does not learn whether it exists.
+fn id_to_delete(scope: &Scope, name: &str, id: &str) -> Result<TopicId, Problem> {
+    named::topic_id(&scope.image, name, id).map_err(|problem| {
+        let may_delete = scope.caller.may(Action::topic(AclOperation::Delete, name))
+            || scope.caller.may(Action::cluster(AclOperation::Delete));
+        if may_delete { problem } else { refused(ErrorCode::TopicAuthorizationFailed).into() }
+    })
 }
 
 #[cfg(test)]

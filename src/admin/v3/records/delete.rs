@@ -5,7 +5,7 @@ use super::partitions::{self, RecordsError};
 use crate::admin::kafka::Kafka;
 use crate::admin::leaders::{ByLeader, PartitionResults};
 use crate::admin::moves::refuse_query;
-use crate::admin::named::in_range;
+use crate::admin::named::{self, in_range};
 use crate::admin::{Api, Problem};
 use crate::client::{ClientError, check};
 use axum::Json;
@@ -30,6 +30,8 @@ const TIMEOUT_MS: i32 = 10_000;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RecordDeletion {
+    /// If given, nothing is deleted unless the topic has this id.
+    topic_id: Option<String>,
     partitions: Vec<DeletionBoundary>,
 }
 
@@ -66,6 +68,9 @@ async fn delete_records(
     refuse_query(query)?;
     let Json(request) = request?;
     let topic = scope.topic()?;
+    if let Some(id) = &request.topic_id {
+        named::topic_id(&scope.image, &topic.name, id)?;
+    }
     let partitions: Vec<_> = request.partitions.iter().map(|boundary| boundary.partition_id).collect();
     let partitions = partitions::validate(topic, &partitions)?;
     let mut offsets = BTreeMap::new();
