@@ -41,6 +41,25 @@ test("a quota is set, edited and removed", async ({ page, open, unique }) => {
   await expect(row).toHaveCount(0);
 });
 
+test("editing a quota keeps a concurrent change to another limit", async ({ page, cluster, open, unique }) => {
+  const user = unique("loader");
+  const set = (limits) => cluster.api("POST", "/admin/v1/quotas", { entity: { user }, limits });
+  const dialog = page.getByRole("dialog");
+  const row = page.getByRole("row").filter({ hasText: user });
+  await set({ request_percentage: 10 });
+  await open("/quotas");
+  await button(row, "Edit").click();
+  await button(dialog, "Save").click();
+  await expect(dialog).toBeHidden();
+
+  await button(row, "Edit").click();
+  await dialog.getByLabel("Produce").fill("10 MiB");
+  await set({ request_percentage: 20 });
+  await button(dialog, "Save").click();
+  await expect(row).toContainText("10 MiB/s");
+  await expect(row).toContainText("20%");
+});
+
 test.describe("on a secured cluster", () => {
   test.use({ clusterKind: "secured" });
 

@@ -147,8 +147,11 @@ function editQuotas(existing) {
         const text = withoutUnit(name, form.text(name).replace(/(\/s|%)\s*$/, ""));
         // JSON turns NaN into null, which would remove the quota.
         if (!Number.isFinite(Number(text))) throw new Error(`${label}: "${text}" is not a number.`);
-        if (text || existing?.limits[name] !== undefined) limits[name] = text ? Number(text) : null;
+        const limit = text ? Number(text) : null;
+        // Sending an untouched limit would undo another admin's change to it.
+        if (String(limit) !== String(existing?.limits[name] ?? null)) limits[name] = limit;
       }
+      if (existing && Object.keys(limits).length === 0) return;
       await api.post("/admin/v1/quotas", { body: { entity, limits } });
       toast(`Saved the quotas of ${entityText({ entity })}`);
     },
