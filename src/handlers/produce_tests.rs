@@ -156,6 +156,27 @@ async fn the_timeout_limits_only_the_wait_for_followers() {
     }
 }
 
+/// There are more appends than tokio lets a task complete in one poll.
+#[tokio::test(start_paused = true)]
+async fn appends_that_time_out_share_one_timeout_and_do_not_fail_the_others() {
+    let mut more = vec![registration(OTHER, 2), MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }];
+    more.extend(topic("replicated", TopicId(Uuid::from_u128(9)), ME));
+    let f = Fixture::start_with(more);
+    let data = PartitionProduceData { index: 0, records: Some(batch(&[1000]).into()) };
+    let to = |name: &str| TopicProduceData {
+        name: name.into(),
+        partition_data: vec![data.clone(); 200],
+        ..Default::default()
+    };
+    let topic_data = vec![to("replicated"), to("t")];
+    let began = Instant::now();
+    let request = ProduceRequest { acks: -1, timeout_ms: 100, topic_data, ..Default::default() };
+    let response = f.ask(9, &request).await.unwrap();
+    assert!((100..200).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+    let codes: Vec<_> = response.responses.iter().flat_map(|t| &t.partition_responses).map(|p| p.error_code).collect();
+    assert_eq!(codes, [[ErrorCode::RequestTimedOut.code(); 200], [OK; 200]].concat());
+}
+
 #[tokio::test]
 async fn a_config_change_applies_to_the_next_request() {
     let f = topic_with(&[]);
