@@ -1,11 +1,9 @@
-//! What processes of this machine have used, from `/proc`: this one, and the brokers if their ids are given.
+//! Resource usage of local processes: this one, and the brokers if their ids are given.
 
 use super::recorder::round;
 use anyhow::{Context, Result};
 use serde::Serialize;
-
-/// Of `/proc/PID/stat`, on every Linux.
-const TICKS_PER_SECOND: f64 = 100.0;
+use std::io;
 
 /// What a process has used since it began.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,27 +18,37 @@ pub struct Usage {
 
 /// Of this process.
 pub fn own() -> Result<Usage> {
-    usage("self")
+    usage(std::process::id())
 }
 
-fn usage(process: &str) -> Result<Usage> {
+fn usage(pid: u32) -> Result<Usage> {
     let read = |file: &str| {
-        let path = format!("/proc/{process}/{file}");
+        let path = format!("/proc/{pid}/{file}");
         std::fs::read_to_string(&path).with_context(|| path)
     };
-    let stat = read("stat")?;
     let status = read("status")?;
     Ok(Usage {
-        cpu_s: cpu_ticks(&stat).context("cannot parse /proc/PID/stat")? as f64 / TICKS_PER_SECOND,
+        cpu_s: cpu_seconds(pid.try_into()?).context("cannot read the CPU clock")?,
         written_bytes: read("io").ok().and_then(|io| field(&io, "write_bytes:")),
         anonymous_bytes: field(&status, "RssAnon:").unwrap_or(0) * 1024,
     })
 }
 
-/// Fields 14 and 15. The name of the process, field 2, may hold anything but ends with the last parenthesis.
-fn cpu_ticks(stat: &str) -> Option<u64> {
-    let mut behind_name = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
-    Some(behind_name.next()?.parse::<u64>().ok()? + behind_name.next()?.parse::<u64>().ok()?)
+/// Reads the CPU clock of a process. `/proc` has only ticks of 10 ms, or omits threads that ended.
+#[expect(unsafe_code, reason = "rustix cannot name the clock of another process")]
+fn cpu_seconds(pid: libc::pid_t) -> io::Result<f64> {
+    let mut clock = 0;
+    // SAFETY: the call only writes to `clock`, which outlives it.
+    let error = unsafe { libc::clock_getcpuclockid(pid, &raw mut clock) };
+    if error != 0 {
+        return Err(io::Error::from_raw_os_error(error));
+    }
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call only writes to `time`, which outlives it.
+    if unsafe { libc::clock_gettime(clock, &raw mut time) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
 fn field(text: &str, name: &str) -> Option<u64> {
@@ -85,7 +93,7 @@ impl Brokers {
     /// Once a second.
     pub fn look(&mut self) {
         // One that has died is missed at the end.
-        let most = self.pids.iter().filter_map(|pid| usage(&pid.to_string()).ok()).map(|u| u.anonymous_bytes).max();
+        let most = self.pids.iter().filter_map(|pid| usage(*pid).ok()).map(|u| u.anonymous_bytes).max();
         self.anonymous_bytes_max = self.anonymous_bytes_max.max(most.unwrap_or(0));
     }
 
@@ -109,7 +117,7 @@ impl Brokers {
 }
 
 fn all(pids: &[u32]) -> Result<Vec<Usage>> {
-    pids.iter().map(|pid| usage(&pid.to_string()).with_context(|| format!("--broker-pids: process {pid}"))).collect()
+    pids.iter().map(|pid| usage(*pid).with_context(|| format!("--broker-pids: process {pid}"))).collect()
 }
 
 /// For 10^9 bytes.
@@ -122,10 +130,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
-        let stat = "17 (a ) b) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0";
-        assert_eq!(cpu_ticks(stat), Some(200));
-        assert_eq!(cpu_ticks("17 (a"), None);
+    fn cpu_time_advances_between_ticks() {
+        let samples: Vec<f64> = (0..10).map(|_| own().unwrap().cpu_s).collect();
+        assert!(samples.is_sorted_by(|earlier, later| earlier < later), "{samples:?}");
+    }
+
+    #[test]
+    fn a_missing_process_has_no_cpu_time() {
+        let above_pid_max = 1 << 23;
+        assert!(cpu_seconds(above_pid_max).is_err());
     }
 
     #[test]
