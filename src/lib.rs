@@ -33,6 +33,7 @@
 //! | 0 | [`config`], [`telemetry`] | node settings; logs and metrics |
 //! | 0 | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
 //! | 0 | [`principal`] | the identity on whose behalf a request runs |
+//! | 0 | `scheduling` | keeps a small request on the worker thread that received it |
 //! | 0 | `secret` | passwords and keys, which never print |
 //! | 0 | [`text`], `encoding` | escapes text from clients for terminals and logs; byte-order marks |
 //! | 0 | [`rookery_raft`] | metadata: records, image, delta, controller, quorum |
@@ -90,6 +91,7 @@ mod reassignment;
 pub mod replica;
 #[cfg(test)]
 mod scenario;
+mod scheduling;
 mod secret;
 mod security;
 pub mod server;
