@@ -10,15 +10,18 @@ use super::pace::{Pace, TooSlow};
 use super::request_clock::{RequestClock, waited_for_room};
 use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session};
 use crate::memory::{self, Held};
+use crate::scheduling::{Gated, pipeline};
+use crate::telemetry::cached;
 use bytes::{Buf, Bytes, BytesMut};
-use futures_util::future::{OptionFuture, poll_immediate};
+use futures_util::future::{Either, OptionFuture, poll_immediate};
 use std::future::pending;
 use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Bounds of one connection.
@@ -143,9 +146,11 @@ async fn serve(
     let revoked = client.authenticator.as_ref().map(|authenticator| Box::pin(authenticator.revoked()));
 
     let read = async {
+        let stopped = pin!(stop.cancelled());
         let result = tokio::select! {
+            biased;
+            () = Gated::new(stopped) => Ok(()),
             result = read_requests(&mut input, &mut client, handler, budget, limits, &activity, &queue) => result,
-            () = stop.cancelled() => Ok(()),
         };
         client.session.closing.cancel();
         drop(queue); // the writer ends once all that is due is written
@@ -161,15 +166,15 @@ async fn serve(
         }
         result
     };
-    let drained = async {
+    let drained = pin!(async {
         stop.cancelled().await;
-        tokio::time::sleep(DRAIN_MAX).await;
-    };
+        sleep(DRAIN_MAX).await;
+    });
     let result = tokio::select! {
         // After a revocation, no request is read and no response is written.
         biased;
         Some(()) = OptionFuture::from(revoked) => Err(Ended::Revoked),
-        () = drained => Ok(()),
+        () = Gated::new(drained) => Ok(()),
         result = memory::track_holdings(both(read, write)) => result,
     };
     client.session.closing.cancel();
@@ -198,10 +203,16 @@ async fn both(
     write: impl Future<Output = Result<(), Ended>>,
 ) -> Result<(), Ended> {
     tokio::pin!(read, write);
-    tokio::select! {
+    match pipeline(read, write.as_mut()).await {
         // A client that has left may still read what is due now; it is not waited for.
-        result = &mut read => { result?; timeout(DRAIN_MAX, write).await.unwrap_or(Ok(())) }
-        result = &mut write => { result?; pending().await }
+        Either::Left(result) => {
+            result?;
+            timeout(DRAIN_MAX, write).await.unwrap_or(Ok(()))
+        }
+        Either::Right(result) => {
+            result?;
+            pending().await
+        }
     }
 }
 
@@ -219,12 +230,14 @@ async fn read_requests<'a>(
     activity: &'a Activity,
     queue: &mpsc::Sender<Answered<'a>>,
 ) -> Result<(), Ended> {
+    let mut idle_check = pin!(sleep(limits.idle_max));
     loop {
-        let Some((frame, held)) = read_frame(input, budget, limits, activity, &client.session.read_pause).await? else {
+        let pause = &client.session.read_pause;
+        let Some((frame, held)) = read_frame(input, budget, limits, activity, pause, idle_check.as_mut()).await? else {
             return Ok(());
         };
         let (due, clock, length) = (activity.due(), RequestClock::start(&frame), frame.len());
-        metrics::counter!("rookery_net_request_bytes_total").increment(length as u64 + 4);
+        cached!(Counter, metrics::counter!("rookery_net_request_bytes_total")).increment(length as u64 + 4);
         if let Some(authenticator) = &mut client.authenticator {
             match authenticator.route(&frame) {
                 Route::Handler => {}
@@ -270,12 +283,15 @@ async fn read_requests<'a>(
 }
 
 /// The next frame and the part of the budget that it holds, or nothing if the client has left.
+///
+/// Requests only postpone the idle deadline, so `idle_check` is reset only when it fires.
 async fn read_frame(
     input: &mut (impl AsyncRead + Unpin),
     budget: &RequestBudget,
     limits: &ConnectionLimits,
     activity: &Activity,
     pause: &ReadPause,
+    mut idle_check: Pin<&mut Sleep>,
 ) -> Result<Option<(Bytes, Held)>, Ended> {
     // A pause is not idle time.
     let idle_at = || {
@@ -283,25 +299,31 @@ async fn read_frame(
         Some(pause.end().map_or(at, |end| at.max(end + limits.idle_max)))
     };
     let mut prefix = [0u8; 4];
-    loop {
-        // While an answer is due there is nothing to reckon with: look again later.
-        let deadline = idle_at().unwrap_or_else(|| Instant::now() + limits.idle_max);
-        match timeout_at(deadline, input.read(&mut prefix[..1])).await {
-            Ok(Ok(0)) => return Ok(None),
-            Ok(read) => {
-                read?;
-                break;
-            }
-            Err(_) if idle_at().is_none_or(|at| at > Instant::now()) => {}
-            Err(_) => return Err(Ended::Idle(limits.idle_max)),
+    let arrived = loop {
+        tokio::select! {
+            biased;
+            read = input.read(&mut prefix) => break read?,
+            () = &mut idle_check => {}
         }
+        let now = Instant::now();
+        match idle_at() {
+            Some(at) if at <= now => return Err(Ended::Idle(limits.idle_max)),
+            // There is no deadline while a response is due.
+            at => idle_check.as_mut().reset(at.unwrap_or(now + limits.idle_max)),
+        }
+    };
+    if arrived == 0 {
+        return Ok(None);
     }
     // After the first byte, because an earlier request may begin a pause while the reader waits.
     pause.wait().await;
     let mut pace = Pace::begin(limits.idle_max);
     let too_slow =
         |pace: &Pace, length, arrived, cause| Ended::SlowRequest { length, arrived, after: pace.elapsed(), cause };
-    pace.transfer(0, input.read_exact(&mut prefix[1..])).await.map_err(|cause| too_slow(&pace, 4, 1, cause))??;
+    if arrived < prefix.len() {
+        let rest = pace.transfer(0, input.read_exact(&mut prefix[arrived..])).await;
+        rest.map_err(|cause| too_slow(&pace, 4, arrived, cause))??;
+    }
     let announced = i32::from_be_bytes(prefix);
     let length = usize::try_from(announced)
         .ok()
@@ -319,13 +341,9 @@ async fn read_frame(
             // The whole of it at once; the first step is given back when there is room for that.
             counted = length;
             held = room(budget.take(length), length, &mut pace).await?;
+            frame.reserve(length - frame.len());
         }
-        if frame.len() == frame.capacity() {
-            // Doubling keeps the copies below one per byte; what is not yet received is not yet reserved.
-            frame.reserve((length - frame.len()).min(frame.len()));
-        }
-        let space = (frame.capacity() - frame.len()).min(counted - frame.len());
-        let mut limited = (&mut *input).take(space as u64);
+        let mut limited = (&mut *input).take((counted - frame.len()) as u64);
         let read = pace.transfer(frame.len(), limited.read_buf(&mut frame)).await;
         if read.map_err(|cause| too_slow(&pace, length, frame.len(), cause))?? == 0 {
             return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into()));
@@ -336,6 +354,11 @@ async fn read_frame(
 
 /// Waits for a part of the budget; the client is not to blame for how long.
 async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) -> Result<Held, Ended> {
+    let mut taken = pin!(taken);
+    if let Some(held) = poll_immediate(&mut taken).await {
+        waited_for_room(Duration::ZERO);
+        return Ok(held);
+    }
     let asked = Instant::now();
     let held = timeout(MEMORY_WAIT_MAX, taken).await.map_err(|_| Ended::Crowded { bytes })?;
     let waited = asked.elapsed();
@@ -359,7 +382,7 @@ pub(super) async fn write_response(
             Handled::NoReply => return Ok(()),
             Handled::Close(reason) => return Err(Ended::Refused(reason)),
             Handled::Reply(Reply { frame, held }) => {
-                metrics::counter!("rookery_net_response_bytes_total").increment(frame.len() as u64);
+                cached!(Counter, metrics::counter!("rookery_net_response_bytes_total")).increment(frame.len() as u64);
                 let (turn, mut outgoing) = (Instant::now(), Outgoing::from(frame));
                 while outgoing.has_remaining() {
                     write_step(output, &mut outgoing, Pace::begin(idle_max)).await?;
@@ -381,11 +404,8 @@ async fn write_step(output: &mut (impl AsyncWrite + Unpin), outgoing: &mut Outgo
             return Err(Ended::Io(io::ErrorKind::WriteZero.into()));
         }
     }
-    // A TLS stream may keep bytes until it is flushed. A TCP stream does not and skips the timer.
-    match poll_immediate(output.flush()).await {
-        Some(flushed) => Ok(flushed?),
-        None => Ok(pace.transfer(0, output.flush()).await.map_err(too_slow)??),
-    }
+    // A TLS stream may keep bytes until it is flushed.
+    Ok(pace.transfer(0, output.flush()).await.map_err(too_slow)??)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::admission::Place;
 use super::connection::{self, ConnectionLimits};
 use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler, secured};
+use crate::scheduling::chained;
 use crate::security::Security;
 use std::io;
 use std::net::SocketAddr;
@@ -194,7 +195,7 @@ async fn accept_all(
         let security = security.clone();
         let login = security.as_ref().filter(|security| secured::is_secured(security, &name));
         let login = login.map(|security| secured::login(security, &name, config.admission.begin_login(peer.ip())));
-        tasks.spawn(async move {
+        tasks.spawn(chained(async move {
             let _open = Open::begin(place);
             if let Some(security) = &security
                 && !security.quotas.admit_connection(peer.ip()).await
@@ -216,7 +217,7 @@ async fn accept_all(
             let _anonymous = (login.sasl.is_none() && login.certificate.is_none()).then(count_anonymous);
             let (input, output) = tokio::io::split(stream);
             connection::run_secured(input, output, &info, handler, &budget, &limits, stop, login).await;
-        });
+        }));
     }
 }
 

@@ -16,7 +16,9 @@
 
 use super::budget::FRAME_STEP_BYTES;
 use crate::memory;
+use futures_util::future::poll_immediate;
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -39,31 +41,37 @@ pub(super) enum TooSlow {
 
 /// The pace of one request, or of one MiB of a response.
 pub(super) struct Pace {
-    began: Instant,
+    /// When the transfer first waited. Most never do, and need neither the clock nor a timer.
+    began: OnceLock<Instant>,
     idle_max: Duration,
 }
 
 impl Pace {
     pub fn begin(idle_max: Duration) -> Self {
-        Self { began: Instant::now(), idle_max }
+        Self { began: OnceLock::new(), idle_max }
     }
 
     /// Excludes time that the broker, not the client, is responsible for.
     pub fn exclude(&mut self, waited: Duration) {
-        self.began += waited;
+        if let Some(began) = self.began.get_mut() {
+            *began += waited;
+        }
     }
 
     pub fn elapsed(&self) -> Duration {
-        self.began.elapsed()
+        self.began.get().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// Awaits `io`, a single read or write that follows `transferred` bytes. Must run inside
     /// [`memory::track_holdings`].
     pub async fn transfer<T>(&self, transferred: usize, io: impl Future<Output = T>) -> Result<T, TooSlow> {
+        let mut io = pin!(io);
+        if let Some(done) = poll_immediate(&mut io).await {
+            return Ok(done);
+        }
         let last_progress = Instant::now();
         let steps = u32::try_from(transferred / FRAME_STEP_BYTES).unwrap_or(u32::MAX);
-        let mut check_at = self.began + STEP_TIME + REQUEST_TIME_PER_MIB * steps;
-        let mut io = pin!(io);
+        let mut check_at = *self.began.get_or_init(|| last_progress) + STEP_TIME + REQUEST_TIME_PER_MIB * steps;
         loop {
             if let Ok(done) = timeout_at(check_at, &mut io).await {
                 return Ok(done);
