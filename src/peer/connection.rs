@@ -11,12 +11,14 @@ use super::service::KIND_GOODBYE;
 use super::writer::write_frames;
 use super::{ClosedReason, Direction, Lane, LaneLimits, PeerAddress, PeerConfig, PeerError, PeerEvent, PeerEvents};
 use super::{PeerIdentity, hello, socket};
+use crate::scheduling::Gated;
 use crate::security::PeerMode;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, BufReader};
 use tokio::net::TcpStream;
@@ -229,16 +231,17 @@ impl ConnectionTask {
         let _open = self.metrics.count_open();
         let (peer, lane, direction) = (self.peer, self.lane, Direction::Outbound);
         self.events.send(PeerEvent::Opened { peer, lane, direction });
-        let revoked = stream.revoked();
+        let revoked = pin!(stream.revoked());
         let (read, write) = stream.split();
+        let aborted = pin!(self.abort.cancelled());
         let reason = tokio::select! {
             reason = self.read_responses(BufReader::with_capacity(READ_BUFFER, read)) => reason,
             written = write_frames(write, outbound, goodbye(), self.metrics.bytes_sent.clone()) => match written {
                 Ok(()) => ClosedReason::Goodbye,
                 Err(_) => ClosedReason::Lost,
             },
-            () = revoked => ClosedReason::Lost,
-            () = self.abort.cancelled() => ClosedReason::LocalShutdown,
+            () = Gated::new(revoked) => ClosedReason::Lost,
+            () = Gated::new(aborted) => ClosedReason::LocalShutdown,
         };
         self.calls.close(reason);
         tracing::debug!(node = self.node.0, %lane, ?reason, "connection to peer closed");

@@ -23,7 +23,8 @@ use super::PeerError;
 pub(super) const HEADER_LEN: usize = 28;
 const AFTER_LENGTH: usize = HEADER_LEN - 4;
 // A body is read into a buffer of at most this, which then grows with what has really arrived.
-const READ_INITIAL: usize = 1024 * 1024;
+// Growing copies the body, so this covers a full replica fetch response.
+const READ_INITIAL: usize = 16 << 20;
 
 const FLAG_RESPONSE: u16 = 1;
 const FLAG_ERROR: u16 = 2;

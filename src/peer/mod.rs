@@ -13,6 +13,7 @@
 //! | `threads` | single-threaded runtimes for connections and their callers |
 //! | [`probe`](ProbeOutcome) | "is that process there?", on a fresh connection |
 //! | [`server`](PeerServer) | the accepting end: handshake, services, bounds, graceful end |
+//! | `inline` | requests that run in their connection's task |
 //! | `message`, `retry` | for services: MessagePack bodies, and retries that follow a leader |
 //! | `budget` | the bytes that the accepting end holds for its peers: their part of `memory.budget` |
 //! | [`events`](PeerEvent) | connections that opened and closed: the failure watcher's fastest evidence |
@@ -52,6 +53,7 @@ mod events;
 mod frame;
 mod hello;
 mod identity;
+mod inline;
 mod lane;
 pub(crate) mod message;
 mod metrics;

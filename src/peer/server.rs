@@ -1,7 +1,9 @@
 //! The accepting end: listener, handshakes, and the bounds over all connections.
 //!
-//! Tasks: one accepts; one per connection shakes hands, and another, in the runtime of its lane, runs its `Session`; one per request runs the service. All are
-//! tracked. `stopping` ends accepting and reading; what is being served may finish within the grace; `abort` ends the rest.
+//! One task accepts. Each connection has one task for its handshake, and another, in the runtime of
+//! its lane, for its `Session`. Each request that does not run inline has a task. All are tracked.
+//! `stopping` ends accepting and reading, running requests may finish within the grace period, and
+//! `abort` ends the rest.
 
 use super::budget::PeerBudget;
 use super::hello::{self, Hello, HelloError, HelloReply};
@@ -11,6 +13,7 @@ use super::session::Session;
 use super::{
     Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity, PeerServices, Refusal, socket,
 };
+use crate::scheduling::chained;
 use crate::security::PeerMode;
 use crate::security::pending::{LoginCut, PendingLogin, PendingLogins};
 use std::io;
@@ -259,7 +262,7 @@ impl Handshake {
         tracing::debug!(%remote, node = peer.node_id.0, %lane, "peer connected");
         shared.events.send(PeerEvent::Opened { peer, lane, direction });
         let metrics = ConnectionMetrics::new(lane, direction);
-        let reason = Session::new(shared.clone(), peer, lane, remote, metrics).run(stream).await;
+        let reason = chained(Session::new(shared.clone(), peer, lane, remote, metrics).run(stream)).await;
         tracing::debug!(%remote, node = peer.node_id.0, %lane, ?reason, "peer disconnected");
         shared.events.send(PeerEvent::Closed { peer, lane, direction, reason, at: Instant::now() });
     }

@@ -21,8 +21,9 @@ pub type ServiceFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<Bytes>, Peer
 
 /// Serves requests of peers.
 pub trait PeerService: Send + Sync + 'static {
-    /// Answers one request. Runs as its own task and may wait as long as the service likes (long poll); it holds one of the
-    /// connection's in-flight slots while it does. It is never dropped half-way, except when a graceful shutdown runs out of patience.
+    /// Serves one request, by default in a task of its own. It may wait indefinitely (long poll),
+    /// and holds one of the connection's in-flight slots meanwhile. It is dropped unfinished only
+    /// when a graceful shutdown times out.
     fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_>;
 
     /// Whether a request with a large answer only reads. That answer is then counted until it is written; where there is no room for it, it is
@@ -34,6 +35,12 @@ pub trait PeerService: Send + Sync + 'static {
     /// Whether a request is kept while it is served. If not, the service is done with it before it first waits, and it is counted no longer.
     fn keeps_requests(&self) -> bool {
         true
+    }
+
+    /// Whether small requests of this kind may run in their connection's task. That is cheaper, but
+    /// the connection neither reads nor writes while such a request computes.
+    fn runs_inline(&self, _kind: u16) -> bool {
+        false
     }
 }
 

@@ -1,11 +1,14 @@
 //! One accepted connection: reads requests, runs services, writes responses in the order in which they are ready.
 //!
-//! One task reads and writes. A request is read only once its bytes fit the lane's budget; it then runs as a task of its own, so that one
-//! that waits (long poll) holds up nobody. The in-flight permit is held until the response is queued, and the queue has as many places as there are permits:
-//! a peer that does not read its responses stops being served, and costs at most `2 × in_flight_max` responses.
+//! One task reads and writes. A request is read only once its bytes fit the lane's budget. It then
+//! runs beside the reader, inline or in a task of its own, so a long poll delays no other request.
+//! The in-flight permit is held until the response is queued, and the queue has one place for each
+//! permit. So a peer that does not read stops being served, and costs at most `2 × in_flight_max`
+//! responses.
 
 use super::connection::goodbye;
 use super::frame::{self, FrameError, FrameHeader, Outbound, Role};
+use super::inline::InlineRequests;
 use super::metrics::{self, ConnectionMetrics};
 use super::secure::PeerStream;
 use super::server::ServerShared;
@@ -13,13 +16,19 @@ use super::service::{KIND_GOODBYE, KIND_PING};
 use super::writer::write_frames;
 use super::{ClosedReason, Lane, LaneLimits, PeerError, PeerIdentity, PeerService};
 use crate::memory::{Held, Pool};
+use crate::scheduling::{Gated, pipeline};
 use bytes::Bytes;
+use futures_util::future::{Either, poll_immediate};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
 
 const READ_BUFFER: usize = 32 * 1024;
+/// A larger request lists hundreds of partitions, and is worth a task.
+const INLINE_BYTES_MAX: usize = 16 << 10;
 
 /// The accepting end of one connection after its handshake.
 pub(super) struct Session {
@@ -29,7 +38,9 @@ pub(super) struct Session {
     remote: SocketAddr,
     limits: LaneLimits,
     in_flight: Arc<Semaphore>,
+    inline: InlineRequests,
     metrics: ConnectionMetrics,
+    request_bytes: ::metrics::Gauge,
 }
 
 impl Session {
@@ -42,24 +53,35 @@ impl Session {
     ) -> Self {
         let limits = shared.config.lane(lane);
         let in_flight = Arc::new(Semaphore::new(limits.in_flight_max));
-        Self { shared, peer, lane, remote, limits, in_flight, metrics }
+        let inline = InlineRequests::default();
+        let request_bytes = metrics::request_bytes(lane);
+        Self { shared, peer, lane, remote, limits, in_flight, inline, metrics, request_bytes }
     }
 
     /// Serves until one of the two ends it.
     pub async fn run(self, mut stream: PeerStream) -> ClosedReason {
         let _open = self.metrics.count_open();
-        let revoked = stream.revoked();
+        let revoked = pin!(stream.revoked());
         let (read, write) = stream.split();
         let (queue, outbound) = mpsc::channel(self.limits.in_flight_max);
         let writer = write_frames(write, outbound, goodbye(), self.metrics.bytes_sent.clone());
         tokio::pin!(writer);
-        let reason = tokio::select! {
-            reason = self.read_requests(BufReader::with_capacity(READ_BUFFER, read), &queue) => reason,
-            // It cannot end well: `queue` is alive.
-            _ = &mut writer => ClosedReason::Lost,
-            () = revoked => ClosedReason::Lost,
-            () = self.shared.stopping.cancelled() => ClosedReason::LocalShutdown,
+        let reason = {
+            let reader = pin!(self.read_requests(BufReader::with_capacity(READ_BUFFER, read), &queue));
+            let stopping = pin!(self.shared.stopping.cancelled());
+            tokio::select! {
+                biased;
+                () = Gated::new(revoked) => ClosedReason::Lost,
+                () = Gated::new(stopping) => ClosedReason::LocalShutdown,
+                ended = pipeline(self.inline.run_with(reader), writer.as_mut()) => match ended {
+                    Either::Left(reason) => reason,
+                    // The writer has failed, because `queue` is alive.
+                    Either::Right(_) => ClosedReason::Lost,
+                },
+            }
         };
+        // Requests outlive their connection (invariant 5).
+        self.inline.take().into_iter().for_each(|request| self.spawn(request));
         if reason == ClosedReason::LocalShutdown {
             // The writer says goodbye after the last response; services hold the other senders.
             drop(queue);
@@ -107,13 +129,23 @@ impl Session {
             return Ok(Some(ClosedReason::Goodbye));
         }
         let bytes = self.reserve(header.body_len).await;
-        let body = tokio::time::timeout(self.shared.config.body_timeout, frame::read_body(reader, &header))
-            .await
-            .map_err(|_| FrameError::Stalled)??;
+        let mut body = pin!(frame::read_body(reader, &header));
+        let body = match poll_immediate(&mut body).await {
+            Some(body) => body?,
+            None => timeout(self.shared.config.body_timeout, body).await.map_err(|_| FrameError::Stalled)??,
+        };
         self.metrics.bytes_received.increment((frame::HEADER_LEN + body.len()) as u64);
         self.metrics.requests.increment(1);
         match self.admit(&header) {
-            Ok(admitted) => self.spawn(admitted, &header, body, bytes, queue.clone()),
+            Ok(admitted) => {
+                let may_inline = admitted.service.runs_inline(header.kind) && body.len() <= INLINE_BYTES_MAX;
+                let request = self.serve(admitted, &header, body, bytes, queue.clone());
+                if may_inline && !self.inline.is_full() {
+                    self.inline.start(request).await;
+                } else {
+                    self.spawn(request);
+                }
+            }
             Err(Refused::Ping) => respond(queue, self.response(&header, Ok(vec![body]))).await,
             Err(Refused::Error(error)) => respond(queue, self.response(&header, Err(error))).await,
         }
@@ -123,7 +155,7 @@ impl Session {
     // Waits until the lane's budget has room: this connection is not read from meanwhile.
     async fn reserve(&self, bytes: usize) -> ReservedBytes {
         let held = self.shared.budget.take(self.lane, bytes).await;
-        let gauge = metrics::request_bytes(self.lane);
+        let gauge = self.request_bytes.clone();
         gauge.increment(bytes as f64);
         ReservedBytes { gauge, bytes, _held: held }
     }
@@ -143,30 +175,30 @@ impl Session {
         }
     }
 
-    fn spawn(
+    fn spawn(&self, request: impl Future<Output = ()> + Send + 'static) {
+        let shared = self.shared.clone();
+        self.shared.tracker.spawn(async move { shared.abort.run_until_cancelled(request).await });
+    }
+
+    /// Calls the service and queues its response.
+    fn serve(
         &self,
         Admitted { service, permit }: Admitted,
         header: &FrameHeader,
         body: Bytes,
         bytes: ReservedBytes,
         queue: mpsc::Sender<Outbound>,
-    ) {
+    ) -> impl Future<Output = ()> + Send + use<> {
         let (peer, header, lane, limits) = (self.peer, *header, self.lane, self.limits);
         let shared = self.shared.clone();
-        self.shared.tracker.spawn(async move {
-            let (abort, bytes) = (&shared.abort, service.keeps_requests().then_some(bytes));
-            let result = tokio::select! {
-                result = answer(&*service, (peer, header.kind, body), &shared.budget.answers) => result,
-                () = abort.cancelled() => return,
-            };
+        async move {
+            let bytes = service.keeps_requests().then_some(bytes);
+            let result = answer(&*service, (peer, header.kind, body), &shared.budget.answers).await;
             drop(bytes);
             // The peer may be gone: its response then has no reader, which is no error of ours.
-            tokio::select! {
-                () = respond(&queue, response(&header, result, lane, limits)) => {}
-                () = abort.cancelled() => {}
-            }
+            respond(&queue, response(&header, result, lane, limits)).await;
             drop(permit);
-        });
+        }
     }
 
     fn response(&self, header: &FrameHeader, result: Result<Vec<Bytes>, PeerError>) -> Outbound {

@@ -1,5 +1,6 @@
 //! Two ends over real loopback sockets.
 
+mod inline;
 mod secured;
 
 use super::frame::{self, Coverage, Role};

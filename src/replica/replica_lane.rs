@@ -73,4 +73,8 @@ impl PeerService for ReplicaLane {
     fn keeps_requests(&self) -> bool {
         false
     }
+
+    fn runs_inline(&self, kind: u16) -> bool {
+        matches!(kind, KIND_FETCH | KIND_PROGRESS)
+    }
 }
