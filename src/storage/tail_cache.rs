@@ -11,6 +11,7 @@
 //! Locks: a log's tail belongs to the log's own lock. [`TailCache`] has one lock of its own around its queue of
 //! evictions; it is taken with no log's lock held, and takes a log's lock inside. Never the other way round.
 
+use crate::telemetry::cached;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -137,7 +138,7 @@ impl TailCache {
                 break;
             }
         }
-        metrics::gauge!("rookery_storage_tail_bytes").set(charges.bytes as f64);
+        cached!(Gauge, metrics::gauge!("rookery_storage_tail_bytes")).set(charges.bytes as f64);
     }
 
     /// Bytes charged.
