@@ -9,8 +9,8 @@
 //! Consumers do not wait for it, because an unknown producer has no open transaction in that log.
 //! A broker at its limit also refuses to coordinate new transactional ids.
 //!
-//! Usage is measured over all logs every second, so replication, truncation, expiry and deletion
-//! need no bookkeeping. Between two measurements each admitted producer is added as an estimate.
+//! The log directory keeps the total of all logs, which is read every second. In between, each
+//! admitted producer is added as an estimate.
 //!
 //! Near the limit the broker first frees what it can: it expires producers at once, and forgets the
 //! older batches of idle ones, which are most of their size.
@@ -50,7 +50,7 @@ impl ProducerAdmission {
     /// Counts the producers that `directory` has loaded against `budget`.
     pub fn new(budget: &StateBudget, directory: &LogDirectory) -> Self {
         let mut account = budget.account();
-        account.set_loaded(usage_of(directory));
+        account.set_loaded(directory.producer_usage());
         Self { account: Mutex::new(account), recent: (0..RECENT_SLOTS).map(|_| AtomicI64::new(-1)).collect() }
     }
 
@@ -107,29 +107,13 @@ impl ProducerAdmission {
         let measuring = async {
             for round in 0_u64.. {
                 tokio::time::sleep(until_tick(MEASURE_INTERVAL)).await;
-                let shrinks = round.is_multiple_of(SHRINK_EVERY) && self.is_near_limit();
-                let replicas = replicas.clone();
-                let measure = move || {
-                    if shrinks {
-                        replicas.shrink_producer_state(TRIM_IDLE_MS);
-                    }
-                    usage_of(&replicas.directory())
-                };
-                // A log's lock can be held across disk reads.
-                if let Some(usage) = storage::blocking(measure).await {
-                    self.account.lock().set(usage);
+                if round.is_multiple_of(SHRINK_EVERY) && self.is_near_limit() {
+                    let replicas = replicas.clone();
+                    storage::blocking(move || replicas.shrink_producer_state(TRIM_IDLE_MS)).await;
                 }
+                self.account.lock().set(replicas.directory().producer_usage());
             }
         };
         stop.run_until_cancelled(measuring).await;
     }
-}
-
-fn usage_of(directory: &LogDirectory) -> StateUsage {
-    let mut total = StateUsage::default();
-    for usage in directory.logs().iter().map(|log| log.producer_usage()) {
-        total.bytes += usage.bytes;
-        total.entries += usage.entries;
-    }
-    total
 }

@@ -5,8 +5,9 @@
 
 use super::error::StorageError;
 use super::log_class::LogClass;
-use super::log_store::{Durability, LogStore, Loss, StoreGeneration};
-use super::partition_log::PartitionLog;
+use super::log_store::{Durability, LogStore, Loss, StoreGeneration, StoredPartition};
+use super::partition_log::{PartitionLog, ProducerTotal};
+use crate::state_budget::StateUsage;
 use parking_lot::Mutex;
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::BTreeMap;
@@ -14,11 +15,16 @@ use std::sync::Arc;
 
 pub use super::log_config::LogConfig;
 
+/// Opening a log waits for a read, so many logs are opened by several threads.
+const LOAD_THREADS_MAX: usize = 8;
+const LOGS_PER_THREAD_MIN: usize = 1024;
+
 /// Every log of one open of a store.
 pub struct LogDirectory {
     store: Arc<dyn LogStore>,
     generation: StoreGeneration,
     config: LogConfig,
+    producers: ProducerTotal,
     logs: Mutex<BTreeMap<TopicIdPartition, Arc<PartitionLog>>>,
 }
 
@@ -27,14 +33,15 @@ impl LogDirectory {
     pub fn open(store: Arc<dyn LogStore>, config: LogConfig, now_ms: i64) -> Result<Self, StorageError> {
         let generation = store.generation();
         let mut logs = BTreeMap::new();
-        for stored in store.partitions()? {
-            let log = PartitionLog::load(store.clone(), stored, config.clone(), now_ms)?;
+        let producers = ProducerTotal::default();
+        for log in load_logs(&store, &config, now_ms)? {
+            log.count_producers_in(Some(producers.clone()));
             let partition = log.topic_id_partition();
             if logs.insert(partition, log).is_some() {
                 return Err(StorageError::corrupt(format!("found two logs for {partition}")));
             }
         }
-        Ok(Self { store, generation, config, logs: Mutex::new(logs) })
+        Ok(Self { store, generation, config, producers, logs: Mutex::new(logs) })
     }
 
     /// The store.
@@ -68,6 +75,7 @@ impl LogDirectory {
         }
         let log = PartitionLog::fresh(self.store.clone(), partition, class, self.config.clone());
         log.create_in_store()?;
+        log.count_producers_in(Some(self.producers.clone()));
         logs.insert(partition, log.clone());
         Ok(log)
     }
@@ -77,6 +85,7 @@ impl LogDirectory {
         let mut logs = self.logs.lock();
         if let Some(log) = logs.get(partition) {
             log.delete_from_store()?;
+            log.count_producers_in(None);
             logs.remove(partition);
         }
         Ok(())
@@ -93,8 +102,37 @@ impl LogDirectory {
         in_doubt.map(|(id, _)| *id).collect()
     }
 
+    /// The sum of [`PartitionLog::producer_usage`] over all logs, in constant time.
+    pub(crate) fn producer_usage(&self) -> StateUsage {
+        *self.producers.lock()
+    }
+
     /// All logs, in order of topic id and partition.
     pub fn logs(&self) -> Vec<Arc<PartitionLog>> {
         self.logs.lock().values().cloned().collect()
     }
+}
+
+fn load_logs(
+    store: &Arc<dyn LogStore>,
+    config: &LogConfig,
+    now_ms: i64,
+) -> Result<Vec<Arc<PartitionLog>>, StorageError> {
+    let stored = store.partitions()?;
+    let summary = store.index_summary();
+    let load = |part: &[StoredPartition]| -> Result<Vec<_>, StorageError> {
+        part.iter()
+            .map(|log| PartitionLog::load(store.clone(), log, summary.as_ref(), config.clone(), now_ms))
+            .collect()
+    };
+    let mut parts = stored.chunks(stored.len().div_ceil(LOAD_THREADS_MAX).max(LOGS_PER_THREAD_MIN));
+    let first = parts.next().unwrap_or_default();
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = parts.map(|part| scope.spawn(move || load(part))).collect();
+        let mut logs = load(first)?;
+        for thread in threads {
+            logs.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+        }
+        Ok(logs)
+    })
 }

@@ -20,6 +20,7 @@ use super::time_index::TimeIndexEntry;
 use bytes::Bytes;
 use rookery_raft::ids::{ClusterId, DirectoryId};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -238,6 +239,14 @@ pub struct TableDamage {
     pub pinned_bytes: u64,
 }
 
+/// The largest offset of each log in each index of a store. A log without entries is absent.
+#[derive(Debug)]
+pub struct IndexSummary {
+    pub(super) batches: BTreeMap<LogClass, BTreeMap<LocalPartitionId, i64>>,
+    pub(super) time_entries: BTreeMap<LocalPartitionId, i64>,
+    pub(super) aborted: BTreeMap<LocalPartitionId, i64>,
+}
+
 /// The disk under partition logs. See the module's contract.
 pub trait LogStore: Send + Sync + 'static {
     /// The current open.
@@ -309,6 +318,11 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Every partition, in order of id. Blocks.
     fn partitions(&self) -> Result<Vec<StoredPartition>, StorageError>;
+
+    /// Saves most queries when all logs are opened. Without it, each log makes its own. Blocks.
+    fn index_summary(&self) -> Option<IndexSummary> {
+        None
+    }
 
     /// Batches whose last offset is in the range, ascending: the first in any case, more while the sum stays within
     /// `max_bytes`. Blocks.

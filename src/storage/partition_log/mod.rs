@@ -61,6 +61,7 @@ mod removal_tests;
 mod retention;
 #[cfg(test)]
 mod retention_tests;
+mod state_lock;
 #[cfg(test)]
 mod tests;
 mod time_lookup;
@@ -99,6 +100,7 @@ pub use damage::{Damage, RepairError, Scrubbed};
 pub(crate) use peer_repair::{PeerBatch, Repaired};
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
+pub(super) use state_lock::ProducerTotal;
 
 /// The three ends of a log, read at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -191,7 +193,7 @@ pub struct PartitionLog {
     config: LogConfig,
     listener: Mutex<Option<Arc<dyn LogListener>>>,
     removal: Mutex<()>,
-    state: Mutex<LogState>,
+    state: state_lock::StateLock,
 }
 
 impl LogState {
@@ -220,7 +222,8 @@ impl LogState {
             first_kept: None,
             cleaner: compaction::CleanerState::new(meta.cleaner),
             tail: Tail::new(log_end),
-            in_flight: VecDeque::new(),
+            // The first write would otherwise allocate four, which an idle log keeps.
+            in_flight: VecDeque::with_capacity(1),
             next_ticket: 0,
             waiters: BTreeMap::new(),
             next_waiter: 0,

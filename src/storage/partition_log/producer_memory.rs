@@ -1,7 +1,7 @@
 //! The memory that a log uses for its producers: the live state and the cached snapshots.
 
 use super::super::producer_state::{ProducerState, USUAL_SNAPSHOTS};
-use super::{LogState, PartitionLog};
+use super::{LogState, PartitionLog, ProducerTotal};
 use crate::state_budget::StateUsage;
 
 impl LogState {
@@ -14,6 +14,14 @@ impl LogState {
             self.shrink_snapshots(|_| {});
         }
         expired
+    }
+
+    pub(super) fn producer_usage(&self) -> StateUsage {
+        let cached: usize = self.snapshots.iter().map(|(_, bytes)| bytes.len()).sum();
+        let snapshots = cached.max(USUAL_SNAPSHOTS * self.producers.snapshot_bytes());
+        let entries = self.producers.producers().len();
+        let transactions = self.aborted.memory_bytes() + self.fences.memory_bytes();
+        StateUsage { bytes: self.producers.memory_bytes() + snapshots + transactions, entries, offsets: 0 }
     }
 
     fn shrink_snapshots(&mut self, shrink: impl Fn(&mut ProducerState)) {
@@ -41,11 +49,11 @@ impl PartitionLog {
     /// The number of known producers and their estimated memory, in constant time. Snapshots that
     /// the next checkpoints will add are included.
     pub fn producer_usage(&self) -> StateUsage {
-        let state = self.state.lock();
-        let cached: usize = state.snapshots.iter().map(|(_, bytes)| bytes.len()).sum();
-        let snapshots = cached.max(USUAL_SNAPSHOTS * state.producers.snapshot_bytes());
-        let entries = state.producers.producers().len();
-        let transactions = state.aborted.memory_bytes() + state.fences.memory_bytes();
-        StateUsage { bytes: state.producers.memory_bytes() + snapshots + transactions, entries, offsets: 0 }
+        self.state.lock().producer_usage()
+    }
+
+    /// Keeps [`producer_usage`](Self::producer_usage) included in `total`, and in no earlier one.
+    pub(in crate::storage) fn count_producers_in(&self, total: Option<ProducerTotal>) {
+        self.state.count_in(total);
     }
 }

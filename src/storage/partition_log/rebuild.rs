@@ -4,11 +4,12 @@ use super::super::cleaner_meta::CleanerMeta;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_config::LogConfig;
-use super::super::log_store::{LocalPartitionId, LogStore, StoredPartition};
+use super::super::log_store::{IndexSummary, LocalPartitionId, LogStore, StoredPartition};
 use super::super::partition_meta::{Extent, PartitionMeta};
 use super::super::producer_state::ProducerState;
 use super::super::time_index::{OpenChunk, TimeIndexEntry};
 use super::compaction::StepWrite;
+use super::state_lock::StateLock;
 use super::transactions::load_aborted;
 use super::{LeaderEpochCache, LogState, PartitionLog};
 use bytes::Bytes;
@@ -34,6 +35,8 @@ pub(super) struct Replay {
     snapshot: Option<(i64, Bytes)>,
     /// A transaction may be open at `end`, and may have begun anywhere in the log.
     has_transactions: bool,
+    /// False if the time index is known to have no entry of this log.
+    may_have_entries: bool,
     cleaner: CleanerMeta,
     step_in_flight: Option<StepWrite>,
 }
@@ -55,6 +58,7 @@ impl LogState {
             start_position: self.start_position,
             settled_end: self.settled_end(),
             synced_end: self.synced_end,
+            may_have_entries: true,
             cleaner: self.cleaner.stored.clone(),
             step_in_flight: self.step_in_flight().cloned(),
             snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
@@ -99,7 +103,8 @@ impl PartitionLog {
     /// is an error, since nobody could tell whose log it was.
     pub(in super::super) fn load(
         store: Arc<dyn LogStore>,
-        stored: StoredPartition,
+        stored: &StoredPartition,
+        summary: Option<&IndexSummary>,
         config: LogConfig,
         now_ms: i64,
     ) -> Result<Arc<Self>, StorageError> {
@@ -108,17 +113,25 @@ impl PartitionLog {
         let partition = meta.partition;
         let mut log_end = meta.end_floor.max(meta.log_start);
         for extent in meta.extents.iter().rev() {
-            if let Some(last) = store.last_offset_in(stored.id, extent.class, extent.from_offset..i64::MAX)? {
+            let last = match summary.and_then(|summary| summary.batches.get(&extent.class)) {
+                Some(of_class) => of_class.get(&stored.id).copied().filter(|last| *last >= extent.from_offset),
+                None => store.last_offset_in(stored.id, extent.class, extent.from_offset..i64::MAX)?,
+            };
+            if let Some(last) = last {
                 log_end = log_end.max(last + 1);
                 break;
             }
         }
         let mut state = LogState::new(meta, log_end);
         state.high_watermark = state.high_watermark.clamp(state.log_start, log_end);
-        state.snapshots = stored.producer_snapshots.into_iter().filter(|s| s.0 <= log_end).collect();
+        state.snapshots = stored.producer_snapshots.clone().into();
+        state.snapshots.retain(|s| s.0 <= log_end);
         state.arrivals.record(log_end, now_ms);
-        state.aborted = load_aborted(&*store, stored.id, state.log_start..log_end);
-        let replay = state.replay_to(log_end);
+        if summary.is_none_or(|summary| summary.aborted.contains_key(&stored.id)) {
+            state.aborted = load_aborted(&*store, stored.id, state.log_start..log_end);
+        }
+        let may_have_entries = summary.is_none_or(|summary| summary.time_entries.contains_key(&stored.id));
+        let replay = Replay { may_have_entries, ..state.replay_to(log_end) };
         let log = Self::with_state(store, stored.id, config, state, partition);
         // No other thread has the log yet, so nothing removes batches.
         let rebuilt = log.rebuilt(&replay, now_ms);
@@ -154,7 +167,7 @@ impl PartitionLog {
             config,
             listener: Mutex::new(None),
             removal: Mutex::new(()),
-            state: Mutex::new(state),
+            state: StateLock::new(state),
         })
     }
 
@@ -245,6 +258,9 @@ impl PartitionLog {
         replay: &Replay,
         offset: i64,
     ) -> Result<Option<TimeIndexEntry>, StorageError> {
+        if !replay.may_have_entries {
+            return Ok(None);
+        }
         let mut entry = self.store.last_time_entry_before(self.id, offset.min(replay.settled_end))?;
         // The log's sizes already assume the entries of a queued compaction step.
         if let Some(step) = &replay.step_in_flight

@@ -124,7 +124,17 @@ impl PartitionLog {
             unprotected_end: state.arrivals.stored_for(retention_ms.min(STORED_MS_MIN), now_ms),
             outlived_end: state.arrivals.stored_for(retention_ms, now_ms),
         });
+        let is_too_large = u64::try_from(retention_bytes).is_ok_and(|keep| state.size_bytes() >= keep);
         drop(state);
+
+        // Most checks end here, without a query.
+        let first_timestamp = first_kept.and_then(|first| first.age.max_timestamp);
+        let may_expire = expiry.is_some_and(|expiry| {
+            expiry.unprotected_end > log_start && first_timestamp.is_none_or(|first| first < expiry.oldest_kept)
+        });
+        if !may_expire && !is_too_large {
+            return Ok(None);
+        }
 
         let is_expired = |last_offset, timestamp| {
             expiry.is_some_and(|expiry| expiry.covers(BatchAge { last_offset, max_timestamp: Some(timestamp) }))

@@ -11,10 +11,10 @@ use super::super::log_store::StoreOp;
 use super::super::partition_meta::Extent;
 use super::super::time_index::OpenChunk;
 use super::read::DiskBatch;
+use super::state_lock::StateGuard;
 use super::{Answered, LogState, PartitionLog};
 use crate::planted::planted;
 use bytes::Bytes;
-use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
@@ -86,8 +86,7 @@ impl PartitionLog {
             self.truncate_fully_and_start_at(offset, expected)?;
             return Ok(offset);
         }
-        let spanning =
-            MutexGuard::unlocked(&mut state, || self.batches(offset..expected.offset, 0).next()).transpose()?;
+        let spanning = state.unlocked(|| self.batches(offset..expected.offset, 0).next()).transpose()?;
         let header_of = |stored: DiskBatch| {
             stored.header.or_else(|what| {
                 let salvaged = state.salvaged_header(offset, stored.last_offset, &stored.batch);
@@ -97,7 +96,7 @@ impl PartitionLog {
         let base = spanning.map(header_of).transpose()?;
         let end = base.map_or(offset, |header| header.base_offset.clamp(state.log_start, offset));
         let replay = state.replay_to(end);
-        let rebuilt = MutexGuard::unlocked(&mut state, || self.rebuilt(&replay, now_ms))?;
+        let rebuilt = state.unlocked(|| self.rebuilt(&replay, now_ms))?;
         // The log may have grown or failed during the reads.
         state.check_online()?;
         state.check_end(expected)?;
@@ -194,7 +193,7 @@ impl PartitionLog {
             (state.chunk.position(), i64::MAX)
         } else {
             let replay = state.replay_to(offset);
-            let below = MutexGuard::unlocked(&mut state, || self.last_entry_before(&replay, offset))?;
+            let below = state.unlocked(|| self.last_entry_before(&replay, offset))?;
             below.map_or((state.start_position, -1), |entry| (entry.end_position, entry.last_offset))
         };
         // What is about to go can no longer be replayed: one snapshot at or above the new start must hold it, and older
@@ -242,13 +241,13 @@ impl PartitionLog {
 
     /// The producers that are still known, as they were when the log ended at `offset`. Releases
     /// `state` while it reads; the caller holds `removal`.
-    fn producer_snapshot_at(&self, state: &mut MutexGuard<'_, LogState>, offset: i64) -> Result<Bytes, StorageError> {
+    fn producer_snapshot_at(&self, state: &mut StateGuard<'_>, offset: i64) -> Result<Bytes, StorageError> {
         let is_empty = state.producers.producers().is_empty() && !state.producers.has_transactions();
         if offset == state.log_end || is_empty {
             return Ok(state.producers.encode());
         }
         let replay = state.replay_to(offset);
-        let mut producers = MutexGuard::unlocked(state, || self.replayed_producers(&replay))?;
+        let mut producers = state.unlocked(|| self.replayed_producers(&replay))?;
         producers.take_last_seen(&state.producers);
         Ok(producers.encode())
     }

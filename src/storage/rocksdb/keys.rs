@@ -26,7 +26,8 @@ pub const JOURNAL_END: &[u8] = b"j";
 pub const NEXT_PARTITION: &[u8] = b"n";
 /// First byte of the keys of partition metadata.
 pub const META_PREFIX: u8 = b'p';
-const ABORTED_PREFIX: u8 = b'a';
+/// First byte of the keys of aborted transactions.
+pub const ABORTED_PREFIX: u8 = b'a';
 const SNAPSHOT_PREFIX: u8 = b's';
 
 /// A key of `log.<class>` or `time`. Offsets are never negative there.

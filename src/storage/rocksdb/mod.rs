@@ -86,6 +86,7 @@ mod quorum_log;
 pub(crate) mod quorum_rebuild;
 mod reclaim;
 mod store;
+mod summary;
 mod sync_mark;
 #[cfg(test)]
 mod tests;

@@ -17,8 +17,8 @@ use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::{
-    ExtendedOp, ExtendedWrite, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration, StoreHealth,
-    StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
+    ExtendedOp, ExtendedWrite, IndexSummary, LocalPartitionId, LogStore, Loss, StagedBatch, StoreGeneration,
+    StoreHealth, StoreIdentity, StoreWrite, StoredBatch, StoredPartition, TableDamage, WriteCompletion,
 };
 use super::super::partition_meta::PartitionMeta;
 use super::super::time_index::TimeIndexEntry;
@@ -593,16 +593,27 @@ impl LogStore for RocksDbStore {
                 let id = keys::partition_of_meta(&key).ok_or_else(|| damaged("a partition's key"))?;
                 found.push(StoredPartition { id, meta: Bytes::from(value), producer_snapshots: Vec::new() });
             }
+            let mut at = db.raw_iterator();
+            at.seek(keys::snapshot_key(LocalPartitionId(0), 0));
             for stored in &mut found {
                 let first = keys::snapshot_key(stored.id, 0);
-                for item in db.iterator(IteratorMode::From(&first, Direction::Forward)) {
-                    let (key, value) = item.map_err(store_error)?;
-                    let Some(offset) = keys::offset_of_snapshot(stored.id, &key) else { break };
-                    stored.producer_snapshots.push((offset, Bytes::from(value)));
+                if at.key().is_some_and(|key| key < &first[..]) {
+                    at.seek(first);
                 }
+                while let Some((key, value)) = at.item()
+                    && let Some(offset) = keys::offset_of_snapshot(stored.id, key)
+                {
+                    stored.producer_snapshots.push((offset, Bytes::copy_from_slice(value)));
+                    at.next();
+                }
+                at.status().map_err(store_error)?;
             }
             Ok(found)
         })
+    }
+
+    fn index_summary(&self) -> Option<IndexSummary> {
+        self.read(|db| Ok(super::summary::summarize(db))).ok().flatten()
     }
 
     fn read_batches(

@@ -1,0 +1,96 @@
+//! The lock of a log's state, which keeps the directory's total of producer memory up to date.
+//!
+//! A guard that was used for writing measures the log when it is dropped. So no operation needs its
+//! own bookkeeping, and reading the total visits no log.
+
+use super::LogState;
+use crate::state_budget::StateUsage;
+use parking_lot::{Mutex, MutexGuard};
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+/// The producer memory of several logs. Its lock is taken last.
+pub(in crate::storage) type ProducerTotal = Arc<Mutex<StateUsage>>;
+
+pub(super) struct StateLock(Mutex<Counted>);
+
+struct Counted {
+    state: LogState,
+    total: Option<ProducerTotal>,
+    /// This log's share of `total`.
+    usage: StateUsage,
+}
+
+impl Counted {
+    fn set_usage(&mut self, usage: StateUsage) {
+        if usage != self.usage
+            && let Some(total) = &self.total
+        {
+            let mut total = total.lock();
+            total.bytes = total.bytes - self.usage.bytes + usage.bytes;
+            total.entries = total.entries - self.usage.entries + usage.entries;
+            self.usage = usage;
+        }
+    }
+
+    fn measure(&mut self) {
+        self.set_usage(self.state.producer_usage());
+    }
+}
+
+impl StateLock {
+    pub fn new(state: LogState) -> Self {
+        Self(Mutex::new(Counted { state, total: None, usage: StateUsage::default() }))
+    }
+
+    pub fn lock(&self) -> StateGuard<'_> {
+        StateGuard { counted: self.0.lock(), is_changed: false }
+    }
+
+    pub fn count_in(&self, total: Option<ProducerTotal>) {
+        let mut counted = self.0.lock();
+        counted.set_usage(StateUsage::default());
+        counted.total = total;
+        counted.measure();
+    }
+
+    #[cfg(test)]
+    pub fn is_locked(&self) -> bool {
+        self.0.is_locked()
+    }
+}
+
+pub(super) struct StateGuard<'a> {
+    counted: MutexGuard<'a, Counted>,
+    is_changed: bool,
+}
+
+impl StateGuard<'_> {
+    /// Releases the lock while `work` runs.
+    pub fn unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        MutexGuard::unlocked(&mut self.counted, work)
+    }
+}
+
+impl Deref for StateGuard<'_> {
+    type Target = LogState;
+
+    fn deref(&self) -> &LogState {
+        &self.counted.state
+    }
+}
+
+impl DerefMut for StateGuard<'_> {
+    fn deref_mut(&mut self) -> &mut LogState {
+        self.is_changed = true;
+        &mut self.counted.state
+    }
+}
+
+impl Drop for StateGuard<'_> {
+    fn drop(&mut self) {
+        if self.is_changed {
+            self.counted.measure();
+        }
+    }
+}
