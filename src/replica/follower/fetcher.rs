@@ -16,8 +16,9 @@
 //! it must not wait until that fetch's time is up.
 //!
 //! Invariants: a position belongs to one leader epoch, and news of another epoch are dropped; a lost connection or a
-//! refused session loses the whole session, and the next request lists everything again.
+//! refused session loses the whole session, and the next requests list everything again.
 
+use super::pauses::Pauses;
 use crate::replica::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::replica::message::{
     DivergingEpoch, FetchPartition, FetchedPartition, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
@@ -31,6 +32,9 @@ use std::time::Duration;
 
 /// Of a throttled partition in one answer. Records that producers wait for share that answer, and the commit that follows it.
 const THROTTLED_BYTES: u32 = 256 << 10;
+/// Partitions that one request adds to the session. A leader that had to check tens of thousands at
+/// once could miss the timeout, and would then get the same request again.
+const ADDED_MAX: usize = 1024;
 
 /// Bounds and pauses of a fetcher.
 #[derive(Debug, Clone)]
@@ -163,7 +167,9 @@ pub struct Fetcher {
     session: SessionTurn,
     partitions: BTreeMap<TopicIdPartition, FetchState>,
     changed: BTreeSet<TopicIdPartition>,
-    resting: BTreeMap<TopicIdPartition, Duration>,
+    /// Changed partitions that are not in the session, and did not fit into a request yet.
+    deferred: BTreeSet<TopicIdPartition>,
+    resting: Pauses,
     forgotten: BTreeSet<TopicIdPartition>,
     unsaid: BTreeSet<TopicIdPartition>,
     in_flight: Option<SessionTurn>,
@@ -185,7 +191,8 @@ impl Fetcher {
             session: SessionTurn::default(),
             partitions: BTreeMap::new(),
             changed: BTreeSet::new(),
-            resting: BTreeMap::new(),
+            deferred: BTreeSet::new(),
+            resting: Pauses::default(),
             forgotten: BTreeSet::new(),
             unsaid: BTreeSet::new(),
             in_flight: None,
@@ -221,6 +228,7 @@ impl Fetcher {
             self.forgotten.insert(id);
         }
         self.changed.remove(&id);
+        self.deferred.remove(&id);
         self.resting.remove(&id);
         self.unsaid.remove(&id);
     }
@@ -235,7 +243,7 @@ impl Fetcher {
     /// Includes a partition in the next request although its position has not changed.
     pub(crate) fn mention(&mut self, id: TopicIdPartition) {
         // A busy or resting partition is mentioned when that ends.
-        if self.partitions.get(&id).is_some_and(|state| !state.busy) && !self.resting.contains_key(&id) {
+        if self.partitions.get(&id).is_some_and(|state| !state.busy) && !self.resting.contains(&id) {
             self.changed.insert(id);
         }
     }
@@ -341,6 +349,7 @@ impl Fetcher {
         if let Some(state) = self.state(id, leader_epoch) {
             state.busy = false;
             self.changed.remove(&id);
+            self.deferred.remove(&id);
             self.resting.insert(id, until);
         }
     }
@@ -351,10 +360,10 @@ impl Fetcher {
             return None;
         }
         self.paused_until = None;
-        while let Some((id, _)) = self.resting.iter().find(|(_, until)| **until <= now).map(|(id, at)| (*id, *at)) {
-            self.resting.remove(&id);
+        while let Some(id) = self.resting.pop_ended(now) {
             self.changed.insert(id);
         }
+        self.limit_additions();
         let nothing_asked = self.changed.is_empty() && !self.partitions.values().any(|state| state.in_session);
         if self.partitions.is_empty() || nothing_asked {
             return None;
@@ -379,16 +388,27 @@ impl Fetcher {
             })
             .collect();
         self.in_flight = Some(self.session);
+        let max_wait = if self.deferred.is_empty() { self.config.max_wait } else { Duration::ZERO };
         Some(ReplicaFetchRequest {
             cluster: self.cluster,
             broker: self.broker,
             broker_epoch: self.broker_epoch,
             session: self.session,
-            max_wait_ms: u32::try_from(self.config.max_wait.as_millis()).unwrap_or(u32::MAX),
+            max_wait_ms: u32::try_from(max_wait.as_millis()).unwrap_or(u32::MAX),
             max_bytes: self.config.max_bytes,
             changed,
             forgotten: std::mem::take(&mut self.forgotten).into_iter().collect(),
         })
+    }
+
+    /// Leaves at most [`ADDED_MAX`] partitions in `changed` that are not in the session.
+    fn limit_additions(&mut self) {
+        if self.deferred.is_empty() && self.changed.len() <= ADDED_MAX {
+            return;
+        }
+        let is_new = |id: &TopicIdPartition| self.partitions.get(id).is_some_and(|state| !state.in_session);
+        self.deferred.extend(self.changed.extract_if(.., is_new));
+        self.changed.extend(std::iter::from_fn(|| self.deferred.pop_first()).take(ADDED_MAX));
     }
 
     /// What was synced since the fetch that is parked at the leader, if there is such a fetch and such news; else a message
@@ -397,7 +417,7 @@ impl Fetcher {
         // The first fetch of a session is not parked, and has no name yet.
         let session = self.in_flight.filter(|turn| turn.id != 0)?;
         if self.unsaid.is_empty() {
-            let waits = !self.changed.is_empty() || self.resting.values().any(|until| *until <= now);
+            let waits = !self.changed.is_empty() || self.resting.first_end().is_some_and(|until| until <= now);
             if !waits || self.called_back == Some(session) {
                 return None;
             }
@@ -496,7 +516,7 @@ impl Fetcher {
     /// When [`next_request`](Self::next_request) or [`next_progress`](Self::next_progress) has something to do again by the
     /// passing of time alone.
     pub fn next_due(&self) -> Option<Duration> {
-        let rested = || self.resting.values().min().copied();
+        let rested = || self.resting.first_end();
         match self.in_flight {
             _ if self.partitions.is_empty() => None,
             None => self.paused_until.or_else(rested),
@@ -519,7 +539,7 @@ impl Fetcher {
         for (id, state) in &mut self.partitions {
             state.in_session = false;
             state.told = None;
-            if !state.busy && !self.resting.contains_key(id) {
+            if !state.busy && !self.resting.contains(id) {
                 self.changed.insert(*id);
             }
         }
@@ -567,6 +587,26 @@ mod tests {
             log_start: 0,
             diverging: None,
             batches: vec![Bytes::from_static(b"batch")],
+        }
+    }
+
+    #[test]
+    fn a_large_session_is_built_in_parts_that_do_not_delay_its_members() {
+        let mut fetcher = fetcher();
+        for partition in 2..2 * ADDED_MAX as i32 + 5 {
+            fetcher.start(TopicIdPartition { partition, ..A }, EPOCH, at(0, 0));
+        }
+        for _ in 0..2 {
+            let mut mentioned = BTreeSet::new();
+            for expected in [(ADDED_MAX, 0), (ADDED_MAX + 1, 0), (6, 500)] {
+                fetcher.mention(A);
+                let request = fetcher.next_request(ms(1000)).expect("due");
+                assert_eq!((request.changed.len(), request.max_wait_ms), expected);
+                mentioned.extend(request.changed.iter().map(|partition| partition.id));
+                fetcher.on_response(answer(vec![]), ms(1000));
+            }
+            assert_eq!(mentioned.len(), fetcher.len());
+            fetcher.lose_session();
         }
     }
 

@@ -12,5 +12,6 @@
 
 pub mod fetch_task;
 pub mod fetcher;
+mod pauses;
 pub(super) mod streams;
 pub(super) mod throttle;
