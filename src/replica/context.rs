@@ -1,6 +1,7 @@
 //! What all partitions of a broker share: settings, the clock, the event sink, the broker epoch,
 //! the leader lease and the disk space level.
 
+use super::activity::Activity;
 use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::read_ahead::ReadAhead;
 use super::leader::state::{FollowerFetch, IsrProposal, LeaderState};
@@ -81,6 +82,7 @@ pub struct ReplicaContext {
     pub events: Arc<dyn PartitionEvents>,
     /// For consumers who catch up.
     pub read_ahead: ReadAhead,
+    pub(super) activity: Arc<Activity>,
     confirmations: Mutex<Confirmations>,
     disk_space: Mutex<DiskSpace>,
     /// Of records below log starts that have moved, and whose space was not given back yet.
@@ -113,6 +115,7 @@ impl ReplicaContext {
             clock,
             events,
             read_ahead: ReadAhead::default(),
+            activity: Arc::default(),
             confirmations: Mutex::new(confirmations),
             disk_space: Mutex::default(),
             deleted_bytes: AtomicU64::new(0),

@@ -30,6 +30,7 @@
 //! | react to a metadata change | `replica_manager/reconcile.rs` |
 //! | add periodic work | `replica_manager/maintenance.rs` |
 
+mod activity;
 pub mod consumer;
 mod context;
 pub mod error;

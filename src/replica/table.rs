@@ -3,6 +3,7 @@
 //! Only the reconciler writes either. Readers take snapshots without a lock. The image is replaced
 //! first, so it can name a replica that the table does not hold yet.
 
+use super::activity::{Activity, ReplicaCounts};
 use super::partition::{Partition, Role};
 use arc_swap::{ArcSwap, Guard};
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
@@ -15,29 +16,20 @@ pub(super) type Partitions = BTreeMap<TopicIdPartition, Arc<Partition>>;
 /// The last metadata image that the reconciler applied.
 pub(super) type AppliedImage = Arc<ArcSwap<MetadataImage>>;
 
-/// Replica counts by state, for metrics and the admin API.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReplicaCounts {
-    /// Replicas here.
-    pub replicas: usize,
-    /// Of them, led here.
-    pub leaders: usize,
-    /// Of those, with an ISR smaller than the replicas.
-    pub under_replicated: usize,
-    /// Of those, with an ISR smaller than min.insync.replicas.
-    pub under_min_isr: usize,
-    /// Replicas whose store is not available.
-    pub offline: usize,
-}
-
 pub(super) struct PartitionTable {
     partitions: ArcSwap<Partitions>,
     pub image: AppliedImage,
+    /// Shared with the partitions, through their context.
+    pub activity: Arc<Activity>,
 }
 
 impl PartitionTable {
     pub fn new() -> Self {
-        Self { partitions: ArcSwap::default(), image: Arc::new(ArcSwap::new(MetadataImage::empty())) }
+        Self {
+            partitions: ArcSwap::default(),
+            activity: Arc::default(),
+            image: Arc::new(ArcSwap::new(MetadataImage::empty())),
+        }
     }
 
     pub fn get(&self, id: TopicIdPartition) -> Option<Arc<Partition>> {
@@ -69,18 +61,15 @@ impl PartitionTable {
         led.collect()
     }
 
+    /// The replicas that are not idle.
+    pub fn active(&self) -> impl Iterator<Item = Arc<Partition>> + Send {
+        self.activity.snapshot().0.into_iter().filter_map(|id| self.get(id))
+    }
+
     pub fn counts(&self) -> ReplicaCounts {
-        let mut counts = ReplicaCounts::default();
-        for partition in self.load().values() {
-            counts.replicas += 1;
-            counts.offline += usize::from(partition.role().0 == Role::Offline);
-            partition.with_leader(|leader| {
-                counts.leaders += 1;
-                counts.under_replicated += usize::from(leader.is_under_replicated());
-                counts.under_min_isr += usize::from(leader.is_under_min_isr());
-            });
-        }
-        counts
+        let (active, idle) = self.activity.snapshot();
+        let table = self.load();
+        active.iter().filter_map(|id| table.get(id)).map(|partition| partition.counts()).fold(idle, ReplicaCounts::plus)
     }
 }
 

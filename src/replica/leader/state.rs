@@ -409,13 +409,8 @@ impl LeaderState {
 
     /// Proposes to leave out every member that lags; the state is pending from now on. To be asked several times within `replica.lag.time.max`.
     pub fn propose_shrink(&mut self, log_end: i64, now: Duration) -> Option<IsrProposal> {
+        self.refresh_caught_up(log_end, now);
         let members = self.isr.committed();
-        // Of an idle partition nobody says anything. Who has everything now lags from now on at the earliest.
-        for (_, follower) in self.followers.iter_mut().filter(|(id, _)| members.contains(id)) {
-            if follower.fetched.is_some_and(|fetched| fetched.synced >= log_end) {
-                follower.last_caught_up = Some(now);
-            }
-        }
         if self.isr.is_pending() || now < self.propose_not_before {
             return None;
         }
@@ -430,6 +425,29 @@ impl LeaderState {
         }
         self.isr = IsrState::PendingShrink { isr: members.clone(), removing };
         self.proposal()
+    }
+
+    /// Followers report nothing while the log stands still. ISR members that have all of it lag
+    /// from `now` at the earliest.
+    pub(crate) fn refresh_caught_up(&mut self, log_end: i64, now: Duration) {
+        let members = self.isr.committed();
+        for (_, follower) in self.followers.iter_mut().filter(|(id, _)| members.contains(id)) {
+            if follower.fetched.is_some_and(|fetched| fetched.synced >= log_end) {
+                follower.last_caught_up = Some(now);
+            }
+        }
+    }
+
+    /// Whether time alone can cause no proposal: every ISR member has the whole log, and no other
+    /// replica could join.
+    pub(crate) fn is_settled_at(&self, log_end: i64) -> bool {
+        let mut followers = self.followers.iter();
+        !self.isr.is_pending()
+            && !self.recovering
+            && followers.all(|(id, follower)| match self.isr.committed().contains(id) {
+                true => follower.fetched.is_some_and(|fetched| fetched.synced >= log_end),
+                false => follower.fetched.is_none() || !follower.is_eligible(),
+            })
     }
 
     /// What is pending, as a request; sent again as long as its outcome is unknown.

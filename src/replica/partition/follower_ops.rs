@@ -49,7 +49,7 @@ impl Partition {
         if position.end() != expected {
             return Err(StorageError::EndMoved { expected, end: position.end() }.into());
         }
-        let mut replication = self.replication.lock();
+        let mut replication = self.activate();
         replication.told_high_watermark = high_watermark;
         replication.matches_leader = true;
         let before = replication.high_watermark;
@@ -92,7 +92,7 @@ impl Partition {
             tracing::warn!(partition = %self.id(), end, high_watermark, "truncating below the high watermark");
         }
         let end = role.log.truncate_to(end, asked, self.context.clock.wall_ms())?;
-        self.replication.lock().high_watermark.truncate_to(end);
+        self.activate().high_watermark.truncate_to(end);
         tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, from = asked.offset, to = end, "truncated to the leader's log");
         Ok(position(&role.log))
     }
@@ -116,7 +116,7 @@ impl Partition {
             self.context.note_deleted(size);
             let offsets = role.log.offsets();
             let high_watermark = self.high_watermark();
-            self.replication.lock().high_watermark.follow(high_watermark, offsets.log_start, offsets.log_end);
+            self.activate().high_watermark.follow(high_watermark, offsets.log_start, offsets.log_end);
             tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, leader_log_start, "truncated the whole log; restarting at the leader's log start offset");
             return Ok(position(&role.log));
         }

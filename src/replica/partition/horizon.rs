@@ -98,7 +98,7 @@ impl Partition {
             FollowerLog::Restarts if !planted!(CountRestartingFollower) => 0,
             _ => self.follower_fetch(from, broker_epoch, asked).map(|()| follower.clean_offset.max(asked.log_start))?,
         };
-        let mut replication = self.replication.lock();
+        let mut replication = self.activate();
         if let Some(leading) = replication.leading.as_mut().filter(|led| led.leader_epoch() == asked.leader_epoch) {
             leading.follower_cleaned(from, broker_epoch, clean_offset);
         }
@@ -178,7 +178,7 @@ impl Partition {
             let size = role.log.size_bytes();
             role.log.truncate_fully_and_start_at(log_start, asked)?;
             self.context.note_deleted(size);
-            self.replication.lock().high_watermark.follow(log_start, log_start, log_start);
+            self.activate().high_watermark.follow(log_start, log_start, log_start);
             metrics::counter!("rookery_cleaner_replica_restarts_total").increment(1);
             tracing::warn!(partition = %self.id, "cannot complete this compacted log from the leader's; copying it again");
         }

@@ -199,6 +199,7 @@ impl Partition {
             origin: how.origin,
             now_ms: self.context.clock.wall_ms(),
         };
+        drop(self.activate());
         let info = role.log.append_checked(records, append, check).map_err(|error| error.map(ReplicaError::from))?;
         let required = if planted!(AckDuplicateAtOnce) && info.duplicate { 0 } else { info.last_offset + 1 };
         let wait = match (how.acks, permit) {
@@ -298,7 +299,7 @@ impl Partition {
         {
             return Ok(());
         }
-        if let Some(term) = self.replication.lock().leading.as_mut() {
+        if let Some(term) = self.activate().leading.as_mut() {
             match asked.has_room() {
                 true => term.follower_fetched(from, asked.wanted, asked.synced, offsets.log_end, now),
                 false => term.follower_left(from),
@@ -320,7 +321,7 @@ impl Partition {
 
     /// A follower follows this partition here no more: its earlier fetches confirm nothing.
     pub fn follower_left(&self, from: NodeId) {
-        if let Some(term) = self.replication.lock().leading.as_mut() {
+        if let Some(term) = self.activate().leading.as_mut() {
             term.follower_left(from);
         }
     }
@@ -364,7 +365,7 @@ impl Partition {
         let role = self.role.read();
         self.check_follower(&role, from, broker_epoch, leader_epoch)?;
         let log_end = role.log.offsets().log_end;
-        if let Some(term) = self.replication.lock().leading.as_mut() {
+        if let Some(term) = self.activate().leading.as_mut() {
             term.follower_synced(from, synced, log_end, now);
         }
         self.advance_after(role, now);
@@ -385,7 +386,7 @@ impl Partition {
         if role.role != Role::Leader || !same_term {
             return Err(ReplicaError::NotLeaderOrFollower);
         }
-        let mut replication = self.replication.lock();
+        let mut replication = self.activate();
         let term = replication.leading.as_mut().ok_or(ReplicaError::NotLeaderOrFollower)?;
         if term.follower(from).is_none() {
             // Assigned a moment ago, and the metadata has not reached this broker: Kafka answers the same.

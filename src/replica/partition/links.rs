@@ -7,7 +7,8 @@ use rookery_raft::ids::{LeaderEpoch, NodeId};
 impl Partition {
     /// Treats these followers as lagging, which proposes their removal from the ISR.
     pub(in crate::replica) fn drop_followers(&self, unreachable: &[NodeId]) {
-        let dropped = self.replication.lock().leading.as_mut().is_some_and(|led| led.drop_followers(unreachable));
+        let leads = self.replication.lock().leading.is_some();
+        let dropped = leads && self.activate().leading.as_mut().is_some_and(|led| led.drop_followers(unreachable));
         if dropped {
             self.check_lag();
         }

@@ -7,6 +7,7 @@
 //! | `horizon`, `cleaning` | compacted logs: consistency between replicas; cleaning and repair |
 //! | [`consumer_read`] | a consumer's read, and its upper bound |
 //! | `follower_read` | when a follower may serve consumers |
+//! | `idle` | when periodic work may skip this replica |
 //! | `links` | reactions to partial network failures |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
 //! | `transactions` | markers, verification guards, and the oldest open transaction |
@@ -36,7 +37,7 @@
 //!   detects. Appends only queue. A truncation or a new log start may read a few MiB under this
 //!   lock; the commit thread takes it only when the store has failed.
 //! * `replication` (mutex) guards the high watermark and the leader's follower state. It is held
-//!   for arithmetic only, never across a call into the log.
+//!   for arithmetic only, never across a call into the log. Writers take it with `activate`.
 //! * The purgatory and the reader list have their own locks, taken last, for map operations.
 //!
 //! Order: `role` → the log's own lock; `role` → `replication` → purgatory. Record reads hold none
@@ -59,6 +60,7 @@ pub mod consumer_read;
 mod follower_ops;
 mod follower_read;
 pub(super) mod horizon;
+mod idle;
 pub mod leader_ops;
 mod links;
 mod offset_lookup;
@@ -71,6 +73,7 @@ mod unknown_producers;
 
 pub use super::context::{Clock, PartitionEvents, ReplicaConfig, ReplicaContext};
 
+use super::activity::ReplicaCounts;
 use super::consumer::readers::Readers;
 use super::error::ReplicaError;
 use super::follower::fetcher::FetchPosition;
@@ -161,6 +164,8 @@ pub(super) struct Replication {
     pub told_high_watermark: i64,
     /// Whether a follower has received a high watermark in this leader epoch.
     matches_leader: bool,
+    /// While the replica is idle, what it has added to the idle counts.
+    idle: Option<ReplicaCounts>,
     #[cfg(test)]
     earlier: Option<LeaderState>,
 }
@@ -208,6 +213,7 @@ impl Partition {
                 low_watched: None,
                 told_high_watermark: 0,
                 matches_leader: false,
+                idle: None,
                 #[cfg(test)]
                 earlier: None,
             }),
@@ -269,7 +275,7 @@ impl Partition {
 
     /// The high watermark of one term and its advances; the sender goes with the term.
     pub fn watch_high_watermark(&self, leader_epoch: LeaderEpoch) -> Result<watch::Receiver<i64>, ReplicaError> {
-        let mut replication = self.replication.lock();
+        let mut replication = self.activate();
         let high_watermark = replication.high_watermark.offset();
         if replication.leading.as_ref().is_none_or(|term| term.leader_epoch() != leader_epoch) {
             return Err(ReplicaError::NotLeaderOrFollower);
@@ -281,7 +287,7 @@ impl Partition {
     /// The low watermark of the present term and its advances ([`LeaderState::low_watermark`]), from the next
     /// [`advance`](Self::advance) on; the sender goes with the term. Caller holds `role` and leads.
     pub(super) fn watch_low_watermark(&self) -> watch::Receiver<i64> {
-        self.replication.lock().low_watched.get_or_insert_with(|| watch::Sender::new(-1)).subscribe()
+        self.activate().low_watched.get_or_insert_with(|| watch::Sender::new(-1)).subscribe()
     }
 
     /// How many offsets of what is committed, as far as its leader told, this log does not have yet.
@@ -372,6 +378,7 @@ impl Partition {
         brokers: &BTreeMap<NodeId, BrokerView>,
         now: Duration,
     ) -> Result<Applied, ReplicaError> {
+        drop(self.activate());
         let resigned = role.resigned.is_some_and(|resigned| state.leader_epoch <= resigned);
         if resigned && !planted!(LeadAgainAfterLostTail) {
             role.role = Role::Offline;
@@ -386,7 +393,7 @@ impl Partition {
         let term = LeaderState::new(me, state, brokers, offsets.log_end, now, self.context.config.lag_max);
         role.role = Role::Leader;
         self.meter.restart(now);
-        let mut replication = self.replication.lock();
+        let mut replication = self.activate();
         #[cfg(test)]
         let term = replication.remembering(term);
         replication.following = None;
@@ -400,7 +407,7 @@ impl Partition {
 
     /// Another registration of the term we lead.
     fn update_term(&self, state: &PartitionState, brokers: &BTreeMap<NodeId, BrokerView>, now: Duration) {
-        let mut replication = self.replication.lock();
+        let mut replication = self.activate();
         if let Some(term) = replication.leading.as_mut().filter(|term| term.leader_epoch() == state.leader_epoch) {
             term.update(state, brokers, now);
         }
@@ -409,7 +416,7 @@ impl Partition {
     /// What the metadata says of some brokers, or of `min.insync.replicas`, changed without a change of the registration.
     pub fn update_metadata(&self, brokers: &BTreeMap<NodeId, BrokerView>, min_insync_replicas: usize) {
         let role = self.role.write();
-        if let Some(term) = self.replication.lock().leading.as_mut() {
+        if let Some(term) = self.activate().leading.as_mut() {
             term.update_brokers(brokers);
             term.set_min_insync_replicas(min_insync_replicas);
         }
@@ -462,7 +469,7 @@ impl Partition {
         role.given_up = None;
         let waiting = self.stop_leading(None);
         {
-            let mut replication = self.replication.lock();
+            let mut replication = self.activate();
             replication.generation = log.generation();
             let known = replication.high_watermark.offset().max(log.recovered_high_watermark());
             replication.high_watermark = HighWatermark::within(known, offsets.log_start, offsets.log_end);
@@ -537,7 +544,7 @@ impl Partition {
 
     /// Whoever waited for this term is to be [let go](Self::let_go).
     fn stop_leading(&self, following: Option<LeaderEpoch>) -> Vec<ProduceWaiter> {
-        let mut replication = self.replication.lock();
+        let mut replication = self.activate();
         #[cfg(test)]
         if let Some(term) = replication.leading.take() {
             replication.earlier = Some(term);
@@ -556,7 +563,7 @@ impl Partition {
     /// term is still led, and are dropped otherwise. Called with no lock held, since it tells others.
     pub(super) fn advance(&self, leader_epoch: LeaderEpoch, offsets: LogOffsets, now: Duration) {
         let (moved, high_watermark, proposal) = {
-            let mut replication = self.replication.lock();
+            let mut replication = self.activate();
             let Replication { high_watermark, leading, watched, low_watched, .. } = &mut *replication;
             let Some(term) = leading.as_mut().filter(|term| term.leader_epoch() == leader_epoch) else { return };
             let own = if planted!(AckBeforeFsync) { offsets.log_end } else { offsets.synced_end };
@@ -590,10 +597,13 @@ impl Partition {
 
     /// Looks for lagging followers: call a few times within `lag_max`.
     pub fn check_lag(&self) {
+        if self.replication.lock().leading.is_none() {
+            return;
+        }
         let now = self.context.clock.now();
         let log_end = self.log().offsets().log_end;
         let proposal = {
-            let mut replication = self.replication.lock();
+            let mut replication = self.activate();
             replication.leading.as_mut().and_then(|term| term.propose_shrink(log_end, now))
         };
         if let Some(proposal) = proposal {
@@ -611,7 +621,7 @@ impl Partition {
     /// The controller refused a proposal, and no copy of it can take effect any more.
     pub fn proposal_refused(&self, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch) {
         let now = self.context.clock.now();
-        if let Some(term) = self.replication.lock().leading.as_mut() {
+        if let Some(term) = self.activate().leading.as_mut() {
             term.proposal_refused(leader_epoch, partition_epoch, now);
         }
         self.advance_now();

@@ -62,8 +62,14 @@ impl ReplicaLinks {
         }
         let me = self.context.node;
         let led = table.keys().filter_map(|id| image.partition(*id)).filter(|partition| partition.leader == me);
-        self.followers = led.flat_map(|partition| partition.replicas.iter().copied()).collect();
-        self.followers.retain(|id| *id != me && image.cluster.is_active(*id));
+        let others = image.cluster.brokers().filter(|broker| broker.id() != me && broker.is_active()).count();
+        self.followers.clear();
+        for partition in led {
+            self.followers.extend(partition.replicas.iter().filter(|id| **id != me && image.cluster.is_active(**id)));
+            if self.followers.len() == others {
+                break;
+            }
+        }
         self.scanned_at = image.offset;
         self.scanned = Arc::downgrade(&table);
     }

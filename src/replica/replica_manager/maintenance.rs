@@ -6,6 +6,8 @@
 //! | a fifth of `replica.lag.time.max.ms`, at most 2 s | follower lag, store health, retries, reclaim |
 //! | 5 s | checkpoints of high watermarks and producer state |
 //! | `log.retention.check.interval.ms` | retention |
+//!
+//! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`).
 
 use super::cleaner::Cleaner;
 use super::open_transactions::OpenTransactions;
@@ -13,8 +15,10 @@ use super::reconcile::Reconciler;
 use super::repair::Repair;
 use super::retention::Retention;
 use super::scrub::Scrub;
+use crate::replica::activity::ReplicaCounts;
 use crate::replica::context::ReplicaContext;
 use crate::replica::leader::isr_task::{IsrChannel, IsrQueue};
+use crate::replica::partition::Partition;
 use crate::replica::replicas::Replicas;
 use crate::replica::table::PartitionTable;
 use crate::storage;
@@ -26,6 +30,8 @@ use tokio_util::sync::CancellationToken;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 /// Lag checks per `replica.lag.time.max.ms`.
 const LAG_CHECKS: u32 = 5;
+/// Replicas that a scan visits before it yields to other work.
+const REPLICAS_PER_TURN: usize = 256;
 
 pub(super) struct Maintenance {
     pub context: Arc<ReplicaContext>,
@@ -51,16 +57,30 @@ impl Maintenance {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             ticks
         };
-        // Store checks and retries share this tick, so a long `lag_max` must not slow it down.
-        let mut lag = every(self.context.config.lag_max.min(Duration::from_secs(10)) / LAG_CHECKS);
-        let mut checkpoint = every(CHECKPOINT_INTERVAL);
+        // Store checks and retries share this period, so a long `lag_max` must not slow it down.
+        let lag_period = self.context.config.lag_max.min(Duration::from_secs(10)) / LAG_CHECKS;
+        let mut health = every(lag_period);
+        let mut lag = every(lag_period);
+        let mut checkpoints = every(CHECKPOINT_INTERVAL);
         let mut retention = every(self.retention_interval);
         // At most one retention or reclaim pass runs at a time.
         let mut retaining = None;
         let repairing = self.repair.run();
         let scrubbing = self.scrub.run();
         let cleaning = self.cleaner.run();
-        tokio::pin!(proposing, repairing, scrubbing, cleaning);
+        let checking_lag = async {
+            loop {
+                lag.tick().await;
+                self.check_lag().await;
+            }
+        };
+        let checkpointing = async {
+            loop {
+                checkpoints.tick().await;
+                self.visit_active(checkpoint).await;
+            }
+        };
+        tokio::pin!(checking_lag, checkpointing, proposing, repairing, scrubbing, cleaning);
         loop {
             tokio::select! {
                 biased;
@@ -69,20 +89,20 @@ impl Maintenance {
                 () = &mut repairing => return,
                 () = &mut scrubbing => return,
                 () = &mut cleaning => return,
-                _ = lag.tick() => {
+                _ = health.tick() => {
                     if let Some(source) = self.reconciler.streams.broken_stream() {
                         tracing::error!(leader = source.0, "a replica fetcher panicked");
                         return;
                     }
                     self.reconciler.check_store();
                     self.reconciler.retry_unfinished();
-                    self.check_lag();
                     if retaining.is_none() && self.retention.take_reclaim_due() {
                         let job = self.retention.clone();
                         retaining = Some(tokio::spawn(storage::blocking(move || job.reclaim())));
                     }
                 }
-                _ = checkpoint.tick() => self.checkpoint(),
+                () = &mut checking_lag => return,
+                () = &mut checkpointing => return,
                 // Spawned, so that a long pass delays neither ISR changes nor checkpoints.
                 _ = retention.tick(), if retaining.is_none() => {
                     let job = self.retention.clone();
@@ -98,12 +118,30 @@ impl Maintenance {
         }
     }
 
-    fn check_lag(&self) {
-        for partition in self.table.load().values() {
-            partition.check_lag();
+    /// Returns the counts of the replicas that it skipped.
+    async fn visit_active(&self, mut visit: impl FnMut(&Partition)) -> ReplicaCounts {
+        let (active, idle) = self.table.activity.snapshot();
+        for (turn, ids) in active.chunks(REPLICAS_PER_TURN).enumerate() {
+            if turn > 0 {
+                tokio::task::yield_now().await;
+            }
+            let table = self.table.load_full();
+            ids.iter().filter_map(|id| table.get(id)).for_each(|partition| visit(partition));
         }
-        self.open_transactions.update_gauges();
-        let counts = self.table.counts();
+        idle
+    }
+
+    pub async fn check_lag(&self) {
+        let mut active = ReplicaCounts::default();
+        let mut transaction_ages = Vec::new();
+        let check = |partition: &Partition| {
+            partition.check_lag();
+            active = active.plus(partition.counts());
+            transaction_ages.extend(partition.oldest_transaction_age());
+        };
+        let idle = self.visit_active(check).await;
+        let counts = active.plus(idle);
+        self.open_transactions.update_gauges(&transaction_ages);
         metrics::gauge!("rookery_replica_replicas").set(counts.replicas as f64);
         metrics::gauge!("rookery_replica_leaders").set(counts.leaders as f64);
         metrics::gauge!("rookery_replica_under_replicated").set(counts.under_replicated as f64);
@@ -113,10 +151,12 @@ impl Maintenance {
     }
 
     pub fn checkpoint(&self) {
-        for partition in self.table.load().values() {
-            if let Err(error) = partition.log().checkpoint(partition.high_watermark()) {
-                tracing::debug!(partition = %partition.id(), %error, "failed to checkpoint the log");
-            }
-        }
+        self.table.active().for_each(|partition| checkpoint(&partition));
+    }
+}
+
+fn checkpoint(partition: &Partition) {
+    if let Err(error) = partition.checkpoint() {
+        tracing::debug!(partition = %partition.id(), %error, "failed to checkpoint the log");
     }
 }

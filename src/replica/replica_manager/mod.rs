@@ -6,6 +6,7 @@
 //! | type | file | job |
 //! |---|---|---|
 //! | `PartitionTable` | `../table.rs` | the local replicas and the applied image |
+//! | `Activity` | `../activity.rs` | the replicas that need periodic work |
 //! | `Reconciler` | `reconcile.rs`, `strays.rs` | applies metadata; the table's only writer |
 //! | `Logs` | `logs.rs` | the log directory; applies topic configs to logs |
 //! | `FollowerStreams` | `../follower/streams.rs` | one fetch stream per leader broker |
@@ -41,6 +42,8 @@ mod deletion_race_tests;
 mod events;
 #[cfg(test)]
 mod follower_read_tests;
+#[cfg(test)]
+mod idle_tests;
 pub(super) mod links;
 mod logs;
 mod maintenance;
@@ -61,8 +64,8 @@ mod tests;
 #[cfg(test)]
 mod transaction_tests;
 
+pub use super::activity::ReplicaCounts;
 pub use super::consumer::fetch as consumer_fetch;
-pub use super::table::ReplicaCounts;
 pub use super::traffic;
 
 use super::consumer::answer_budget::AnswerBudget;
@@ -164,7 +167,9 @@ impl ReplicaManager {
         let traffic = Arc::new(TopicTraffic::default());
         let events = Arc::new(EventRouter::new(node, &table));
         let identity = (node, BrokerEpoch::UNKNOWN);
-        let context = Arc::new(ReplicaContext::new(identity, config.replica.clone(), clock.clone(), events.clone()));
+        let mut context = ReplicaContext::new(identity, config.replica.clone(), clock.clone(), events.clone());
+        context.activity = table.activity.clone();
+        let context = Arc::new(context);
         let replicas = Arc::new(LocalReplicas::new(
             node,
             table.clone(),
@@ -211,6 +216,7 @@ impl ReplicaManager {
             table: table.clone(),
             logs: logs.clone(),
             traffic: traffic.clone(),
+            producers_expired_ms: Default::default(),
             topic_configs: config.topic_configs.clone(),
             broker_configs: config.broker_configs.clone(),
         };

@@ -15,16 +15,15 @@ pub(super) struct OpenTransactions {
 
 impl OpenTransactions {
     /// The age of the oldest one, and the number of partitions with one that probably hangs.
-    pub fn measure(&self) -> (Duration, usize) {
+    /// `ages` has the age of each partition's oldest one.
+    pub fn measure(&self, ages: &[Duration]) -> (Duration, usize) {
         let timeout_ms = self.broker_configs.number(&self.table.image.load(), "transaction.max.timeout.ms");
         let late_after = Duration::from_millis(timeout_ms.unsigned_abs()) + LATE_MARGIN;
-        let ages: Vec<_> =
-            self.table.load().values().filter_map(|partition| partition.oldest_transaction_age()).collect();
         (ages.iter().copied().max().unwrap_or_default(), ages.iter().filter(|age| **age > late_after).count())
     }
 
-    pub fn update_gauges(&self) {
-        let (age, late) = self.measure();
+    pub fn update_gauges(&self, ages: &[Duration]) {
+        let (age, late) = self.measure(ages);
         metrics::gauge!("rookery_replica_oldest_transaction_age_seconds").set(age.as_secs_f64());
         metrics::gauge!("rookery_replica_partitions_with_late_transactions").set(late as f64);
     }

@@ -27,7 +27,7 @@ use crate::replica::partition::refused::{EarlyRefusals, ProducerBatch};
 use crate::replica::partition::{Applied, Partition, Role};
 use crate::replica::replicas::LocalReplicas;
 use crate::replica::table::{PartitionTable, Partitions};
-use crate::storage::{LogDirectory, StorageError, StoreHealth};
+use crate::storage::{LogDirectory, PartitionLog, StorageError, StoreHealth};
 use parking_lot::Mutex;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
@@ -35,6 +35,7 @@ use rookery_raft::delta::{LocalReplicaChanges, MetadataDelta, ReplicaChange};
 use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::LeaderRecoveryState;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -232,10 +233,11 @@ impl Reconciler {
             }
         };
         self.table.image.store(image.clone());
-        self.apply_changes(image, &delta.local_changes(self.context.node));
+        let changes = delta.local_changes(self.context.node);
+        self.apply_changes(image, &changes);
         self.delete_strays(image);
         if !delta.cluster.is_empty() || !delta.configs.is_empty() {
-            self.refresh_leaders(image);
+            self.refresh_leaders(image, &changes);
         }
         if !delta.configs.is_empty() || delta.changed_features().next().is_some() {
             self.refresh_logs(image);
@@ -250,11 +252,14 @@ impl Reconciler {
         if changes.is_empty() {
             return;
         }
-        let mut table = Partitions::clone(&self.table.load());
+        let before = self.table.load_full();
+        // Most changes are of leaders and ISRs, and need no copy of the table.
+        let mut table = Cow::Borrowed(&*before);
         for id in changes.deleted.keys() {
-            if let Some(partition) = table.remove(id) {
+            if let Some(partition) = table.to_mut().remove(id) {
                 self.streams.unfollow(*id, None);
                 partition.store_failed(); // fails the requests that wait on it
+                self.table.activity.remove(*id);
                 self.logs.request_reclaim();
                 if let Err(error) = self.logs.directory().delete(id) {
                     tracing::warn!(partition = %id, %error, "failed to delete the log of a removed replica; retrying");
@@ -270,7 +275,7 @@ impl Reconciler {
             }
             match self.logs.open_in(&self.logs.directory(), image, **id) {
                 Ok(log) => {
-                    table.insert(**id, Partition::new(log, Arc::clone(&self.context)));
+                    table.to_mut().insert(**id, self.new_partition(log));
                 }
                 Err(error) => {
                     tracing::error!(partition = %id, %error, "failed to create the log of a new replica; retrying");
@@ -278,7 +283,9 @@ impl Reconciler {
                 }
             }
         }
-        self.table.store(table);
+        if let Cow::Owned(table) = table {
+            self.table.store(table);
+        }
         self.signals.leadership_changed();
         for (id, change) in kept {
             self.take_over_refusals(image, *id);
@@ -286,26 +293,38 @@ impl Reconciler {
         }
     }
 
+    fn new_partition(&self, log: Arc<PartitionLog>) -> Arc<Partition> {
+        self.table.activity.add(log.topic_id_partition());
+        Partition::new(log, Arc::clone(&self.context))
+    }
+
     /// The caller holds `publishing`.
     fn make_missing(&self, image: &MetadataImage) {
         let missing = std::mem::take(&mut self.unfinished.lock().missing);
+        if missing.is_empty() {
+            return;
+        }
+        let mut table = Partitions::clone(&self.table.load());
+        let mut created = Vec::new();
         for id in missing {
             let Some(registration) = image.partition(id).filter(|r| r.replicas.contains(&self.context.node)) else {
                 continue;
             };
             match self.logs.open_in(&self.logs.directory(), image, id) {
                 Ok(log) => {
-                    let mut table = Partitions::clone(&self.table.load());
-                    table.entry(id).or_insert_with(|| Partition::new(log, Arc::clone(&self.context)));
-                    self.table.store(table);
-                    self.take_over_refusals(image, id);
-                    self.apply(image, id, registration);
+                    table.entry(id).or_insert_with(|| self.new_partition(log));
+                    created.push((id, registration));
                 }
                 Err(error) => {
                     tracing::debug!(partition = %id, %error, "still cannot create the log of a new replica");
                     self.unfinished.lock().missing.insert(id);
                 }
             }
+        }
+        self.table.store(table);
+        for (id, registration) in created {
+            self.take_over_refusals(image, id);
+            self.apply(image, id, registration);
         }
     }
 
@@ -351,7 +370,10 @@ impl Reconciler {
     fn apply(&self, image: &MetadataImage, id: TopicIdPartition, registration: &PartitionRegistration) {
         let Some(partition) = self.table.get(id) else { return };
         let state = partition_state(image, id, registration);
-        match partition.apply(&state, &broker_views(image, &state)) {
+        let brokers = if state.leader == self.context.node { broker_views(image, &state) } else { BTreeMap::new() };
+        let applied = partition.apply(&state, &brokers);
+        let keeps_role = matches!(applied, Ok(Applied::StillLeader | Applied::Nothing));
+        match applied {
             Ok(Applied::BecameLeader) => {
                 self.streams.unfollow(id, None);
                 tracing::debug!(partition = %id, epoch = state.leader_epoch.0, "leads");
@@ -370,13 +392,16 @@ impl Reconciler {
         if registration.directory_of(self.context.node) == Some(DirectoryId::LOST) {
             self.signals.damage_found.notify_one(); // the log may have been replaced
         }
-        self.signals.leadership_changed();
+        if !keeps_role {
+            self.signals.leadership_changed();
+        }
     }
 
-    /// Passes changes of broker fencing and of `min.insync.replicas` to the leaders.
-    fn refresh_leaders(&self, image: &MetadataImage) {
+    /// Passes changes of broker fencing and of `min.insync.replicas` to the leaders that have not
+    /// just received them with `applied`.
+    fn refresh_leaders(&self, image: &MetadataImage, applied: &LocalReplicaChanges) {
         for (id, partition) in self.table.load().iter() {
-            if partition.role().0 != Role::Leader {
+            if applied.leaders.contains_key(id) || partition.role().0 != Role::Leader {
                 continue;
             }
             if let Some(registration) = image.partition(*id) {

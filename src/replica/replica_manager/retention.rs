@@ -13,16 +13,21 @@ use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::record::StateTable;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 /// Deleted bytes that are reclaimed without waiting for the next retention pass. On a disk that is
 /// short of space, any amount is.
 const DELETED_BYTES_MAX: u64 = 64 << 20;
+/// The most checks for expired producers per `producer.id.expiration.ms`. Each visits every log.
+const EXPIRY_CHECKS: u64 = 1000;
 
 pub(super) struct Retention {
     pub context: Arc<ReplicaContext>,
     pub table: Arc<PartitionTable>,
     pub logs: Arc<Logs>,
     pub traffic: Arc<TopicTraffic>,
+    /// When a pass last checked for expired producers, by the wall clock.
+    pub producers_expired_ms: AtomicI64,
     pub topic_configs: Arc<TopicConfigs>,
     pub broker_configs: Arc<BrokerConfigs>,
 }
@@ -34,6 +39,13 @@ impl Retention {
         self.traffic.forget_deleted(&image);
         let now_ms = self.context.clock.wall_ms();
         let expiration_ms = self.broker_configs.number(&image, "producer.id.expiration.ms");
+        let since_ms = now_ms.abs_diff(self.producers_expired_ms.load(Ordering::Relaxed));
+        if since_ms >= expiration_ms.unsigned_abs() / EXPIRY_CHECKS {
+            self.producers_expired_ms.store(now_ms, Ordering::Relaxed);
+            for partition in self.table.load().values() {
+                partition.log().expire_producers(now_ms, expiration_ms);
+            }
+        }
         let retention_of = |topic_id| {
             let topic = image.topics.by_id(topic_id).filter(|topic| has_retention(&image, &topic.name))?;
             let number = |name| self.topic_configs.number(&image, &topic.name, name);
@@ -42,7 +54,6 @@ impl Retention {
         // The table is in order of topics.
         let mut last = None;
         for (id, partition) in self.table.load().iter() {
-            partition.log().expire_producers(now_ms, expiration_ms);
             last.take_if(|(topic_id, _)| *topic_id != id.topic_id);
             let (_, retention) = *last.get_or_insert_with(|| (id.topic_id, retention_of(id.topic_id)));
             let Some((ms, bytes)) = retention.filter(|_| partition.role().0 == Role::Leader) else { continue };

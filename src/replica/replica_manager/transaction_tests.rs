@@ -195,7 +195,8 @@ async fn batches_behind_an_unverified_one_wait_for_its_retry_however_often_it_fa
 #[tokio::test]
 async fn a_transaction_is_late_five_minutes_after_the_maximum_timeout() {
     let leader = Leader::start();
-    let measure = || leader.manager.maintenance.open_transactions.measure();
+    let measure =
+        || leader.manager.maintenance.open_transactions.measure(leader.partition.oldest_transaction_age().as_slice());
     leader.write(1, 0);
     leader.clock.advance(Duration::from_mins(20));
     assert_eq!(measure(), (Duration::from_mins(20), 0));

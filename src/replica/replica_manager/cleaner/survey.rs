@@ -11,6 +11,7 @@ use crate::replica::partition::{Partition, Role};
 use crate::storage::{CleanerBacklog, CleanerPolicy};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use std::fmt::Display;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,13 +68,16 @@ impl Cleaner {
     /// Checks every compacted log. Returns those that are due, the most urgent last. **Blocks.**
     pub(super) fn survey(&self) -> Vec<Arc<Partition>> {
         let table = self.table.load_full();
-        let partitions: Vec<&Arc<Partition>> = table.values().collect();
         let mut compacted = Vec::new();
         let mut due = Vec::new();
         let mut backlogs = Vec::new();
-        for topic in partitions.chunk_by(|a, b| a.id().topic_id == b.id().topic_id) {
-            let Some(policy) = self.policy(topic[0].id()) else { continue };
-            for &partition in topic.iter().filter(|partition| partition.role().0 != Role::Offline) {
+        let mut next = table.keys().next().copied();
+        while let Some(first) = next {
+            let last = TopicIdPartition { partition: i32::MAX, ..first };
+            next = table.range((Bound::Excluded(last), Bound::Unbounded)).next().map(|(id, _)| *id);
+            let Some(policy) = self.policy(first) else { continue };
+            for (_, partition) in table.range(first..=last).filter(|(_, partition)| partition.role().0 != Role::Offline)
+            {
                 compacted.push(partition.id());
                 // This fails on a follower. The next survey retries a refused write.
                 let _advanced = partition.advance_horizon();
