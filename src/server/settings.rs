@@ -44,8 +44,6 @@ pub fn controller(config: &ServerConfig) -> ControllerConfig {
         leader_rebalance: timing.leader_rebalance,
         leader_rebalance_interval: timing.leader_rebalance_interval,
         leader_imbalance_percent: timing.leader_imbalance_percent,
-        // As many as Kafka moves back at once.
-        leader_rebalance_partitions_max: 1000,
         first_configs: config.first_cluster_configs.clone(),
         ..ControllerConfig::default()
     }

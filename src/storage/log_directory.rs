@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 pub use super::log_config::LogConfig;
 
-/// Opening a log waits for a read, so many logs are opened by several threads.
+/// Threads that open logs side by side, because each log waits for a read.
 const LOAD_THREADS_MAX: usize = 8;
 const LOGS_PER_THREAD_MIN: usize = 1024;
 
