@@ -1,11 +1,16 @@
 """What this machine does now, without any broker: the scale for everything else."""
 
+import contextlib
+import fcntl
+import mmap
 import os
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 BLOCK = os.urandom(1 << 20)
 
@@ -57,6 +62,32 @@ def sequential(folder, blocks=512):
     finally:
         os.close(f)
         os.unlink(path)
+
+
+def file_system(folder: str) -> str:
+    return subprocess.check_output(["df", "--output=fstype", folder], text=True).split()[-1]
+
+
+def synced_limit(folder: str, writers: int, megabytes: float) -> float:
+    """Total MB/s of writers that each append `megabytes`, with direct I/O and a sync every 4 MiB."""
+    block = mmap.mmap(-1, 4 * len(BLOCK), flags=mmap.MAP_PRIVATE)
+    with contextlib.suppress(OSError):
+        block.madvise(mmap.MADV_HUGEPAGE)  # virtual disks are faster with contiguous memory
+    block.write(4 * BLOCK)
+    count = max(1, round(megabytes * 1e6 / len(block)))
+
+    def append(file: int) -> None:
+        with contextlib.suppress(OSError):
+            fcntl.fcntl(file, fcntl.F_SETFL, os.O_DIRECT)
+        for _ in range(count):
+            os.write(file, block)
+            os.fdatasync(file)
+
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(writers) as pool:
+        files = [stack.enter_context(tempfile.TemporaryFile(dir=folder)).fileno() for _ in range(writers)]
+        begin = time.perf_counter()
+        list(pool.map(append, files))
+        return writers * count * len(block) / 1e6 / (time.perf_counter() - begin)
 
 
 def round_trips(count=2000):
@@ -131,10 +162,10 @@ def used_by_others(own_seconds, seconds=3):
     return max(0, used - 100 * (own_seconds() - before) / seconds / os.cpu_count())
 
 
-def calibrate(folder, own_seconds):
-    """Yields (figure, value, unit). `own_seconds` tells the CPU time of the clusters that wait to be measured."""
+def calibrate(folder):
+    """Yields (figure, value, unit)."""
     yield "load average", os.getloadavg()[0], ""
-    yield OTHERS, round(used_by_others(own_seconds), 1), "%"
+    yield OTHERS, round(used_by_others(lambda: 0), 1), "%"
     yield STOLEN, round(part(1, keep_busy), 1), "%"
     for writers, name in (1, "one writer"), (3, "three writers"):
         times = syncs_of(folder, writers, 500)

@@ -3,6 +3,7 @@
 import glob
 import os
 import re
+import select
 import subprocess
 import time
 
@@ -39,7 +40,10 @@ class Cluster:
 
     def run(self, verb, *args, **environment):
         command, more = self.command(verb, *args)
-        done = subprocess.run(command, env={**os.environ, **more, **environment}, stdout=subprocess.PIPE, text=True)
+        # Linux can divide the CPU by session (autogroup), so no cluster shares the load's session.
+        done = subprocess.run(
+            command, env={**os.environ, **more, **environment}, stdout=subprocess.PIPE, text=True, start_new_session=True
+        )
         if done.returncode != 0:
             raise SystemExit(f"bench: {' '.join(command)} failed")
         return done.stdout
@@ -54,6 +58,12 @@ class Cluster:
         return took
 
     def clean(self):
+        """Kills the nodes first: the last one would wait for a quorum to shut down."""
+        for line in self.run("pids").splitlines():
+            node, pid = line.split()
+            with open(os.pidfd_open(int(pid)), "rb", buffering=0) as exited:
+                self.run("signal", node, "KILL")
+                select.select([exited], [], [], 30)  # the next cluster may need its ports
         self.run("clean")
 
     def restart(self, node):
@@ -110,6 +120,18 @@ class Rookery(Cluster):
         return disk_mb(os.path.join(self.folder, str(node), "data", "log"))
 
 
+class Baseline(Rookery):
+    """Another Rookery binary. It uses the same ports, because the two never run together."""
+
+    def __init__(self, binary: str, folder: str, column: str) -> None:
+        super().__init__(folder, {column: []})
+        self.binary = binary
+
+    def command(self, verb: str, *args: object) -> tuple[list[str], dict[str, str]]:
+        command, environment = super().command(verb, *args)
+        return command, {**environment, "ROOKERY": self.binary}
+
+
 class Peer(Cluster):
     """A script with the commands start 3 DIR, clean DIR, up|down ID DIR, signal ID SIG DIR, pids DIR; start prints the bootstrap string last."""
 
@@ -122,18 +144,22 @@ class Peer(Cluster):
             args = (NODES,)
         return [self.script, verb, *map(str, args), self.folder], {}
 
-    def clean(self) -> None:
-        """Kills the nodes first: Kafka's last node would wait for a quorum to shut down."""
-        for line in self.run("pids").splitlines():
-            self.run("signal", line.split()[0], "KILL")
-        super().clean()
-
 
 class RabbitMQ(Peer):
     """Its bootstrap string lists AMQP addresses."""
 
     def __init__(self, folder: str, column: str) -> None:
         super().__init__("scripts/benchmark/rabbitmq", folder, {column: []})
+
+
+class Nats(Peer):
+    """Its bootstrap string lists NATS addresses. The first use builds the server."""
+
+    def __init__(self, folder: str) -> None:
+        script = "scripts/benchmark/nats"
+        version = subprocess.check_output([script, "build"], text=True).split()[-1]
+        self.name = f"NATS {version.removeprefix('v')}"
+        super().__init__(script, folder, {self.name: []})
 
 
 class Running(Cluster):

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from clusters import NODES, LoadError, Rookery
 from exactly_once import Figure
 from loads import Loads
-from operations import Api, cpu_seconds, create_topics
+from operations import Api, create_topics
+from processes import cpu_seconds
 
 REPEATS = 5
 TOPICS_PER_REQUEST = 2500

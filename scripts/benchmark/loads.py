@@ -36,14 +36,15 @@ class Loads:
         self.command("topic", "delete", topic)
         self.topics.remove(topic)
 
-    def delete_topics(self):
+    def delete_topics(self, rest=True):
         """All that were named here, and their files: nothing that is measured later pays for that."""
         for topic in sorted(self.topics):
             self.delete_topic(topic)
         end = time.monotonic() + DELETION_MAX
         while disk_mb(self.cluster.folder) > self.empty_mb + LEFT_MB and time.monotonic() < end:
             time.sleep(0.5)
-        self.cluster.until_disks_rest()
+        if rest:
+            self.cluster.until_disks_rest()
 
     def bench(self, command, topic, *args, judged=False):
         """What the tool says; CPU and bytes written of the brokers too. Records that went wrong are an error, unless they are `judged` by whoever asks."""

@@ -10,6 +10,7 @@ import time
 
 from clusters import LoadError
 from loads import REPLICAS
+from processes import cpu_seconds
 
 LOOKS = 5
 SCRAPES = 100
@@ -55,18 +56,6 @@ def list_topics(cluster):
         following = page["metadata"]["next"]
         path = following and "/" + following.split("/", 3)[3]
     return took, topics
-
-
-def cpu_seconds(pid):
-    """To the nanosecond; threads that end meanwhile are not counted."""
-    total = 0
-    for thread in os.listdir(f"/proc/{pid}/task"):
-        try:
-            with open(f"/proc/{pid}/task/{thread}/schedstat") as f:
-                total += int(f.read().split()[0])
-        except FileNotFoundError:
-            pass
-    return total / 1e9
 
 
 def scraping(cluster):

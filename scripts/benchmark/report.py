@@ -3,11 +3,13 @@
 import statistics
 
 import balancing
+import bulk
 import compaction
 import console
 import exactly_once
 import queues
 import security
+import small
 from operations import CLOSED_LOOP, LARGE, OPEN_LOOP, SMALL
 from retention import LIVE_MAX, MIXED
 
@@ -47,18 +49,31 @@ class Figures:
 AT_LEAST, AT_MOST, ALWAYS_AT_MOST = "≥", "≤", "always ≤"
 
 
-def goals(sizes, partitions, codecs):
-    for size in sizes:
-        for count in partitions:
-            for codec in codecs:
-                load = f"{size} B, {count} partitions, {codec}"
-                yield f"produce throughput, {load}", "peer", AT_LEAST, 1.2
-                yield f"produce throughput, {load}", "peer-fsync", AT_LEAST, 2.0
-                yield f"CPU produced, {load}", "peer", AT_MOST, 0.5
-                yield f"CPU consumed from the tail, {load}", "peer", AT_MOST, 1.0
-                yield f"CPU consumed from a cold disk, {load}", "peer", AT_MOST, 2.0
-                if codec == "none":
-                    yield f"bytes written per user byte and replica, {load}", None, AT_MOST, 2.1
+def goals(bulk_loads, on_tmpfs):
+    for load in bulk_loads:
+        if on_tmpfs:
+            yield f"produce throughput, {load}", "peer", AT_LEAST, 2.5
+        else:
+            yield f"produce throughput, {load}", "peer", AT_LEAST, 1.2
+            yield f"produce throughput, {load}", "peer-fsync", AT_LEAST, 2.0
+        yield f"{bulk.DISK_SHARE}, {load}", None, AT_LEAST, 90.0
+        yield f"CPU produced, {load}", "peer", AT_MOST, 0.33
+        yield f"CPU consumed from the tail, {load}", "peer", AT_MOST, 0.5
+        yield f"consume throughput from the tail, {load}", "peer", AT_LEAST, 1.5
+        yield f"CPU consumed from a cold disk, {load}", "peer", AT_MOST, 1.0
+        yield f"consume throughput from a cold disk, {load}", "peer", AT_LEAST, 1.0
+        yield f"bytes written per user byte and replica, {load}", None, AT_MOST, 2.1
+    for client in small.LIBRARY, small.TOOL:
+        yield f"{client}: CPU per record", "peer", AT_MOST, 0.2
+        yield f"{client}: context switches per record", None, AT_MOST, 10.0
+        yield f"{client}: system calls per record", None, AT_MOST, 20.0
+        yield f"{client}: end to end, p50", "peer", AT_MOST, 0.07
+        yield f"{client}: end to end, p99", "peer", AT_MOST, 0.1
+    for figure in "CPU per record", "end to end, p99":
+        yield f"{small.LIBRARY}: {figure}", "nats", AT_MOST, 1.0
+    yield small.THROUGHPUT, "nats", AT_LEAST, 1.0
+    yield small.IDLE_CPU, None, AT_MOST, 1.0
+    yield small.IDLE_MEMORY, None, AT_MOST, 65.0
     for q in "p99", "p99.9":
         yield f"acknowledgement, open loop, {q}", "peer", AT_MOST, 0.5
     yield "end to end, open loop, p99", "peer", AT_MOST, 0.5
@@ -114,7 +129,7 @@ def goals(sizes, partitions, codecs):
     yield "node ready after start", None, AT_MOST, 1.0
     yield "cluster ready after start", None, AT_MOST, 3.0
     yield "memory of an idle node", None, AT_MOST, 60.0
-    yield "memory under load", None, AT_MOST, 600.0
+    yield bulk.MEMORY, None, AT_MOST, 180.0
 
 
 def number(value):

@@ -1,5 +1,6 @@
-// Loads for `make bench` that need a full Kafka client: transactions, group members, keyed updates
-// and queues. The suites in scripts/benchmark create the topics. Each load prints a JSON object.
+// Loads for `make bench` that need a real client: bulk and single records, transactions, group
+// members, keyed updates and queues. The suites in scripts/benchmark create the topics. Each load
+// prints a JSON object.
 package main
 
 import (
@@ -33,6 +34,7 @@ var (
 	warmUp     = flag.Duration("warm-up", 0, "time before the measurement")
 	duration   = flag.Duration("duration", 0, "length of the measurement")
 	killNode   = flag.String("kill", "", "shell command that kills node {}")
+	pids       = flag.String("pids", "", "process ids of the brokers, comma-separated")
 	ctx        = context.Background()
 )
 
@@ -41,7 +43,15 @@ var (
 	useAMQP     = flag.Bool("amqp", false, "the brokers are RabbitMQ nodes")
 	delayHeader = flag.Bool("delay-header", false, "enable the delay header for the group")
 	waiting     = flag.Int("waiting", 0, "number of delayed records to write first")
-	pids        = flag.String("pids", "", "process ids of the brokers, comma-separated")
+)
+
+// The flags of the small and bulk loads.
+var (
+	useNATS    = flag.Bool("nats", false, "the brokers are NATS servers")
+	inFlight   = flag.Int("in-flight", 1, "records that are sent and not yet received")
+	records    = flag.Int("records", 1, "number of records of a bulk load")
+	valueBytes = flag.Int("record-bytes", recordBytes, "size of their values, at least 8")
+	codec      = flag.String("codec", "none", "their compression")
 )
 
 type figures map[string]float64
@@ -51,7 +61,8 @@ func main() {
 	loads := map[string]func() figures{
 		"transactions": transactions, "transform": transform, "failover": failover, "join": join, "updates": updates,
 		"queue-throughput": queueThroughput, "queue-latency": queueLatency, "queue-failover": queueFailover,
-		"queue-memory": queueMemory,
+		"queue-memory": queueMemory, "small-latency": smallLatency, "small-throughput": smallThroughput,
+		"produce": bulkProduce, "consume": bulkConsume,
 	}
 	load, found := loads[flag.Arg(0)]
 	if !found {
@@ -70,6 +81,15 @@ func check(err error) {
 func must[T any](value T, err error) T {
 	check(err)
 	return value
+}
+
+// retry waits up to 30 s for a new topic or cluster to become usable.
+func retry[T any](attempt func() (T, error)) T {
+	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		if value, err := attempt(); err == nil || time.Since(start) > 30*time.Second {
+			return must(value, err)
+		}
+	}
 }
 
 func options(more ...kgo.Opt) []kgo.Opt {
@@ -123,7 +143,7 @@ type openLoop struct {
 }
 
 func newOpenLoop() *openLoop {
-	return &openLoop{start: time.Now(), count: int((*warmUp + *duration).Seconds()) * *rate}
+	return &openLoop{start: time.Now(), count: int((*warmUp + *duration).Seconds() * float64(*rate))}
 }
 
 func (loop *openLoop) due(number int) time.Time {
@@ -131,8 +151,9 @@ func (loop *openLoop) due(number int) time.Time {
 }
 
 func (loop *openLoop) run(send func(number int)) {
+	timer := newPreciseTimer()
 	for number := range loop.count {
-		time.Sleep(time.Until(loop.due(number)))
+		timer.sleepUntil(loop.due(number))
 		send(number)
 	}
 }

@@ -1,0 +1,146 @@
+"""The suites `produce`, `consume` and `cold`, with `rookery bench` and with franz-go."""
+
+import contextlib
+import mmap
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import processes
+from clusters import LoadError, Running
+from exactly_once import Figure, create, run
+from loads import REPLICAS, Loads, drop_caches
+
+# Stores the full result of a named load of `rookery bench`.
+Keep = Callable[[str, object], None]
+
+TOOL, LIBRARY = "rookery", "franz-go"
+DISK_SHARE = "produce throughput, share of the disk's limit"
+MEMORY = "resident memory under load"
+# More than a node keeps of its logs in its own memory: tail cache and write buffers.
+CACHED_MB_MAX = 400
+TOUCHED_MB_MAX = 2000
+
+
+@dataclass(frozen=True)
+class Kind:
+    size: int
+    partitions: int
+    codec: str
+    client: str
+
+    def __str__(self) -> str:
+        name = f"{self.size} B, {self.partitions} partitions, {self.codec}"
+        return name if self.client == TOOL else f"{name}, {self.client}"
+
+
+def parse_kinds(loads: str, clients: list[str]) -> list[Kind]:
+    try:
+        parts = [load.split(",") for load in loads.split()]
+        return [Kind(int(size), int(count), codec, client) for size, count, codec in parts for client in clients]
+    except ValueError:
+        sys.exit(f"bench: expected loads such as 1024,12,none (record size, partitions, codec), not {loads!r}")
+
+
+def touch_free_memory(megabytes: float) -> None:
+    """A VM's host may reclaim free pages. A broker that fills the page cache would pay for that."""
+    size = int(min(megabytes, TOUCHED_MB_MAX) * 1e6)
+    mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
+
+
+def evict_files(load: Loads) -> bool:
+    """Removes the cluster's files from the page cache. Returns whether that was possible."""
+    if isinstance(load.cluster, Running):
+        return bool(drop_caches())
+    os.sync()
+    for path in Path(load.cluster.folder).rglob("*"):
+        with contextlib.suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    return True
+
+
+class Suite:
+    """One run of one cluster, with a topic for each kind of load."""
+
+    def __init__(self, load: Loads, kinds: list[Kind], cold_kinds: list[Kind], megabytes: float, keep: Keep) -> None:
+        self.load, self.megabytes, self.keep = load, megabytes, keep
+        self.pids: list[int] = load.cluster.pids()
+        self.topics = {kind: create(load, kind.partitions) for kind in kinds}
+        self.unread = {kind: create(load, kind.partitions) for kind in cold_kinds}
+        time.sleep(1.5)  # Kafka's followers can back off for 1 s before they fetch a new partition
+
+    def transfer(self, command: str, kind: Kind, topic: str, name: str) -> dict[str, float]:
+        """Runs `produce` or `consume`."""
+        records = int(self.megabytes * 1e6 / kind.size)
+        if kind.client == LIBRARY:
+            flags = {"records": records, "record_bytes": kind.size, "codec": kind.codec}
+            return run(self.load, command, topic=topic, pids=",".join(map(str, self.pids)), **flags)
+        writing = ["--records", records, "--codec", kind.codec] if command == "produce" else []
+        result = self.load.bench(command, topic, "--record-bytes", kind.size, *writing)
+        self.keep(f"{name}, {kind}", result)
+        transferred = result[f"{command}d"]
+        if transferred["records"] != records:
+            raise LoadError(f"{name}, {kind}: {transferred['records']} records instead of {records}")
+        client = result["client"]["cpu_s_per_gb"]
+        return {**result["brokers"], "mb_per_s": transferred["mb_per_s"], "client_cpu_s_per_gb": client}
+
+    def produce(self, kind: Kind, disk_limit: float | None) -> Iterator[Figure]:
+        touch_free_memory(REPLICAS * self.megabytes)
+        found = self.transfer("produce", kind, self.topics[kind], "produce")
+        os.sync()  # or the next load would wait for this one's dirty pages
+        yield f"produce throughput, {kind}", found["mb_per_s"], "MB/s"
+        yield f"CPU produced, {kind}", found["cpu_s_per_gb"], "s/GB"
+        yield f"CPU of the load tool, {kind}", found["client_cpu_s_per_gb"], "s/GB"
+        if kind.codec == "none" and disk_limit:
+            yield f"{DISK_SHARE}, {kind}", 100 * REPLICAS * found["mb_per_s"] / disk_limit, "%"
+            if written := found.get("written_per_user_byte"):
+                yield f"bytes written per user byte and replica, {kind}", written / REPLICAS, ""
+
+    def consume(self, kind: Kind, topic: str, source: str) -> Iterator[Figure]:
+        found = self.transfer("consume", kind, topic, f"consume {source}")
+        yield f"consume throughput {source}, {kind}", found["mb_per_s"], "MB/s"
+        yield f"CPU consumed {source}, {kind}", found["cpu_s_per_gb"], "s/GB"
+
+    def recent(self, disk_limit: float | None, consumes: bool) -> Iterator[Figure]:
+        memory, compiling = 0.0, processes.jit_meter(self.pids)
+        for kind, topic in self.topics.items():
+            yield from self.produce(kind, disk_limit)
+            memory = max(memory, processes.resident_mb(self.pids))
+            if consumes:
+                yield from self.consume(kind, topic, "from the tail")
+        yield MEMORY, max(memory, processes.resident_mb(self.pids)), "MB"
+        yield "bulk loads: share of JIT compilation in the CPU", compiling(), "%"
+
+    def cold(self, newer_megabytes: float) -> Iterator[Figure]:
+        """Reads the unread topics, after newer records have replaced them in the brokers' caches."""
+        if newer_megabytes < CACHED_MB_MAX:
+            self.load.produce(CACHED_MB_MAX, 1024, 12, "none")
+        if evict_files(self.load):
+            for kind, topic in self.unread.items():
+                touch_free_memory(self.megabytes)
+                yield from self.consume(kind, topic, "from a cold disk")
+
+    def measure(self, disk_limit: float | None, consumes: bool) -> Iterator[Figure]:
+        for kind, topic in self.unread.items():
+            self.transfer("produce", kind, topic, "fill")
+        os.sync()
+        if self.topics:
+            yield from self.recent(disk_limit, consumes)
+        if self.unread:
+            yield from self.cold(self.megabytes * sum(kind.codec == "none" for kind in self.topics))
+
+
+def warm_up(load: Loads, kinds: list[Kind], megabytes: float, total_megabytes: float) -> None:
+    """Runs the loads that will be measured, in rounds, until the total is written and read."""
+    while total_megabytes > 0:
+        suite = Suite(load, kinds, [], megabytes, keep=lambda *_: None)
+        costs, compiling = [], processes.jit_meter(suite.pids)
+        for kind, topic in suite.topics.items():
+            costs.append(f"{suite.transfer('produce', kind, topic, 'warm-up')['cpu_s_per_gb']:.1f}")
+            suite.transfer("consume", kind, topic, "warm-up")
+            total_megabytes -= megabytes
+        print(f"bench: {load.column} is warming up: {', '.join(costs)} s/GB, {compiling():.0f} % JIT", file=sys.stderr)
+        load.delete_topics(rest=False)

@@ -1,0 +1,118 @@
+"""Measures what the brokers' processes use, and keeps a waiting cluster out of the way."""
+
+import contextlib
+import functools
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+TRACEPOINTS = ("raw_syscalls:sys_enter", "syscalls:sys_enter_fsync", "syscalls:sys_enter_fdatasync")
+
+
+def cpu_seconds(*pids: int) -> float:
+    """Sums their CPU clocks, which count nanoseconds and include threads that have ended."""
+    # The clock id is what clock_getcpuclockid(3) returns on Linux.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def cpu_meter(pids: list[int]) -> Callable[[], float]:
+    """Returns a function that gives their CPU use since this call, in percent of a core."""
+    before, start = cpu_seconds(*pids), time.monotonic()
+    return lambda: 100 * (cpu_seconds(*pids) - before) / (time.monotonic() - start)
+
+
+def status(task: Path, *fields: str) -> int:
+    """Sums numeric fields of a process's or thread's status."""
+    return sum(int(line.split()[1]) for line in (task / "status").read_text().splitlines() if line.startswith(fields))
+
+
+def resident_mb(pids: list[int]) -> float:
+    """Of the largest process, with its mapped files."""
+    return max(status(Path(f"/proc/{pid}"), "VmRSS") for pid in pids) * 1024 / 1e6
+
+
+def threads(pids: list[int]) -> list[Path]:
+    return [thread for pid in pids for thread in Path(f"/proc/{pid}/task").glob("*")]
+
+
+def switches(thread: Path) -> float:
+    return status(thread, "voluntary_ctxt_switches", "nonvoluntary_ctxt_switches")
+
+
+def jit_seconds(thread: Path) -> float:
+    is_compiler = (thread / "comm").read_text().startswith(("C1 Compiler", "C2 Compiler"))
+    return int((thread / "schedstat").read_text().split()[0]) / 1e9 if is_compiler else 0
+
+
+def thread_meter(pids: list[int], counter: Callable[[Path], float]) -> Callable[[], float]:
+    """Returns a function that gives a counter's growth since this call, over the living threads."""
+
+    def sample() -> dict[Path, float]:
+        counts = {}
+        for thread in threads(pids):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                counts[thread] = counter(thread)
+        return counts
+
+    before = sample()
+    return lambda: sum(count - before.get(thread, 0) for thread, count in sample().items())
+
+
+def jit_meter(pids: list[int]) -> Callable[[], float]:
+    """Returns a function that gives the JIT compilers' percentage of the CPU used since this call."""
+    compiling, before = thread_meter(pids, jit_seconds), cpu_seconds(*pids)
+    return lambda: 100 * compiling() / (cpu_seconds(*pids) - before)
+
+
+@functools.cache
+def can_count_system_calls() -> bool:
+    command = ["perf", "stat", "-e", ",".join(TRACEPOINTS), "true"]
+    if shutil.which("perf") and subprocess.run(command, capture_output=True).returncode == 0:
+        return True
+    print("bench: perf is missing or cannot use tracepoints, so system calls are not counted", file=sys.stderr)
+    return False
+
+
+def system_calls(pids: list[int], load: Callable[[], float]) -> dict[str, float]:
+    """Counts per record during a load, which returns its number of records."""
+    # perf counts while its command runs: from the echo until we close its input.
+    command = ["perf", "stat", "-x,", "-e", ",".join(TRACEPOINTS), "-p", ",".join(map(str, pids))]
+    command += ["sh", "-c", "echo; cat"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
+        assert perf.stdout
+        perf.stdout.readline()
+        records = load()
+        report = perf.communicate()[1]
+    counts = [int(count) for line in report.splitlines() if (count := line.split(",")[0]).isdigit()]
+    if len(counts) != len(TRACEPOINTS):
+        raise subprocess.CalledProcessError(perf.returncode, command, stderr=report)
+    return {"system calls": counts[0] / records, "syncs": sum(counts[1:]) / records}
+
+
+@contextlib.contextmanager
+def idle_priority(pids: list[int]) -> Iterator[None]:
+    """Gives a cluster and its session the lowest priority. Stopping it would cause elections."""
+
+    def apply(policy: int, session_nice: int) -> None:
+        for pid in pids:
+            with contextlib.suppress(FileNotFoundError):
+                Path(f"/proc/{pid}/autogroup").write_text(str(session_nice))
+                time.sleep(0.11)  # the kernel allows ten changes per second
+        for _ in range(2):  # a thread that starts meanwhile inherits the old policy
+            for thread in threads(pids):
+                with contextlib.suppress(ProcessLookupError):
+                    os.sched_setscheduler(int(thread.name), policy, os.sched_param(0))
+
+    if subprocess.run("chrt --idle 0 chrt --other 0 true", shell=True, capture_output=True).returncode != 0:
+        yield  # this user could not restore the priority
+        return
+    apply(os.SCHED_IDLE, 19)
+    try:
+        yield
+    finally:
+        apply(os.SCHED_OTHER, 0)
