@@ -1,9 +1,9 @@
 //! Resource usage of local processes: this one, and the brokers if their ids are given.
 
 use super::recorder::round;
+use crate::storage::cpu_clock::cpu_seconds;
 use anyhow::{Context, Result};
 use serde::Serialize;
-use std::io;
 
 /// What a process has used since it began.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,23 +32,6 @@ fn usage(pid: u32) -> Result<Usage> {
         written_bytes: read("io").ok().and_then(|io| field(&io, "write_bytes:")),
         anonymous_bytes: field(&status, "RssAnon:").unwrap_or(0) * 1024,
     })
-}
-
-/// Reads the CPU clock of a process. `/proc` has only ticks of 10 ms, or omits threads that ended.
-#[expect(unsafe_code, reason = "rustix cannot name the clock of another process")]
-fn cpu_seconds(pid: libc::pid_t) -> io::Result<f64> {
-    let mut clock = 0;
-    // SAFETY: the call only writes to `clock`, which outlives it.
-    let error = unsafe { libc::clock_getcpuclockid(pid, &raw mut clock) };
-    if error != 0 {
-        return Err(io::Error::from_raw_os_error(error));
-    }
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the call only writes to `time`, which outlives it.
-    if unsafe { libc::clock_gettime(clock, &raw mut time) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
 fn field(text: &str, name: &str) -> Option<u64> {
@@ -133,12 +116,6 @@ mod tests {
     fn cpu_time_advances_between_ticks() {
         let samples: Vec<f64> = (0..10).map(|_| own().unwrap().cpu_s).collect();
         assert!(samples.is_sorted_by(|earlier, later| earlier < later), "{samples:?}");
-    }
-
-    #[test]
-    fn a_missing_process_has_no_cpu_time() {
-        let above_pid_max = 1 << 23;
-        assert!(cpu_seconds(above_pid_max).is_err());
     }
 
     #[test]
