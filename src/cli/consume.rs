@@ -1,6 +1,5 @@
 //! `rookery consume`: prints the records of topics, alone or as a member of a consumer group.
 
-use super::client::KafkaClient;
 use super::client_properties::OffsetReset;
 use super::consumer::{Consumer, Selection, Start};
 use super::exit::WrongUsage;
@@ -185,16 +184,4 @@ async fn run_in_group(mut consumer: Consumer, mut member: Member) -> Result<()> 
     left.map_err(|_| {
         ClientError::Interrupted("timed out leaving the group; it may read the last records again".into())
     })?
-}
-
-/// The offset at `timestamp`, which may be [`LATEST`] or [`EARLIEST`].
-pub async fn list_offset(
-    client: &mut KafkaClient,
-    topic: &str,
-    leader: i32,
-    partition: i32,
-    timestamp: i64,
-) -> Result<i64> {
-    let leader = client.cluster().address_of(leader)?;
-    Ok(client.cluster().connections().list_offset(leader, topic, partition, timestamp).await?)
 }

@@ -9,6 +9,7 @@ use rookery_protocol::messages::fetch::PartitionData;
 use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use rookery_protocol::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use rookery_protocol::messages::{ListOffsetsRequest, ProduceRequest};
+use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Stands for the first offset, where a time is asked for.
@@ -86,6 +87,31 @@ impl Connections {
         let answer = answer.ok_or_else(|| ClientError::nothing_said_of(format_args!("partition {partition}")))?;
         check(answer.error_code, None)?;
         Ok(answer.offset)
+    }
+
+    /// [`list_offset`](Self::list_offset) for several partitions of one leader, by partition.
+    pub(crate) async fn list_offsets(
+        &self,
+        leader: &str,
+        topic: &str,
+        numbers: &[i32],
+        timestamp: i64,
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        let partition =
+            |&partition_index: &i32| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+        let topics =
+            vec![ListOffsetsTopic { name: SmolStr::new(topic), partitions: numbers.iter().map(partition).collect() }];
+        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let response = self.ask(leader, &request, i16::MAX).await?;
+        let mut offsets = BTreeMap::new();
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            check(partition.error_code, None)?;
+            offsets.insert(partition.partition_index, partition.offset);
+        }
+        match numbers.iter().find(|number| !offsets.contains_key(number)) {
+            Some(missing) => Err(ClientError::nothing_said_of(format_args!("partition {missing}"))),
+            None => Ok(offsets),
+        }
     }
 }
 

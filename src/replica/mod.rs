@@ -11,6 +11,7 @@
 //! | [`follower`] | fetches from leader brokers |
 //! | [`consumer`] | Fetch and ListOffsets: sessions, long poll, memory, read-ahead |
 //! | `table`, `replicas` | the local partitions; the replication streams' view of them |
+//! | `activity` | the partitions that need periodic work |
 //! | `context` | what partitions share: settings, clock, broker epoch, leader lease |
 //! | [`message`], `replica_lane` | the messages between brokers, and their peer-port endpoint |
 //! | `producer_admission`, `unpackers` | limits on producer state and on decompression |

@@ -12,7 +12,6 @@ use super::producer::{Plan, Produced, Producer, ProducerSettings};
 use super::recorder::Recorder;
 use super::report::{ClientReport, ConsumedReport, LoadReport, ProducedReport, Report};
 use crate::cli::client::KafkaClient;
-use crate::cli::consume::list_offset;
 use crate::cli::exit::WrongUsage;
 use crate::cli::output::say;
 use crate::cli::producer::producer_id;
@@ -414,8 +413,13 @@ async fn offsets(client: &mut KafkaClient, topic: &str, partitions: usize, at: i
         if leaders.len() < partitions {
             bail!("topic {topic}: {} of {partitions} partitions have a leader", leaders.len());
         }
+        let mut by_leader = BTreeMap::<i32, Vec<i32>>::new();
         for (partition, leader) in leaders {
-            offsets.insert(partition, list_offset(client, topic, leader, partition, at).await?);
+            by_leader.entry(leader).or_default().push(partition);
+        }
+        for (leader, numbers) in by_leader {
+            let address = client.cluster().address_of(leader)?;
+            offsets.extend(client.cluster().connections().list_offsets(address, topic, &numbers, at).await?);
         }
         Ok(offsets)
     });
