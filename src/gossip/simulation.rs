@@ -267,6 +267,16 @@ fn a_dead_node_among_three_is_down_everywhere_within_its_bound() {
 }
 
 #[test]
+fn an_acknowledged_probe_needs_no_second_timer() {
+    let mut world = World::settled(1, 3);
+    world.run(Duration::from_secs(5));
+    let end = world.now + Duration::from_secs(10);
+    let wake_ups = std::iter::repeat_with(|| world.step(end)).take_while(|stepped| *stepped).count();
+    // Each probe takes a timer, a ping and an ack. Three nodes send 150 probes.
+    assert!((3 * 150..4 * 150).contains(&wake_ups), "{wake_ups}");
+}
+
+#[test]
 fn a_healthy_cluster_accuses_nobody() {
     for seed in 0..3 {
         let mut world = World::settled(seed, 12);
