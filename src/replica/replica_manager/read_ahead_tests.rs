@@ -143,7 +143,7 @@ async fn stalled_read_ahead() -> (Behind, mpsc::Sender<()>) {
         started.send(()).unwrap();
         resumed.recv().unwrap();
     });
-    behind.store.set_reads_left(Some(1));
+    behind.store.set_reads_left(None);
     let _ = behind.fetch(2, 2).now_or_never();
     has_started.recv_timeout(Duration::from_secs(60)).expect("the read starts before the fetch yields");
     (behind, resume)
