@@ -71,14 +71,14 @@ def jit_meter(pids: list[int]) -> Callable[[], float]:
 @functools.cache
 def can_count_system_calls() -> bool:
     command = ["perf", "stat", "-e", ",".join(TRACEPOINTS), "true"]
-    if shutil.which("perf") and subprocess.run(command, capture_output=True).returncode == 0:
+    if shutil.which("perf") and subprocess.run(command, check=False, capture_output=True).returncode == 0:
         return True
     print("bench: perf is missing or cannot use tracepoints, so system calls are not counted", file=sys.stderr)
     return False
 
 
-def system_calls(pids: list[int], load: Callable[[], float]) -> dict[str, float]:
-    """Counts per record during a load, which returns its number of records."""
+def system_calls(pids: list[int], load: Callable[[], dict[str, float]]) -> dict[str, float]:
+    """Counts per record during a load, whose result has the number of `records`."""
     # perf counts while its command runs: from the echo until we close its input.
     command = ["perf", "stat", "-x,", "-e", ",".join(TRACEPOINTS), "-p", ",".join(map(str, pids))]
     command += ["sh", "-c", "echo; cat"]
@@ -86,7 +86,7 @@ def system_calls(pids: list[int], load: Callable[[], float]) -> dict[str, float]
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as perf:
         assert perf.stdout
         perf.stdout.readline()
-        records = load()
+        records = load()["records"]
         report = perf.communicate()[1]
     counts = [int(count) for line in report.splitlines() if (count := line.split(",")[0]).isdigit()]
     if len(counts) != len(TRACEPOINTS):
@@ -108,7 +108,7 @@ def idle_priority(pids: list[int]) -> Iterator[None]:
                 with contextlib.suppress(ProcessLookupError):
                     os.sched_setscheduler(int(thread.name), policy, os.sched_param(0))
 
-    if subprocess.run("chrt --idle 0 chrt --other 0 true", shell=True, capture_output=True).returncode != 0:
+    if subprocess.run("chrt --idle 0 chrt --other 0 true", check=False, shell=True, capture_output=True).returncode:
         yield  # this user could not restore the priority
         return
     apply(os.SCHED_IDLE, 19)

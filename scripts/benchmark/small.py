@@ -41,8 +41,10 @@ class Suite:
         result = self.load.bench("end-to-end", self.topic, *timing)
         if keep:
             keep("open loop", result)
+        latency = result["consumed"]["end_to_end_ms"]
         return {
-            **{percentile: result["consumed"]["end_to_end_ms"][percentile] for percentile in ("p50", "p99")},
+            "p50": latency["p50"],
+            "p99": latency["p99"],
             "cpu_s_per_record": result["brokers"]["cpu_s"] / result["produced"]["records"],
             "records": result["consumed"]["read"],
             "batches": result["consumed"]["batches"],
@@ -81,7 +83,7 @@ class Suite:
         yield "resident memory with single records", processes.resident_mb(self.pids), "MB"
         # Tracing slows the brokers down, so it has loads of its own.
         for client in self.clients if processes.can_count_system_calls() else []:
-            counts = processes.system_calls(self.pids, lambda: self.open_loop(client, seconds / 4)["records"])
+            counts = processes.system_calls(self.pids, functools.partial(self.open_loop, client, seconds / 4))
             for name, count in counts.items():
                 yield f"{client}: {name} per record", count, ""
         yield THROUGHPUT, self.throughput(seconds / 2), "1/s"
