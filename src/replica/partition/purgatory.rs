@@ -14,6 +14,7 @@ use crate::replica::error::ReplicaError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -25,13 +26,14 @@ pub struct PurgatoryLimit {
     permits: Arc<Semaphore>,
     kind: &'static str,
     max: usize,
-    gauge: OnceLock<metrics::Gauge>,
+    /// Shared and wrapped, so that this type stays `Clone` and unwind-safe.
+    gauge: Arc<AssertUnwindSafe<OnceLock<metrics::Gauge>>>,
 }
 
 impl PurgatoryLimit {
     /// At most `max` waiting requests; `kind` labels the metric.
     pub fn new(kind: &'static str, max: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(max)), kind, max, gauge: OnceLock::new() }
+        Self { permits: Arc::new(Semaphore::new(max)), kind, max, gauge: Arc::default() }
     }
 
     /// A place to wait, or `None` when all are taken.
