@@ -977,7 +977,7 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["TopicData"] } } };
     };
     delete: {
-      parameters: { path: { cluster_id: string; topic_name: string }; query?: never };
+      parameters: { path: { cluster_id: string; topic_name: string }; query?: { topic_id?: string } };
       requestBody?: never;
       responses: { 204: { content?: never } };
     };
@@ -2101,7 +2101,7 @@ interface Schemas {
     topic_name: string;
     value?: Schemas["Data"] | null;
   };
-  RecordDeletion: { partitions: Array<Schemas["DeletionBoundary"]> };
+  RecordDeletion: { partitions: Array<Schemas["DeletionBoundary"]>; topic_id?: string | null };
   RecordDeletionResult: { errors: Array<Schemas["RecordsError"]>; partitions: Array<Schemas["DeletionBoundary"]> };
   RecordFilter: {
     ignore_case?: boolean | null;
@@ -2261,6 +2261,7 @@ interface Schemas {
     partitions: Array<Schemas["TopicPartitionRow"]>;
     records?: Int64 | null;
     topic: Schemas["TopicSummary"];
+    topic_id: string;
     total: number;
   };
   TopicHistory: { topics: Array<Schemas["TopicSeries"]>; window: Schemas["HistoryWindow"] };
