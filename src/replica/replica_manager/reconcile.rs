@@ -105,6 +105,10 @@ impl Reconciler {
     }
 
     pub fn set_disk_space(&self, space: DiskSpace) {
+        // Called for every measurement, which must not block a worker behind a large delta.
+        if self.context.disk_space() == space {
+            return;
+        }
         let _publishing = self.publishing.lock();
         let before = self.context.set_disk_space(space);
         if (before == DiskSpace::Reserve) != (space == DiskSpace::Reserve) {
@@ -146,8 +150,9 @@ impl Reconciler {
 
     /// Polls the store's health. No partition reports a failed write of a deleted replica.
     pub fn check_store(&self) {
-        // `store_reopened` replaces the failure and the directory under this lock.
-        let _publishing = self.publishing.lock();
+        // `store_reopened` replaces the failure and the directory under this lock. A large delta
+        // holds it for seconds, so leave the check to the next call instead of blocking a worker.
+        let Some(_publishing) = self.publishing.try_lock() else { return };
         if self.store_failure.is_reported() {
             return;
         }
