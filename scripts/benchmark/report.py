@@ -97,6 +97,10 @@ def goals(bulk_loads, on_tmpfs):
         for what in "records not acknowledged in the end", "records more or fewer than acknowledged", "suspicions, elections and other alarms":
             yield f"{loop}: {what}", None, ALWAYS_AT_MOST, 0.0
         yield f"{loop}: until the p99 is no more than twice that before", None, ALWAYS_AT_MOST, 10.0
+    yield "100,000 partitions: idle CPU, busiest node", None, AT_MOST, 5.0
+    for role in "broker", "controller":
+        yield f"100,000 partitions: {role} killed, to new leaders", None, AT_MOST, 2.0
+        yield f"100,000 partitions: {role} restarted, to ready", None, AT_MOST, 5.0
     yield "10,000 partitions created, and led", None, AT_MOST, 5.0
     yield "CPU of an idle node with 10,000 partitions", None, AT_MOST, 5.0
     yield "memory of an idle partition, of 10,000", None, AT_MOST, 8.0
