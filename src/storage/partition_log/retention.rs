@@ -46,6 +46,8 @@ struct BatchAge {
 pub(super) struct FirstKept {
     /// It is the first batch for as long as the log starts here and is not truncated.
     log_start: i64,
+    /// From before the read. A compaction step that was queued then may since have removed it.
+    cleaner_rewrites: u64,
     age: BatchAge,
 }
 
@@ -107,6 +109,7 @@ impl PartitionLog {
         high_watermark: i64,
     ) -> Result<Option<i64>, StorageError> {
         let _removal = self.removal.lock();
+        let rewrites = self.cleaner_rewrites();
         let mut state = self.state.lock();
         state.check_online()?;
         if state.class() == LogClass::Compacted {
@@ -118,7 +121,8 @@ impl PartitionLog {
         let open_chunk = state.chunk.clone();
         let cleaner = state.cleaner.stored.clone();
         let being_cleaned = state.step_in_flight().map_or(0..0, |step| step.last_offsets.clone());
-        let first_kept = state.first_kept.filter(|first| first.log_start == log_start);
+        let first_kept =
+            state.first_kept.filter(|first| first.log_start == log_start && first.cleaner_rewrites == rewrites);
         let expiry = (retention_ms >= 0).then(|| Expiry {
             oldest_kept: now_ms.saturating_sub(retention_ms),
             unprotected_end: state.arrivals.stored_for(retention_ms.min(STORED_MS_MIN), now_ms),
@@ -173,11 +177,12 @@ impl PartitionLog {
 
     /// The offset after the expired batches at the start of `offsets`. The caller holds `removal`.
     fn end_of_expired_batches(&self, offsets: Range<i64>, expiry: Expiry) -> Result<i64, StorageError> {
+        let cleaner_rewrites = self.cleaner_rewrites();
         let mut end = offsets.start;
         for stored in self.batches(offsets, READ_BYTES) {
             let age = BatchAge::of(&self.noted(stored)?);
             if !expiry.covers(age) {
-                self.state.lock().first_kept = Some(FirstKept { log_start: end, age });
+                self.state.lock().first_kept = Some(FirstKept { log_start: end, cleaner_rewrites, age });
                 break;
             }
             end = age.last_offset + 1;

@@ -126,7 +126,6 @@ impl CleanerPass {
             let synced_end = state.synced_end;
             state.tail.evict(cursor.offset - 1, synced_end);
         }
-        state.first_kept = None;
         state.cleaner.dirty_start = None;
         state.cleaner.writes += 1;
         state.cleaner.last_write =

@@ -176,6 +176,23 @@ fn the_time_index_shrinks_with_the_log_and_retention_sees_only_the_survivors() {
 }
 
 #[test]
+fn a_future_timestamp_that_compaction_removes_no_longer_blocks_retention() {
+    let f = Fixture::new(EAGER);
+    f.put_at("a", i64::MAX);
+    f.put("a");
+    let candidate = || f.log.retention_candidate(f.now_ms + 500_000, 400_000, -1, 2).unwrap();
+    let mut pass = f.begin();
+    let mut is_done = false;
+    while !is_done {
+        is_done = pass.step(1 << 20, LIMITS, f.now_ms).unwrap().is_done;
+        // While the step is queued, this reads the batch that it removes.
+        candidate();
+        f.store.commit();
+    }
+    assert_eq!(candidate(), Some(2));
+}
+
+#[test]
 fn a_damaged_batch_stops_the_pass_and_is_noted_for_repair() {
     let f = Fixture::new(EAGER);
     f.put("a");
