@@ -187,7 +187,7 @@ impl From<StoreWrite> for ExtendedWrite {
 
 /// Told when a write is as durable as it asked to be, or never will be.
 pub trait WriteCompletion: Send + Sync {
-    /// Runs on the store's commit thread (or in the test that commits): must be short and must not block.
+    /// Runs on the thread that commits, which may be a follower's. Must be short and not block.
     fn complete(&self, ticket: u64, result: &Result<(), StorageError>);
 }
 

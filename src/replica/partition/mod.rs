@@ -653,7 +653,7 @@ struct Listener {
 }
 
 impl LogListener for Listener {
-    /// Runs on the commit thread: takes the partition's mutex and never its role, which may be held over a truncation.
+    /// Runs on the thread that commits. It never takes `role`, which a truncation may hold.
     fn synced(&self, _offsets: LogOffsets) {
         let (Some(partition), Some(log)) = (self.partition.upgrade(), self.log.upgrade()) else { return };
         let (leading, following) = {

@@ -98,6 +98,17 @@ async fn an_idle_follower_checkpoints_a_new_high_watermark() {
 }
 
 #[tokio::test]
+async fn a_replica_stays_active_until_the_store_accepts_its_checkpoint() {
+    let broker = Broker::with(&alone("t", TOPIC));
+    append(&broker.manager, P, 0).unwrap();
+    broker.store.set_queued_bytes_max(0);
+    assert!(!broker.becomes_idle());
+    broker.store.set_queued_bytes_max(usize::MAX);
+    assert!(broker.becomes_idle());
+    assert_eq!(open(&broker.store).get(&P).unwrap().recovered_high_watermark(), 1);
+}
+
+#[tokio::test]
 async fn a_watcher_or_an_open_transaction_keeps_a_leader_active() {
     let broker = Broker::with(&alone("t", TOPIC));
     assert!(broker.becomes_idle());

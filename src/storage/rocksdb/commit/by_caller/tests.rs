@@ -92,6 +92,22 @@ fn a_write_that_arrives_during_a_callers_commit_is_committed() {
 }
 
 #[test]
+fn a_callers_write_does_not_overtake_a_chore() {
+    let (_temp, store, queue) = idle_store();
+    let (sender, order) = mpsc::channel();
+    let of_chore = sender.clone();
+    // As if the commit thread had not woken up yet.
+    queue.state.lock().chores.push_back(Box::new(move |_| {
+        of_chore.send("chore").unwrap();
+        Ok(())
+    }));
+    commit_on_this_thread(|| submit(&store, move |_| sender.send("write").unwrap()));
+    for expected in ["chore", "write"] {
+        assert_eq!(order.recv_timeout(TIMEOUT), Ok(expected));
+    }
+}
+
+#[test]
 fn settling_does_not_wait_for_the_caller() {
     let (_temp, store, queue) = idle_store();
     commit_on_this_thread(|| {
