@@ -59,6 +59,20 @@ fn lists_and_queues_reveal_only_what_the_caller_may_see() {
 }
 
 #[test]
+fn deleting_with_a_wrong_topic_id_does_not_reveal_whether_the_topic_exists() {
+    let cluster = secured_node(&[]);
+    let admin = Client::admin(&cluster, 0);
+    admin.ok("POST", "~/topics", json!({ "topic_name": "hidden", "partitions_count": 1, "replication_factor": 1 }));
+    let alice = admin.create_alice();
+    admin.grant(&["ALL:TOPIC:other"]);
+    for topic in ["hidden", "absent"] {
+        let path = format!("~/topics/{topic}?topic_id=AAAAAAAAAAAAAAAAAAAABw");
+        assert_eq!(alice.send("DELETE", &path, "").status, 403, "{topic}");
+    }
+    assert_eq!(admin.get("~/topics/hidden")["topic_name"], "hidden");
+}
+
+#[test]
 fn another_node_applies_the_acls_and_quotas_of_the_caller() {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
     cluster.secure();
