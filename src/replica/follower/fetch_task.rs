@@ -120,10 +120,9 @@ impl FetchTask {
     /// Follow it no more; whether nothing is left to follow.
     pub fn leave(&self, id: TopicIdPartition) -> bool {
         let mut fetcher = self.fetcher.lock();
+        // The next fetch reports it, so the task needs no wake-up.
         fetcher.stop(id);
-        drop(fetcher);
-        self.wake.notify_one();
-        self.fetcher.lock().is_empty()
+        fetcher.is_empty()
     }
 
     /// Whoever rests because it was throttled goes on.

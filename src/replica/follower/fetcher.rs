@@ -537,9 +537,9 @@ impl Fetcher {
         self.forgotten.clear();
         self.unsaid.clear();
         for (id, state) in &mut self.partitions {
-            state.in_session = false;
             state.told = None;
-            if !state.busy && !self.resting.contains(id) {
+            // The others already wait to be added, so a dead leader's retries stay cheap.
+            if std::mem::take(&mut state.in_session) && !state.busy && !self.resting.contains(id) {
                 self.changed.insert(*id);
             }
         }
@@ -608,6 +608,22 @@ mod tests {
             assert_eq!(mentioned.len(), fetcher.len());
             fetcher.lose_session();
         }
+    }
+
+    #[test]
+    fn a_session_that_is_lost_while_it_is_built_is_rebuilt_whole() {
+        let mut fetcher = fetcher();
+        for partition in 2..2 * ADDED_MAX as i32 {
+            fetcher.start(TopicIdPartition { partition, ..A }, EPOCH, at(0, 0));
+        }
+        fetcher.next_request(ms(0)).expect("due");
+        fetcher.on_failure(ms(0));
+        let mut mentioned = BTreeSet::new();
+        for _ in 0..2 {
+            mentioned.extend(fetcher.next_request(ms(1000)).expect("due").changed.iter().map(|partition| partition.id));
+            fetcher.on_response(answer(vec![]), ms(1000));
+        }
+        assert_eq!(mentioned.len(), fetcher.len());
     }
 
     #[test]

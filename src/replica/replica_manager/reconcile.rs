@@ -39,6 +39,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Each signal wakes all coordinators, which costs more than a change of role.
+const CHANGES_PER_SIGNAL: usize = 512;
+
 /// Where the store does not match the metadata yet.
 #[derive(Default)]
 pub(super) struct Unfinished {
@@ -292,9 +295,15 @@ impl Reconciler {
             self.table.store(table);
         }
         self.signals.leadership_changed();
-        for (id, change) in kept {
-            self.take_over_refusals(image, *id);
-            self.apply(image, *id, &change.new);
+        for changes in kept.chunks(CHANGES_PER_SIGNAL) {
+            let mut has_new_role = false;
+            for (id, change) in changes {
+                self.take_over_refusals(image, **id);
+                has_new_role |= self.set_role(image, **id, &change.new);
+            }
+            if has_new_role {
+                self.signals.leadership_changed();
+            }
         }
     }
 
@@ -373,7 +382,14 @@ impl Reconciler {
 
     /// Gives one replica the role that its registration names.
     fn apply(&self, image: &MetadataImage, id: TopicIdPartition, registration: &PartitionRegistration) {
-        let Some(partition) = self.table.get(id) else { return };
+        if self.set_role(image, id, registration) {
+            self.signals.leadership_changed();
+        }
+    }
+
+    /// [`apply`](Self::apply) without its signal. Returns whether the role may have changed.
+    fn set_role(&self, image: &MetadataImage, id: TopicIdPartition, registration: &PartitionRegistration) -> bool {
+        let Some(partition) = self.table.get(id) else { return false };
         let state = partition_state(image, id, registration);
         let brokers = if state.leader == self.context.node { broker_views(image, &state) } else { BTreeMap::new() };
         let applied = partition.apply(&state, &brokers);
@@ -397,9 +413,7 @@ impl Reconciler {
         if registration.directory_of(self.context.node) == Some(DirectoryId::LOST) {
             self.signals.damage_found.notify_one(); // the log may have been replaced
         }
-        if !keeps_role {
-            self.signals.leadership_changed();
-        }
+        !keeps_role
     }
 
     /// Passes changes of broker fencing and of `min.insync.replicas` to the leaders that have not
