@@ -528,9 +528,10 @@ impl Timers {
     }
 
     fn take_indirect_probe(&mut self, member: &GossipIdentity) -> Option<SwimTimer> {
-        let (&key, _) = self.queue.iter().find(|(_, timer)| {
-matches!(timer, SwimTimer::Foca(Timer::SendIndirectProbe { probed_id, .. }) if probed_id == member)
-})?;
+        let (&key, _) = self.queue.iter().find(|(_, timer)| match timer {
+            SwimTimer::Foca(Timer::SendIndirectProbe { probed_id, .. }) => probed_id == member,
+            _ => false,
+        })?;
         self.queue.remove(&key)
     }
 
