@@ -135,6 +135,10 @@ pub mod quorum_rebuild {
     }
 }
 
+pub(crate) fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
+    append()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -144,8 +148,4 @@ mod tests {
         let error = DataDirectory::open(Path::new("data"), NodeId(1)).err().unwrap();
         assert!(error.to_string().contains("`rocksdb` feature"));
     }
-}
-
-pub(crate) fn commit_on_this_thread<T>(append: impl FnOnce() -> T) -> T {
-    append()
 }
