@@ -91,7 +91,7 @@ def system_calls(pids: list[int], load: Callable[[], dict[str, float]]) -> dict[
     counts = [int(count) for line in report.splitlines() if (count := line.split(",")[0]).isdigit()]
     if len(counts) != len(TRACEPOINTS):
         raise subprocess.CalledProcessError(perf.returncode, command, stderr=report)
-    return {"system calls": counts[0] / records, "syncs": sum(counts[1:]) / records}
+    return {"system calls": counts[0] / records, "fsync calls (without O_DSYNC writes)": sum(counts[1:]) / records}
 
 
 @contextlib.contextmanager
