@@ -78,30 +78,24 @@ impl Connections {
         timestamp: i64,
         isolation: IsolationLevel,
     ) -> Result<i64, ClientError> {
-        let partitions = vec![ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() }];
-        let topics = vec![ListOffsetsTopic { name: SmolStr::new(topic), partitions }];
-        let request =
-            ListOffsetsRequest { replica_id: -1, isolation_level: isolation as i8, topics, ..Default::default() };
-        let response = self.ask(leader, &request, i16::MAX).await?;
-        let answer = response.topics.first().and_then(|t| t.partitions.first());
-        let answer = answer.ok_or_else(|| ClientError::nothing_said_of(format_args!("partition {partition}")))?;
-        check(answer.error_code, None)?;
-        Ok(answer.offset)
+        Ok(self.list_offsets(leader, topic, &[partition], timestamp, isolation).await?[&partition])
     }
 
-    /// [`list_offset`](Self::list_offset) for several partitions of one leader, by partition.
+    /// The same for several partitions of one leader. The result has an offset for each of them.
     pub(crate) async fn list_offsets(
         &self,
         leader: &str,
         topic: &str,
         numbers: &[i32],
         timestamp: i64,
+        isolation: IsolationLevel,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let partition =
             |&partition_index: &i32| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
         let topics =
             vec![ListOffsetsTopic { name: SmolStr::new(topic), partitions: numbers.iter().map(partition).collect() }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let request =
+            ListOffsetsRequest { replica_id: -1, isolation_level: isolation as i8, topics, ..Default::default() };
         let response = self.ask(leader, &request, i16::MAX).await?;
         let mut offsets = BTreeMap::new();
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {

@@ -16,7 +16,7 @@ use crate::cli::exit::WrongUsage;
 use crate::cli::output::say;
 use crate::cli::producer::producer_id;
 use crate::cli::topic;
-use crate::client::{EARLIEST, LATEST};
+use crate::client::{EARLIEST, IsolationLevel, LATEST};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use parking_lot::Mutex;
@@ -419,7 +419,9 @@ async fn offsets(client: &mut KafkaClient, topic: &str, partitions: usize, at: i
         }
         for (leader, numbers) in by_leader {
             let address = client.cluster().address_of(leader)?;
-            offsets.extend(client.cluster().connections().list_offsets(address, topic, &numbers, at).await?);
+            let connections = client.cluster().connections();
+            offsets
+                .extend(connections.list_offsets(address, topic, &numbers, at, IsolationLevel::ReadUncommitted).await?);
         }
         Ok(offsets)
     });
