@@ -1,7 +1,7 @@
 //! Routes each event of a partition to the job that acts on it.
 //!
 //! Every partition holds the router, so nothing in the router may own a partition. It runs on the
-//! produce path and on the commit thread, and must not block.
+//! produce path and on the thread that commits, and must not block.
 
 use super::signals::Signals;
 use super::store_failure::StoreFailure;

@@ -1,7 +1,7 @@
 //! The journal: append-only files that hold every commit, including its record batches.
 //!
 //! A commit is one [`record`]: the queued batches of all logs, then the index changes that locate
-//! them. The commit thread appends it to the active [`segment`] with one write and one fsync. Only
+//! them. The store's writer appends it to the active [`segment`] and syncs it. Only
 //! then does it apply the changes to the index, which has no write-ahead log. After a crash,
 //! [`replay`] restores the changes that the index had not flushed.
 //!

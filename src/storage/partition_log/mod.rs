@@ -113,7 +113,7 @@ pub struct LogOffsets {
     pub synced_end: i64,
 }
 
-/// Told on the commit thread, with no lock of the log held; must be short and must not block.
+/// Called on the thread that commits, with no lock of the log held. Must be short and not block.
 pub trait LogListener: Send + Sync {
     /// The synced end moved up.
     fn synced(&self, offsets: LogOffsets);
