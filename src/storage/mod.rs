@@ -53,7 +53,6 @@ mod checksum;
 mod cleaner_meta;
 #[cfg(test)]
 pub(crate) mod compaction_model;
-pub(crate) mod cpu_clock;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;

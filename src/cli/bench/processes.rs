@@ -1,9 +1,11 @@
 //! Resource usage of local processes: this one, and the brokers if their ids are given.
 
 use super::recorder::round;
-use crate::storage::cpu_clock::cpu_seconds;
 use anyhow::{Context, Result};
+use nix::time::ClockId;
+use nix::unistd::Pid;
 use serde::Serialize;
+use std::time::Duration;
 
 /// What a process has used since it began.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,6 +34,12 @@ fn usage(pid: u32) -> Result<Usage> {
         written_bytes: read("io").ok().and_then(|io| field(&io, "write_bytes:")),
         anonymous_bytes: field(&status, "RssAnon:").unwrap_or(0) * 1024,
     })
+}
+
+/// Reads the CPU clock of a process. `/proc` has only ticks of 10 ms, or omits threads that ended.
+fn cpu_seconds(pid: i32) -> nix::Result<f64> {
+    let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(pid))?;
+    Ok(Duration::from(clock.now()?).as_secs_f64())
 }
 
 fn field(text: &str, name: &str) -> Option<u64> {
@@ -116,6 +124,12 @@ mod tests {
     fn cpu_time_advances_between_ticks() {
         let samples: Vec<f64> = (0..10).map(|_| own().unwrap().cpu_s).collect();
         assert!(samples.is_sorted_by(|earlier, later| earlier < later), "{samples:?}");
+    }
+
+    #[test]
+    fn a_missing_process_has_no_cpu_time() {
+        let above_pid_max = 1 << 23;
+        assert!(cpu_seconds(above_pid_max).is_err());
     }
 
     #[test]
