@@ -10,7 +10,9 @@
 //!
 //! 1. **No two buffers overlap.** A slot is in use until its buffer is dropped, which happens when
 //!    the last batch in it has been copied to a socket.
-//! 2. **At most one slab is empty.** The others return to the kernel.
+//! 2. **At most [`FREE_SLOTS_MAX`] free slots hold memory.** Beyond that, the emptiest slab is
+//!    *retired*: each of its slots returns to the kernel as soon as it is free, and is never
+//!    reused. Its last buffer unmaps it.
 #![allow(unsafe_code)]
 
 use parking_lot::Mutex;
@@ -25,6 +27,8 @@ const HUGE_PAGE: usize = 2 << 20;
 const SLOT_BYTES: usize = 9 << 17;
 const SLAB_BYTES: usize = 4 * HUGE_PAGE;
 const SLOTS: usize = SLAB_BYTES / SLOT_BYTES;
+/// Less than two slabs, so an idle node keeps one.
+const FREE_SLOTS_MAX: usize = 2 * SLOTS - 1;
 
 static READ_SLABS: Slabs = Slabs::new();
 
@@ -56,6 +60,20 @@ impl Mapping {
     fn start(&self) -> *mut u8 {
         std::ptr::with_exposed_provenance_mut(self.address.next_multiple_of(HUGE_PAGE))
     }
+
+    fn slot_start(&self, slot: usize) -> *mut u8 {
+        self.start().wrapping_add(slot * SLOT_BYTES)
+    }
+
+    /// Returns a slot's pages to the kernel.
+    ///
+    /// # Safety
+    ///
+    /// This must be a slab's mapping, and nothing may use the slot now or later.
+    unsafe fn discard(&self, slot: usize) {
+        // SAFETY: the range is mapped, and the caller guarantees that its content is not needed.
+        unsafe { libc::madvise(self.slot_start(slot).cast(), SLOT_BYTES, libc::MADV_DONTNEED) };
+    }
 }
 
 impl Drop for Mapping {
@@ -70,6 +88,26 @@ struct Slab {
     in_use: [bool; SLOTS],
 }
 
+impl Slab {
+    fn free_slots(&self) -> impl Iterator<Item = usize> {
+        (0..SLOTS).filter(|slot| !self.in_use[*slot])
+    }
+
+    fn retire(self) {
+        if !self.in_use.contains(&true) {
+            return;
+        }
+        // Otherwise khugepaged would fill the discarded slots again.
+        // SAFETY: the range is mapped, and this advice changes no content.
+        unsafe { libc::madvise(self.mapping.start().cast(), SLAB_BYTES, libc::MADV_NOHUGEPAGE) };
+        for slot in self.free_slots() {
+            // SAFETY: the slot is free, and this call consumes the slab that could hand it out.
+            unsafe { self.mapping.discard(slot) };
+        }
+    }
+}
+
+/// The slabs that are not retired.
 struct Slabs(Mutex<Vec<Slab>>);
 
 impl Slabs {
@@ -91,15 +129,22 @@ impl Slabs {
         }
     }
 
-    fn release(&self, buffer: &Buffer) {
+    /// Frees the slot of a buffer that is being dropped. Returns `false` if its slab is retired.
+    fn release(&self, buffer: &Buffer) -> bool {
         let mut slabs = self.0.lock();
-        let index = slabs.iter().position(|slab| Arc::ptr_eq(&slab.mapping, &buffer.mapping));
-        let index = index.expect("only empty slabs are removed");
-        slabs[index].in_use[buffer.slot] = false;
-        // By invariant 2, a second empty slab is this one. The buffer unmaps it, outside the lock.
-        if slabs.iter().filter(|slab| !slab.in_use.contains(&true)).count() > 1 {
-            slabs.remove(index);
+        let Some(slab) = slabs.iter_mut().find(|slab| Arc::ptr_eq(&slab.mapping, &buffer.mapping)) else {
+            return false;
+        };
+        slab.in_use[buffer.slot] = false;
+        let free = slabs.iter().map(|slab| slab.free_slots().count());
+        if free.clone().sum::<usize>() > FREE_SLOTS_MAX
+            && let Some((emptiest, _)) = free.enumerate().max_by_key(|(_, free)| *free)
+        {
+            let slab = slabs.remove(emptiest);
+            drop(slabs);
+            slab.retire();
         }
+        true
     }
 }
 
@@ -124,7 +169,7 @@ impl Buffer {
     }
 
     fn start(&self) -> *mut u8 {
-        self.mapping.start().wrapping_add(self.slot * SLOT_BYTES)
+        self.mapping.slot_start(self.slot)
     }
 }
 
@@ -153,8 +198,9 @@ impl AsRef<[u8]> for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        if let Some(slabs) = self.slabs {
-            slabs.release(self);
+        if self.slabs.is_some_and(|slabs| !slabs.release(self)) {
+            // SAFETY: the slot's buffer ends here, and a retired slab hands out no slots.
+            unsafe { self.mapping.discard(self.slot) };
         }
     }
 }
@@ -192,6 +238,31 @@ mod tests {
         assert_eq!(mappings.len(), 3);
         drop(held);
         assert_eq!(mappings.iter().filter(|mapping| mapping.strong_count() > 0).count(), 1);
+    }
+
+    fn resident_slots(mapping: &Mapping) -> usize {
+        let is_resident = |slot: &usize| {
+            let mut pages = [0; SLOT_BYTES / BLOCK];
+            // SAFETY: `pages` has a byte for each page of the slot.
+            assert_eq!(unsafe { libc::mincore(mapping.slot_start(*slot).cast(), SLOT_BYTES, pages.as_mut_ptr()) }, 0);
+            pages.iter().any(|page| page & 1 == 1)
+        };
+        (0..SLOTS).filter(is_resident).count()
+    }
+
+    #[test]
+    fn long_lived_buffers_keep_their_content_but_not_the_rest_of_their_slabs() {
+        static SLABS: Slabs = Slabs::new();
+        let content = vec![1; SLOT_BYTES];
+        let mut held: Vec<_> = (0..6 * SLOTS).map(|_| SLABS.take()).collect();
+        held.iter_mut().for_each(|buffer| buffer.copy_from_slice(&content));
+        let mappings: Vec<_> = SLABS.0.lock().iter().map(|slab| slab.mapping.clone()).collect();
+        for slot in [0, 2, 4, 6, 1, 5] {
+            held.retain(|buffer| buffer.slot != slot);
+            let resident: usize = mappings.iter().map(|mapping| resident_slots(mapping)).sum();
+            assert!(resident <= held.len() + FREE_SLOTS_MAX, "{resident} slots for {} buffers", held.len());
+            assert!(held.iter().all(|buffer| **buffer == *content));
+        }
     }
 
     #[test]
