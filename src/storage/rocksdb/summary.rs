@@ -1,4 +1,4 @@
-//! Builds an [`IndexSummary`] with one iterator per column family, which seeks once per log.
+//! Builds an [`IndexSummary`] with one iterator per column family, which visits each log once.
 
 use super::database::Database;
 use super::keys;
@@ -6,6 +6,9 @@ use crate::storage::log_class::LogClass;
 use crate::storage::log_store::{IndexSummary, LocalPartitionId};
 use ::rocksdb::ReadOptions;
 use std::collections::BTreeMap;
+
+/// Keys to step over before seeking instead. A seek rereads a block of every table.
+const STEPS_MAX: usize = 8;
 
 /// `None` after any error: the queries for single logs then find out which of them it affects.
 pub fn summarize(db: &Database) -> Option<IndexSummary> {
@@ -25,7 +28,14 @@ fn last_offsets(db: &Database, family: &str, prefix: &[u8]) -> Option<BTreeMap<L
     let mut found = BTreeMap::new();
     let mut next = Some(u32::MAX);
     while let Some(highest) = next {
-        at.seek_for_prev([prefix, &keys::offset_key(LocalPartitionId(highest), i64::MAX)[..]].concat());
+        let target = [prefix, &keys::offset_key(LocalPartitionId(highest), i64::MAX)[..]].concat();
+        let mut steps = 0..STEPS_MAX;
+        while at.key().is_some_and(|key| key > &target[..]) && steps.next().is_some() {
+            at.prev();
+        }
+        if at.key().is_none_or(|key| key > &target[..]) {
+            at.seek_for_prev(target);
+        }
         at.status().ok()?;
         let Some(key) = at.key().and_then(|key| key.strip_prefix(prefix)) else { break };
         let id = LocalPartitionId(u32::from_be_bytes(*key.first_chunk()?));
@@ -56,6 +66,12 @@ mod tests {
             for _ in 0..number % 3 {
                 log.append_as_leader(batch.build(), leader()).unwrap();
                 log.checkpoint(0).unwrap();
+            }
+            if number % 50 == 1 {
+                // Both fewer and more keys than `STEPS_MAX`.
+                for _ in 0..number / 50 {
+                    log.append_as_leader(batch.build(), leader()).unwrap();
+                }
             }
         }
         store.reopen().unwrap();
