@@ -15,7 +15,7 @@
 //!    reused. Its last buffer unmaps it.
 #![allow(unsafe_code)]
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::alloc::{Layout, handle_alloc_error};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -71,8 +71,12 @@ impl Mapping {
     ///
     /// This must be a slab's mapping, and nothing may use the slot now or later.
     unsafe fn discard(&self, slot: usize) {
-        // SAFETY: the range is mapped, and the caller guarantees that its content is not needed.
-        unsafe { libc::madvise(self.slot_start(slot).cast(), SLOT_BYTES, libc::MADV_DONTNEED) };
+        let bytes = if slot == SLOTS - 1 { SLAB_BYTES - slot * SLOT_BYTES } else { SLOT_BYTES };
+        // The first advice splits huge pages. Without it, one that is partly in use stays whole.
+        for advice in [libc::MADV_FREE, libc::MADV_DONTNEED] {
+            // SAFETY: the range is mapped, and the caller guarantees that it is not needed.
+            unsafe { libc::madvise(self.slot_start(slot).cast(), bytes, advice) };
+        }
     }
 }
 
@@ -93,13 +97,15 @@ impl Slab {
         (0..SLOTS).filter(|slot| !self.in_use[*slot])
     }
 
-    fn retire(self) {
+    /// Releases `lock` before the slow part. From then on, buffers discard their own slots.
+    fn retire(self, lock: MutexGuard<'_, Vec<Self>>) {
         if !self.in_use.contains(&true) {
             return;
         }
         // Otherwise khugepaged would fill the discarded slots again.
         // SAFETY: the range is mapped, and this advice changes no content.
         unsafe { libc::madvise(self.mapping.start().cast(), SLAB_BYTES, libc::MADV_NOHUGEPAGE) };
+        drop(lock);
         for slot in self.free_slots() {
             // SAFETY: the slot is free, and this call consumes the slab that could hand it out.
             unsafe { self.mapping.discard(slot) };
@@ -141,8 +147,7 @@ impl Slabs {
             && let Some((emptiest, _)) = free.enumerate().max_by_key(|(_, free)| *free)
         {
             let slab = slabs.remove(emptiest);
-            drop(slabs);
-            slab.retire();
+            slab.retire(slabs);
         }
         true
     }
