@@ -7,12 +7,14 @@ import time
 from collections.abc import Iterator
 
 import processes
-from bulk import Keep
+from bulk import Keep, touch_free_memory
 from clusters import Nats
 from exactly_once import Figure, create, run
-from loads import Loads
+from loads import REPLICAS, Loads
 
 IN_FLIGHT = 256
+# Covers three replicas of 60,000 records per second.
+TOUCHED_MB_PER_SECOND = 200
 # Seconds of each load that are not measured.
 LEAD_IN = 0.5
 # The library is franz-go, or nats.go for NATS.
@@ -71,6 +73,7 @@ class Suite:
     def loaded(self, seconds: int, keep: Keep) -> Iterator[Figure]:
         os.sync()
         for client in self.clients:
+            touch_free_memory(2 * REPLICAS * self.rate * seconds / 1000)  # NATS writes a record twice
             compiling = processes.jit_meter(self.pids)
             switches = processes.thread_meter(self.pids, processes.switches)
             found = self.open_loop(client, seconds, keep)
@@ -86,4 +89,5 @@ class Suite:
             counts = processes.system_calls(self.pids, functools.partial(self.open_loop, client, seconds / 4))
             for name, count in counts.items():
                 yield f"{client}: {name} per record", count, ""
+        touch_free_memory(TOUCHED_MB_PER_SECOND * seconds / 2)
         yield THROUGHPUT, self.throughput(seconds / 2), "1/s"

@@ -58,7 +58,7 @@ func bulkProduce() figures {
 		check(err)
 		free <- record
 	}
-	client := newClient(kgo.ProducerBatchCompression(compression), kgo.ProducerLinger(0),
+	client := newClient(kgo.ProducerBatchCompression(compression),
 		kgo.MaxBufferedRecords(cap(free)+1), kgo.RecordPartitioner(kgo.UniformBytesPartitioner(64<<10, true, true, nil)))
 	_, _, err := client.ProducerID(ctx)
 	check(err)
