@@ -9,7 +9,7 @@ setup: ## Install system packages, build RocksDB once and configure cargo to use
 	@scripts/setup
 build: setup ## Build the release binary
 	@cargo build --release --locked
-package: ## Build the tarball, the .deb and the container image into target/dist (PGO=1)
+package: ## Build the tarball, the .deb and the container image into target/dist (PGO=0 ROOKERY=)
 	@scripts/packages package && scripts/packaging/build
 test-package: root package ## Test the packages, the compose file and the Helm chart; needs root
 	@scripts/packages test-package && tests/packaging/run
