@@ -10,12 +10,18 @@ fn main() {
     if env::var_os("CARGO_FEATURE_ROCKSDB").is_none() {
         return;
     }
+    println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    println!("cargo:rerun-if-env-changed=ROCKSDB_STATIC");
+    // A shared RocksDB from `scripts/rocksdb` is outside the loader's path, with its own libstdc++.
+    if let (Ok(libraries), None) = (env::var("ROCKSDB_LIB_DIR"), env::var_os("ROCKSDB_STATIC")) {
+        println!("cargo:rustc-link-arg=-Wl,-rpath,{libraries}");
+    }
     // Where `make setup` has built RocksDB, or else where cargo has.
     let built = env::var("ROCKSDB_INCLUDE_DIR");
     let headers = built.unwrap_or_else(|_| {
         let source = env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR").expect("librocksdb-sys says where it is");
         format!("{source}/rocksdb/include")
     });
-    // RocksDB is built without RTTI, and so has to be what inherits from it.
+    // Without RTTI, a subclass links to a RocksDB that was built with or without it.
     cc::Build::new().cpp(true).std("c++20").flag("-fno-rtti").files(sources).include(headers).compile("rocksdb_gaps");
 }
