@@ -69,6 +69,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are under-replicated"
           what_to_do: "`rookery broker list` shows which broker lags, and why"
+      - alert: RookeryStalled
+        expr: rookery_stalls > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} tasks or requests of kind {{ $labels.kind }} keep failing on {{ $labels.instance }}"
+          what_to_do: "`rookery health --cluster` shows what fails, since when and why"
       - alert: RookeryBrokerFenced
         expr: sum by (job) (rookery_cluster_brokers{state="fenced"}) > 0
         for: 5m

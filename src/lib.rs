@@ -34,6 +34,7 @@
 //! | 0 | [`memory`], [`state_budget`] | memory limits for buffers, and for groups and producers |
 //! | 0 | [`principal`] | the identity on whose behalf a request runs |
 //! | 0 | `scheduling` | keeps a small request on the worker thread that received it |
+//! | 0 | `stalls` | work that keeps failing, and its cause, for health and `why` |
 //! | 0 | `secret` | passwords and keys, which never print |
 //! | 0 | [`text`], `encoding` | escapes text from clients for terminals and logs; byte-order marks |
 //! | 0 | [`rookery_raft`] | metadata: records, image, delta, controller, quorum |
@@ -55,6 +56,7 @@
 //! | add a disk or node-to-node format | `raft/src/record/feature_level.rs`, the upgrade gate |
 //! | add a node setting | `config/definitions.rs` |
 //! | add a topic config | `raft/src/image/config_def/topic.rs` |
+//! | retry something without a limit | `stalls.rs`, which makes the failures visible |
 //! | add a metric | `telemetry/catalogue.rs` |
 //!
 //! # The path of a Produce request
@@ -98,6 +100,7 @@ pub mod server;
 mod share;
 #[cfg(test)]
 mod simulation;
+mod stalls;
 pub mod state_budget;
 pub mod storage;
 pub mod telemetry;

@@ -1880,6 +1880,7 @@ interface Schemas {
     in_sync: Array<number>;
     partition: number;
     removing: Array<number>;
+    stalled?: string | null;
     to: Array<number>;
     topic: string;
     total_bytes?: Int64 | null;

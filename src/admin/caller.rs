@@ -70,6 +70,11 @@ impl Caller {
         self.node.view.image()
     }
 
+    /// The id of this node.
+    pub fn node_id(&self) -> NodeId {
+        self.node.id
+    }
+
     /// The state of this node.
     pub fn view(&self) -> &dyn NodeView {
         &*self.node.view

@@ -32,6 +32,7 @@
 //!
 //! 1. `guard` refuses requests from foreign web pages.
 //! 2. `access` authenticates the request, checks the ACLs for its route and attaches a `Caller`.
+//!    It responds with 503 while the node lacks the metadata that the route needs.
 //! 3. `bounds` and `memory` limit what one client can take from the others.
 //! 4. The route acts through its `Caller`. It reads what it can from the node's metadata, and sends
 //!    Kafka requests for the rest (`kafka`, `producers`). So any node serves any request, and
@@ -71,6 +72,7 @@ mod quorum;
 mod record_reader;
 pub(crate) mod security;
 mod segment;
+pub(crate) mod stalls;
 mod storage;
 mod time;
 mod topics;
@@ -152,6 +154,16 @@ pub trait NodeView: Send + Sync + 'static {
     /// The voters that are known not to keep up with the active controller's log.
     fn lagging_voters(&self) -> Vec<NodeId> {
         Vec::new()
+    }
+    /// Whether [`NodeView::image`] has everything that was committed before this node started.
+    /// Until then, most routes respond with 503.
+    fn has_caught_up(&self) -> bool {
+        true
+    }
+    /// Waits until [`NodeView::image`] has everything that is committed now. Returns false if no
+    /// controller confirms that in time.
+    fn catch_up(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
     }
 }
 

@@ -5,6 +5,7 @@ use super::events::{self, EventPage, EventQuery};
 use super::named::number;
 use super::pages::PageQuery;
 use super::positions::positions;
+use super::stalls::ClusterStalls;
 use super::transactions::{self, BlockingTransactions};
 use super::why::{self, GroupState, Why};
 use super::{
@@ -109,7 +110,11 @@ fn readiness(caller: &Caller, reasons: Vec<String>) -> Response {
     let (code, status) =
         if reasons.is_empty() { (StatusCode::OK, "ready") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready") };
     let health = match caller.may(Action::cluster(AclOperation::Describe)) {
-        true => Health { status, reasons, warnings: caller.view().warnings() },
+        true => Health {
+            status,
+            reasons,
+            warnings: [caller.view().warnings(), ClusterStalls::local(caller).warnings()].concat(),
+        },
         false => Health::of(status),
     };
     (code, Json(health)).into_response()
@@ -209,16 +214,31 @@ async fn why_partition(
     let Path((topic, partition)) = place?;
     let partition = number("partition", &partition)?;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
-    let (scene, blocking) =
-        tokio::join!(caller.view().scene(), BlockingTransactions::in_partitions(caller.kafka(), vec![id]));
-    Ok(Json(blocking.explain(why::partition(&scene, &topic, partition)?)))
+    let (scene, blocking, stalls) = tokio::join!(
+        caller.view().scene(),
+        BlockingTransactions::in_partitions(caller.kafka(), vec![id]),
+        ClusterStalls::of_partition(&caller, &topic, partition)
+    );
+    let why = why::partition_with_stalls(&scene, &topic, partition, &stalls)?;
+    Ok(dated(&caller, blocking.explain(stalls.explain(why))))
 }
 
 /// Explain the state of a broker
 #[utoipa::path(get, path = "/admin/v1/why/brokers/{broker}", responses((status = 200, body = Why)))]
 async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let id = NodeId(number("broker", &id?)?);
-    why::broker(&caller.view().scene().await, id).map(Json)
+    let (scene, stalls) = tokio::join!(caller.view().scene(), ClusterStalls::of_node(&caller, id));
+    Ok(dated(&caller, stalls.explain(why::broker(&scene, id)?)))
+}
+
+/// Marks an explanation that rests on metadata from before this node's start.
+fn dated(caller: &Caller, mut why: Why) -> Json<Why> {
+    if !caller.view().has_caught_up() {
+        let summary = why.summary.trim_start_matches("healthy: ");
+        why.summary = format!("node {} has not caught up since its start; last known: {summary}", why.node_id);
+        why.healthy = false;
+    }
+    Json(why)
 }
 
 /// Explain the state of a consumer group or a share group
@@ -229,13 +249,17 @@ async fn why_group(
     id: Result<Path<String>, PathRejection>,
 ) -> Result<Json<Why>, Problem> {
     let Path(id) = id?;
-    let (scene, described) = tokio::join!(caller.view().scene(), soon(caller.kafka().describe_group(&id)));
+    let (scene, described, stalls) = tokio::join!(
+        caller.view().scene(),
+        soon(caller.kafka().describe_group(&id)),
+        ClusterStalls::of_coordinator(&caller, &id)
+    );
     let (coordinator, group) = match described {
         Ok(described) => described,
-        Err(error) => return why::group(&scene, &id, Err(error)).map(Json),
+        Err(error) => return Ok(dated(&caller, stalls.explain(why::group(&scene, &id, Err(error))?))),
     };
     if group.group_type == GroupType::Share {
-        return why::share_group(&api, &caller, &scene, &group).await.map(Json);
+        return Ok(dated(&caller, stalls.explain(why::share_group(&api, &caller, &scene, &group).await?)));
     }
     let (state, backlog) = group_state(&caller, coordinator, &group).await;
     let mut partitions: BTreeSet<_> = group.assignments.values().flatten().cloned().collect();
@@ -243,7 +267,7 @@ async fn why_group(
     let blocking = BlockingTransactions::in_partitions(caller.kafka(), Vec::from_iter(partitions)).await;
     let mut why = why::group_with_backlog(&scene, &id, Ok((state, backlog)))?;
     why.because.extend(why::group_protocol(&group));
-    Ok(Json(blocking.explain(why)))
+    Ok(dated(&caller, blocking.explain(stalls.explain(why))))
 }
 
 async fn group_state(caller: &Caller, coordinator: NodeId, group: &GroupDescription) -> (GroupState, Backlog) {

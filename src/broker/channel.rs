@@ -11,6 +11,7 @@ use super::Metadata;
 use super::service::{Answer, KIND_COMMAND, KIND_CONTROLLER, decode_answer, encode_request};
 use crate::peer::{Lane, PeerError, PeerPool};
 use crate::replica::IsrChannel;
+use crate::stalls::Stalls;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_raft::controller::{
@@ -55,6 +56,11 @@ impl ControllerChannel {
     /// Over this node's metadata and its connections.
     pub fn new(me: NodeId, metadata: Arc<dyn Metadata>, pool: PeerPool) -> Self {
         Self { me, metadata, pool }
+    }
+
+    /// Where callers report requests that keep failing.
+    pub(crate) fn stalls(&self) -> &Stalls {
+        self.pool.stalls()
     }
 
     /// Ask on the lane of ordinary requests.

@@ -22,6 +22,7 @@
 
 use super::{ChannelError, ControllerChannel, Metadata};
 use crate::peer::{Lane, LocalIdentity};
+use crate::stalls::{Kind, Work};
 use futures_util::future::BoxFuture;
 use rookery_raft::control_runtime::{blocking, until_tick};
 use rookery_raft::controller::{
@@ -274,6 +275,7 @@ impl Lifecycle {
         // Who has said so, and since when without anything else in between: a new controller believes for a while that the
         // process before this one still lives.
         let mut duplicate: Option<(Option<NodeId>, Instant)> = None;
+        let mut stall = self.channel.stalls().guard(Work::new(Kind::Metadata, "register with the controller"));
         loop {
             let previous = *self.registration.borrow();
             let directories = blocking(|| self.hooks.directories());
@@ -320,6 +322,7 @@ impl Lifecycle {
                     } else {
                         duplicate = None;
                     }
+                    stall.failed(&error);
                     if warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
                         tracing::warn!(node = self.template.id.0, %error, "cannot register with the controller; retrying");
                         warned = Some(Instant::now());

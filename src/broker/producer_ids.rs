@@ -4,6 +4,7 @@
 //! from starting before a whole block is used up.
 
 use super::{ChannelError, ControllerChannel, Registration};
+use crate::stalls::{Kind, Work};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use std::ops::Range;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ impl ProducerIds {
             if registration.wait_for(Option::is_some).await.is_err() {
                 return;
             }
+            let mut stall = self.channel.stalls().guard(Work::new(Kind::Metadata, "reserve producer ids"));
             loop {
                 if self.stock.lock().await.reserve.is_empty() {
                     match self.fetch().await {
@@ -66,11 +68,13 @@ impl ProducerIds {
                         Ok(block) => self.stock.lock().await.reserve = block,
                         Err(error) => {
                             tracing::debug!(%error, "cannot prefetch producer ids");
+                            stall.failed(error);
                             sleep(RETRY).await;
                             continue;
                         }
                     }
                 }
+                stall.succeeded();
                 self.taken.notified().await;
             }
         };

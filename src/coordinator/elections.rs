@@ -67,6 +67,7 @@ pub struct Elections<C> {
 impl<C: Coordinator> Elections<C> {
     /// Elects nothing until the topic appears in the metadata.
     pub fn new(replicas: Arc<ReplicaManager>, coordinator: Arc<C>) -> Self {
+        coordinator.runtime().report_to(replicas.stalls());
         Self { replicas, coordinator, topic: watch::Sender::new(None) }
     }
 

@@ -26,6 +26,7 @@ use super::{
     Access, CoordinatorError, CoordinatorLog, CoordinatorShard, EventLoop, LoopLimits, Now, ShardFactory, ShardOutput,
 };
 use crate::memory::Pool;
+use crate::stalls::Stalls;
 use parking_lot::Mutex;
 use partition_task::PartitionTask;
 use rookery_protocol::error::ErrorCode;
@@ -34,6 +35,7 @@ use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -134,6 +136,7 @@ pub struct CoordinatorRuntime<S: CoordinatorShard, L> {
     tasks: TaskTracker,
     stop: CancellationToken,
     started: Instant,
+    stalls: OnceLock<Stalls>,
 }
 
 impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
@@ -151,7 +154,13 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             started: Instant::now(),
+            stalls: OnceLock::new(),
         }
+    }
+
+    /// Has the shards that are elected from now on report their repeated failures to `stalls`.
+    pub(super) fn report_to(&self, stalls: &Stalls) {
+        self.stalls.get_or_init(|| stalls.clone());
     }
 
     pub(super) fn topic(&self) -> &'static str {

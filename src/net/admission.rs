@@ -14,6 +14,7 @@
 
 use super::login::LOGIN_TIME_MAX;
 use crate::security::pending::{PendingLogin, PendingLogins};
+use crate::stalls::Stalls;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -60,18 +61,30 @@ pub struct Admission {
     /// When the next connection is due.
     pace: Mutex<Instant>,
     logins: Arc<PendingLogins>,
+    stalls: Stalls,
 }
 
 impl Admission {
     /// With these bounds to begin with.
     pub fn new(bounds: ConnectionBounds) -> Arc<Self> {
+        Self::reporting_to(Stalls::default(), bounds)
+    }
+
+    /// [`Self::new`] for the listeners of a node, which report repeated refusals to its `stalls`.
+    pub(crate) fn reporting_to(stalls: Stalls, bounds: ConnectionBounds) -> Arc<Self> {
         Arc::new(Self {
             bounds: watch::Sender::new(bounds),
             open: watch::Sender::new(0),
             by_address: Mutex::default(),
             pace: Mutex::new(Instant::now()),
             logins: PendingLogins::new(PENDING_LOGINS_MAX, LOGIN_TIME_MAX),
+            stalls,
         })
+    }
+
+    /// The node's stalls.
+    pub(crate) fn stalls(&self) -> &Stalls {
+        &self.stalls
     }
 
     /// Marks a connection that has its place as unauthenticated, until the result is dropped.

@@ -5,6 +5,7 @@ use super::connection::{self, ConnectionLimits};
 use super::{Admission, Backlog, ConnectionInfo, RequestBudget, RequestHandler, secured};
 use crate::scheduling::chained;
 use crate::security::Security;
+use crate::stalls::{Kind, Work};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -173,6 +174,10 @@ async fn accept_all(
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(listener = %name, %error, "cannot accept a connection");
+                config
+                    .admission
+                    .stalls()
+                    .failed(Work::new(Kind::Client, format!("accept connections on {name}")), error);
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
@@ -183,6 +188,8 @@ async fn accept_all(
         if !place.take(peer.ip()) {
             tracing::debug!(%peer, "connection refused: the address has reached max.connections.per.ip");
             metrics::counter!("rookery_net_connections_refused_total").increment(1);
+            let work = Work::new(Kind::Client, format!("accept connections from {}", peer.ip()));
+            config.admission.stalls().failed(work, "the address has reached max.connections.per.ip");
             continue;
         }
         if let Err(error) = prepare(&stream) {

@@ -1,6 +1,7 @@
 //! Connections that opened and closed.
 
 use super::{Lane, PeerIdentity};
+use crate::stalls::Stalls;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -56,14 +57,19 @@ pub enum PeerEvent {
 /// Where a node's server and pool tell of their connections. Bounded: a subscriber that falls more than 1024 events behind is told so
 /// (`RecvError::Lagged`) and has to fall back on heartbeats for what it missed.
 #[derive(Clone)]
-pub struct PeerEvents(broadcast::Sender<PeerEvent>);
+pub struct PeerEvents(broadcast::Sender<PeerEvent>, Stalls);
 
 impl PeerEvents {
     const CAPACITY: usize = 1024;
 
     /// A channel without subscribers yet.
     pub fn new() -> Self {
-        Self(broadcast::Sender::new(Self::CAPACITY))
+        Self(broadcast::Sender::new(Self::CAPACITY), Stalls::default())
+    }
+
+    /// The node's stalls. They are kept here because its peer server and its pool share this value.
+    pub(crate) fn stalls(&self) -> &Stalls {
+        &self.1
     }
 
     /// Events from now on.

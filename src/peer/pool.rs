@@ -19,6 +19,7 @@ use super::probe::{self, ProbeOutcome};
 use super::service::KIND_PING;
 use super::threads::PeerThreads;
 use super::{AddressBook, Lane, LocalIdentity, PeerAddress, PeerConfig, PeerError, PeerEvents, PeerSecurity};
+use crate::stalls::Stalls;
 use bytes::Bytes;
 #[cfg(test)]
 use futures_util::future::BoxFuture;
@@ -133,6 +134,11 @@ impl PeerPool {
             None,
             None,
         )
+    }
+
+    /// Where this node's components report work that keeps failing.
+    pub(crate) fn stalls(&self) -> &Stalls {
+        self.0.events.stalls()
     }
 
     /// A handle with its own connections and in-flight limits, so that its calls never wait behind

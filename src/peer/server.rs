@@ -16,6 +16,7 @@ use super::{
 use crate::scheduling::chained;
 use crate::security::PeerMode;
 use crate::security::pending::{LoginCut, PendingLogin, PendingLogins};
+use crate::stalls::{Kind, Work};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -147,6 +148,7 @@ async fn accept(listener: TcpListener, shared: Arc<ServerShared>) {
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer connection");
+                shared.events.stalls().failed(Work::new(Kind::Peer, "accept connections from other nodes"), error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

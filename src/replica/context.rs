@@ -7,6 +7,7 @@ use super::consumer::read_ahead::ReadAhead;
 use super::leader::state::{FollowerFetch, IsrProposal, LeaderState};
 use super::partition::purgatory::PurgatoryLimit;
 use super::unpackers::Unpackers;
+use crate::stalls::Stalls;
 use crate::storage::StorageError;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
@@ -83,6 +84,7 @@ pub struct ReplicaContext {
     /// For consumers who catch up.
     pub read_ahead: ReadAhead,
     pub(super) activity: Arc<Activity>,
+    pub(super) stalls: Stalls,
     confirmations: Mutex<Confirmations>,
     disk_space: Mutex<DiskSpace>,
     /// Of records below log starts that have moved, and whose space was not given back yet.
@@ -116,6 +118,7 @@ impl ReplicaContext {
             events,
             read_ahead: ReadAhead::default(),
             activity: Arc::default(),
+            stalls: Stalls::default(),
             confirmations: Mutex::new(confirmations),
             disk_space: Mutex::default(),
             deleted_bytes: AtomicU64::new(0),

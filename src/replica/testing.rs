@@ -100,7 +100,7 @@ pub(crate) fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<TestClock>) 
     start_as(ME, open(store), clock, pool)
 }
 
-fn identity(node_id: NodeId) -> LocalIdentity {
+pub(crate) fn identity(node_id: NodeId) -> LocalIdentity {
     LocalIdentity::new(peer(node_id))
 }
 
@@ -161,7 +161,7 @@ impl Wire {
     }
 }
 
-fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<TestClock>, pool: PeerPool) -> Arc<ReplicaManager> {
+pub(crate) fn start_as(node: NodeId, logs: LogDirectory, clock: Arc<dyn Clock>, pool: PeerPool) -> Arc<ReplicaManager> {
     let config = ReplicaManagerConfig {
         node,
         replica: ReplicaConfig::default(),

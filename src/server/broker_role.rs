@@ -114,7 +114,7 @@ impl BrokerRole {
         node.transaction_service.open(transactions.clone());
         let shares = wiring.start_share_manager(&broker, &groups, share_budget.clone());
 
-        let admission = Admission::new(ConnectionBounds::default());
+        let admission = Admission::reporting_to(node.pool.stalls().clone(), ConnectionBounds::default());
         let bounds = Arc::new(FollowedBounds::new(config.broker_configs.clone(), admission.clone()));
         node.replica_lane.open(replicas.clone());
         node.publishers.begin(vec![replicas.clone(), group_elections, transaction_elections, bounds]);

@@ -2,16 +2,18 @@
 //!
 //! Local state is not enough: a voter still names the last leader after the majority is gone, and a
 //! broker-only node only guesses who the controller is. A response to DescribeQuorum proves that a
-//! controller holds its lease. The result is used for status output only.
+//! controller holds its lease. The result is used for status output, and to tell when the
+//! metadata of a node that has just started is no older than that start.
 
 use crate::broker::{ChannelError, ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterState};
 use parking_lot::Mutex;
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, LogProgress, QuorumDescription};
 use rookery_raft::ids::{MetadataOffset, NodeId};
-use std::sync::Arc;
+use rookery_raft::image::MetadataImage;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Every node polls, and each response lists every broker, so a large cluster polls less often.
@@ -23,7 +25,11 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A handle to the result of the last poll.
 #[derive(Clone, Default)]
-pub struct ControllerWatch(Arc<Mutex<LastPoll>>);
+pub struct ControllerWatch {
+    last: Arc<Mutex<LastPoll>>,
+    /// The commit offset in the first response since this node started.
+    first_committed: Arc<OnceLock<MetadataOffset>>,
+}
 
 #[derive(Default)]
 struct LastPoll {
@@ -34,12 +40,17 @@ struct LastPoll {
 impl ControllerWatch {
     /// Whether an active controller responded to the last poll.
     pub fn controller_responds(&self) -> bool {
-        self.0.lock().responded
+        self.last.lock().responded
     }
 
     /// The voters that do not keep up with the active controller's log.
     pub fn lagging_voters(&self) -> Vec<NodeId> {
-        self.0.lock().lagging_voters.clone()
+        self.last.lock().lagging_voters.clone()
+    }
+
+    /// Whether `image` has everything that was committed before this node started.
+    pub fn has_caught_up(&self, image: &MetadataImage) -> bool {
+        self.first_committed.get().is_some_and(|committed| image.offset >= *committed)
     }
 
     /// Polls until the future is dropped.
@@ -53,7 +64,7 @@ impl ControllerWatch {
         loop {
             let response = channel.ask(ControllerRequest::DescribeQuorum, RESPONSE_TIMEOUT).await;
             if let Err(ChannelError::TimedOut(_)) = response {
-                *self.0.lock() = LastPoll::default();
+                *self.last.lock() = LastPoll::default();
                 if last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
                     warn_of_outage(&admin, last_response.elapsed()).await;
                     last_warning = Some(Instant::now());
@@ -61,10 +72,11 @@ impl ControllerWatch {
                 continue;
             }
             // A refusal, such as a full queue, also comes from an active controller.
-            self.0.lock().responded = true;
+            self.last.lock().responded = true;
             if let Ok(ControllerResponse::DescribeQuorum(quorum)) = response {
-                self.0.lock().lagging_voters = lagging_voters(&quorum, committed);
+                self.last.lock().lagging_voters = lagging_voters(&quorum, committed);
                 committed = quorum.committed;
+                self.first_committed.get_or_init(|| committed);
             }
             if last_warning.take().is_some() {
                 let seconds = last_response.elapsed().as_secs();
@@ -75,6 +87,18 @@ impl ControllerWatch {
             sleep(until_tick(interval)).await;
         }
     }
+}
+
+/// Waits until this node has applied everything that is committed now. Returns false after
+/// [`RESPONSE_TIMEOUT`], or if the controller refuses.
+pub async fn catch_up(metadata: &MetadataCell, channel: &ControllerChannel) -> bool {
+    let catching_up = async {
+        let response = channel.ask(ControllerRequest::DescribeQuorum, RESPONSE_TIMEOUT).await;
+        let Ok(ControllerResponse::DescribeQuorum(quorum)) = response else { return false };
+        metadata.applied(quorum.committed).await;
+        true
+    };
+    timeout(RESPONSE_TIMEOUT, catching_up).await.unwrap_or(false)
 }
 
 async fn warn_of_outage(admin: &QuorumAdmin, duration: Duration) {

@@ -21,6 +21,7 @@ pub fn measure(view: &View) {
     if let Some(shares) = view.shares.get() {
         shares.export_metrics();
     }
+    view.stalls.export_metrics();
     let image = view.metadata.image();
     let mut is_controller = false;
     metrics::gauge!("rookery_quorum_applied_offset").set(image.offset.0 as f64);

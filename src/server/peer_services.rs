@@ -5,6 +5,7 @@ use crate::admin::audit::rpc::{AuditService, KIND_AUDIT};
 use crate::admin::groups::rpc::KIND_GROUP_SUMMARIES;
 use crate::admin::history::KIND_HISTORY;
 use crate::admin::security::status::{KIND_SECURITY_STATUS, SecurityStatusService};
+use crate::admin::stalls::rpc::{KIND_STALLS, StallService};
 use crate::balancer;
 use crate::broker::links::probe::{FencingStatusService, KIND_FENCING_STATUS};
 use crate::broker::{
@@ -38,6 +39,7 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
         )
         .with(Lane::Replication, KIND_AUDIT..=KIND_AUDIT, Arc::new(AuditService(node.security.audit.clone())))
         .with(Lane::Replication, KIND_GROUP_SUMMARIES..=KIND_GROUP_SUMMARIES, node.group_summaries.clone())
+        .with(Lane::Replication, KIND_STALLS..=KIND_STALLS, Arc::new(StallService(node.pool.stalls().clone())))
         .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())
         .with(Lane::Replication, balancer::KINDS, Arc::new(node.balancer.clone()))
         .with(Lane::Replication, KIND_HISTORY..=KIND_HISTORY, Arc::new(node.history.clone()))

@@ -2,6 +2,7 @@
 //! whole procedure and why it is safe.
 
 use crate::broker::{ControllerChannel, QuorumAdmin, VoterChange};
+use crate::stalls::{Kind, Work};
 use crate::storage::quorum_rebuild::record_voters;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
@@ -75,7 +76,9 @@ impl Rejoin {
             return;
         }
         let (began, mut warnings) = (Instant::now(), RejoinWarnings::default());
+        let mut stall = self.channel.stalls().guard(Work::new(Kind::Metadata, "rejoin the metadata quorum"));
         while let Err(error) = self.attempt().await {
+            stall.failed(&error);
             if warnings.is_due(&error, began.elapsed()) {
                 tracing::warn!(%error, "cannot rejoin the metadata quorum yet; retrying");
             }

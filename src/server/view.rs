@@ -2,7 +2,7 @@
 
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
-use super::controller_watch::ControllerWatch;
+use super::controller_watch::{ControllerWatch, catch_up};
 use super::disk::Disk;
 use super::isr_rejoin::IsrRejoin;
 use super::node_metrics;
@@ -15,8 +15,8 @@ use crate::admin::{
     queue_warning,
 };
 use crate::broker::{
-    BrokerState, Changed, LocalMetadata, Metadata, MetadataCell, QuorumAdmin, QuorumChangeError, VoterChange,
-    VoterState,
+    BrokerState, Changed, ControllerChannel, LocalMetadata, Metadata, MetadataCell, QuorumAdmin, QuorumChangeError,
+    VoterChange, VoterState,
 };
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
@@ -24,6 +24,7 @@ use crate::gossip::{Liveness, MembershipView};
 use crate::replica::ReplicaManager;
 use crate::security::Security;
 use crate::share::manager::ShareManager;
+use crate::stalls::Stalls;
 use crate::state_budget::StateBudget;
 use crate::storage::DataDirectory;
 use crate::storage::disk_space::SpaceReading;
@@ -53,6 +54,8 @@ pub struct View {
     security: Arc<Security>,
     pub metadata: MetadataCell,
     pub admin: QuorumAdmin,
+    channel: ControllerChannel,
+    pub(super) stalls: Stalls,
     pub controller_watch: ControllerWatch,
     pub isr_rejoin: IsrRejoin,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
@@ -79,6 +82,8 @@ impl View {
             security: node.security.clone(),
             metadata: node.metadata.clone(),
             admin: node.quorum_admin.clone(),
+            channel: node.controller_channel(),
+            stalls: node.pool.stalls().clone(),
             controller_watch: Default::default(),
             isr_rejoin: Default::default(),
             broker: OnceLock::new(),
@@ -214,6 +219,8 @@ impl NodeView for View {
         };
         if !running {
             reasons.push(self.state());
+        } else if reasons.is_empty() && !self.is_broker && !self.has_caught_up() {
+            reasons.push("catching up with the metadata log".to_owned());
         }
         if self.broker.get().is_some() && !self.is_listening.load(Ordering::Acquire) {
             reasons.push("the Kafka listeners are not open yet".to_owned());
@@ -320,6 +327,15 @@ impl NodeView for View {
 
     fn lagging_voters(&self) -> Vec<NodeId> {
         self.controller_watch.lagging_voters()
+    }
+
+    fn has_caught_up(&self) -> bool {
+        // The listeners open once the broker has applied its own registration.
+        self.is_listening.load(Ordering::Acquire) || self.controller_watch.has_caught_up(&self.metadata.image())
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, bool> {
+        catch_up(&self.metadata, &self.channel).boxed()
     }
 
     fn metrics(&self, of_partitions: bool) -> BoxFuture<'_, String> {

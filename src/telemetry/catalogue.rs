@@ -171,6 +171,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_share_state_write_seconds", Histogram, "", "time to commit acknowledgements at the group's coordinator"),
     metric("rookery_share_state_writes_refused_total", Counter, "", "state writes that a coordinator refused, for example beyond 40 MiB per group; their records are delivered again"),
     metric("rookery_share_unfinished_records", Gauge, "state", "records that share groups have read and not finished: available, acquired, delayed, backing_off, blocked (by key order) or archiving"),
+    metric("rookery_stalls", Gauge, "kind", "tasks and requests on this node that have been failing for 10 s or longer, at most 1000 of each kind"),
     metric("rookery_storage_available_bytes", Gauge, "", "free space on the data directory's disk"),
     metric("rookery_storage_background_errors", Gauge, "store", "RocksDB background errors since the store was opened, for partition data (`log`) or metadata (`quorum`)"),
     metric("rookery_storage_commit_seconds", Histogram, "durability", "time for one group commit of all queued writes, including fsync if required"),

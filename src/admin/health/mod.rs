@@ -2,15 +2,18 @@
 //!
 //! From a [`Scene`], [`availability`] reports what has failed, and [`tolerance`] what would not
 //! survive the loss of one node. [`transactions`] reports what holds back `read_committed`
-//! consumers, and [`queues`] stalled share groups. Only [`balancer`] needs a controller.
+//! consumers, [`queues`] stalled share groups, and [`stalls`] work that keeps failing on any node.
+//! Only [`balancer`] needs a controller.
 
 mod availability;
 mod balancer;
 pub(super) mod compaction;
 pub(super) mod queues;
+mod stalls;
 mod tolerance;
 mod transactions;
 
+use super::stalls::ClusterStalls;
 use super::transactions::BlockingTransactions;
 use super::why::Scene;
 use super::{Api, Caller};
@@ -49,7 +52,7 @@ pub enum HealthStatus {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
-    /// `min ISR`, `transactions`, `queues` or `balancer`.
+    /// `min ISR`, `transactions`, `stalls`, `queues` or `balancer`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,
@@ -87,13 +90,9 @@ pub struct ClusterHealth {
 }
 
 impl ClusterHealth {
-    fn of(scene: &Scene, node: HealthCheck, lagging_voters: &[NodeId]) -> Self {
-        let mut checks = vec![
-            node,
-            availability::voters(scene, lagging_voters),
-            availability::brokers(scene),
-            availability::partitions(scene),
-        ];
+    fn of(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_voters: &[NodeId]) -> Self {
+        let mut checks =
+            vec![node, availability::voters(scene, lagging_voters), availability::brokers(scene), partitions];
         // A node without metadata would pass these checks for lack of topics.
         if scene.image.cluster.formation().is_some() {
             checks.extend(tolerance::checks(scene));
@@ -112,14 +111,21 @@ impl ClusterHealth {
 /// Get the health of the cluster: what has failed, and what would not survive a failure
 #[utoipa::path(get, path = "/admin/v1/health", responses((status = 200, body = ClusterHealth)))]
 async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
-    let (scene, blocking, queues, balancer) = tokio::join!(
+    let (scene, blocking, stalled, queues, balancer) = tokio::join!(
         caller.view().scene(),
         BlockingTransactions::in_cluster(caller.kafka()),
+        ClusterStalls::in_cluster(&caller),
         queues::check(&caller),
         balancer::check(&caller)
     );
     let node = availability::node(scene.node, &caller.view().not_ready(), &caller.view().warnings());
-    let health = ClusterHealth::of(&scene, node, &caller.view().lagging_voters()).with(transactions::check(&blocking));
+    let partitions = match caller.view().has_caught_up() {
+        true => stalls::add_reassignments(availability::partitions(&scene), &scene.image, &stalled),
+        false => HealthCheck::new("partitions", HealthStatus::Degraded, "state unknown until this node has caught up"),
+    };
+    let health = ClusterHealth::of(&scene, node, partitions, &caller.view().lagging_voters())
+        .with(transactions::check(&blocking))
+        .with(stalls::check(&stalled));
     Json(queues.into_iter().chain(balancer).fold(health, ClusterHealth::with))
 }
 

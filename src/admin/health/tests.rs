@@ -10,7 +10,7 @@ use rookery_raft::record::{Cause, Finding, MetadataRecord, Observation, Provenan
 use std::collections::BTreeMap;
 
 fn health(scene: &Scene) -> ClusterHealth {
-    ClusterHealth::of(scene, availability::node(scene.node, &[], &[]), &[])
+    ClusterHealth::of(scene, availability::node(scene.node, &[], &[]), availability::partitions(scene), &[])
 }
 
 fn check(scene: &Scene, name: &str) -> HealthCheck {

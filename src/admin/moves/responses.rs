@@ -27,6 +27,9 @@ pub(super) struct Move {
     /// The total bytes to copy: the leader's log size times the number of replicas in `adding`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total_bytes: Option<u64>,
+    /// Why the reassignment makes no progress; absent while it advances or is only throttled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalled: Option<String>,
 }
 
 /// A page of the reassignments in progress.
@@ -69,6 +72,7 @@ impl From<ReplicaChange> for Move {
             removing: ids(&change.removing),
             copied_bytes: None,
             total_bytes: None,
+            stalled: None,
         }
     }
 }

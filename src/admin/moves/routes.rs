@@ -4,6 +4,7 @@ use super::copies::Sizes;
 use super::requests::{MovesToBegin, ReplicationFactorChange, rate, refuse_query};
 use super::responses::{Move, MovePage, Moves};
 use crate::admin::pages::{PageQuery, PartitionKey};
+use crate::admin::stalls::ClusterStalls;
 use crate::admin::{Api, Caller, Problem, named};
 use crate::reassignment::{ExecutionError, Executor, Moving, OnFailure, ReplicaChange, moving, throttle_rate};
 use axum::Json;
@@ -11,7 +12,7 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
 use rookery_raft::controller::PartitionReassignment;
-use rookery_raft::ids::TopicPartition;
+use rookery_raft::ids::{TopicIdPartition, TopicPartition};
 use rookery_raft::image::MetadataImage;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -56,12 +57,27 @@ async fn list_moves(
     query: Result<Query<PageQuery>, QueryRejection>,
 ) -> Result<Json<MovePage>, Problem> {
     let Query(query) = query?;
-    let image = caller.image();
+    // Callers take an empty list for success, so it must not come from a node that lags.
+    let mut image = caller.image();
+    let is_idle = moving(&image).next().is_none();
+    if is_idle {
+        if !caller.view().catch_up().await {
+            return Err(Problem::unavailable(
+                "this node knows of no reassignment, but cannot confirm that with an active controller",
+            ));
+        }
+        image = caller.image();
+    }
     let (page, next) = page(&image, &query)?;
-    let sizes = Sizes::of(caller.kafka(), &page).await;
+    let brokers = page.iter().flat_map(|(_, _, state)| state.replicas.iter().copied()).collect();
+    let (sizes, stalls) =
+        tokio::join!(Sizes::of(caller.kafka(), &page), ClusterStalls::on_brokers(&caller, brokers, None));
     let shown = |moving: Moving<'_>| {
         let (copied_bytes, total_bytes) = sizes.copied(moving).unzip();
-        Move { copied_bytes, total_bytes, ..Move::under_way(moving) }
+        let (topic, partition, _) = moving;
+        let id = image.topics.by_name(topic).map(|topic| TopicIdPartition { topic_id: topic.id, partition });
+        let stalled = id.and_then(|id| stalls.reassignment_cause(&image, id));
+        Move { copied_bytes, total_bytes, stalled, ..Move::under_way(moving) }
     };
     let moves = page.into_iter().map(shown).collect();
     Ok(Json(MovePage { moves, total: moving(&image).count(), next, bytes_per_second: throttle_rate(&image) }))

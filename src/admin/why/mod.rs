@@ -15,6 +15,7 @@ pub use broker::{broker, broker_troubles};
 pub use group::{GroupState, group};
 pub(super) use group::{group_protocol, group_with_backlog};
 pub use partition::partition;
+pub(super) use partition::partition_with_stalls;
 pub(super) use share_group::share_group;
 
 use super::events::{EventView, set};

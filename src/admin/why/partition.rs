@@ -5,12 +5,23 @@ use super::chain::{Chain, Found};
 use super::{Scene, Why};
 use crate::admin::Problem;
 use crate::admin::events::{because, set, transition};
-use rookery_raft::ids::{DirectoryId, NodeId};
+use crate::admin::stalls::ClusterStalls;
+use rookery_raft::ids::{DirectoryId, NodeId, TopicIdPartition};
 use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
 use rookery_raft::record::{Finding, LeaderRecoveryState, PartitionRegistration};
 
 /// Why a partition is as it is.
 pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem> {
+    partition_with_stalls(scene, topic, number, &ClusterStalls::default())
+}
+
+/// The same, but a stalled replica is not said to be catching up.
+pub(in crate::admin) fn partition_with_stalls(
+    scene: &Scene,
+    topic: &str,
+    number: i32,
+    stalls: &ClusterStalls,
+) -> Result<Why, Problem> {
     let image = &scene.image;
     let found = image.topics.by_name(topic);
     let found = found.ok_or_else(|| Problem::not_found(format!("there is no topic `{topic}`")))?;
@@ -18,7 +29,8 @@ pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem
     let p = found.partition(number).ok_or_else(|| {
         Problem::not_found(format!("topic {topic} has no partition {number} (valid range: 0 to {})", count - 1))
     })?;
-    let asked = Asked { scene, topic, number, p, min_isr: image.min_isr(topic, p.replication_factor()) };
+    let stalled = stalls.stalled_replicas(TopicIdPartition { topic_id: found.id, partition: number }, p);
+    let asked = Asked { scene, topic, number, p, stalled, min_isr: image.min_isr(topic, p.replication_factor()) };
     Ok(if p.has_leader() { asked.with_leader() } else { asked.without_leader() })
 }
 
@@ -35,6 +47,7 @@ struct Asked<'s> {
     topic: &'s str,
     number: i32,
     p: &'s PartitionRegistration,
+    stalled: Vec<NodeId>,
     min_isr: usize,
 }
 
@@ -193,7 +206,8 @@ impl Asked<'_> {
                     waiting.push(format!("broker {replica} to come back and catch up"));
                 }
                 None => {
-                    said.push(format!("broker {replica} is out of sync and catching up"));
+                    let state = if self.stalled.contains(&replica) { "stalled" } else { "catching up" };
+                    said.push(format!("broker {replica} is out of sync and {state}"));
                     waiting.push(format!("broker {replica} to catch up"));
                 }
             }

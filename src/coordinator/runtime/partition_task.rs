@@ -8,11 +8,12 @@ use crate::coordinator::{
     AppendError, Appended, CoordinatorError, CoordinatorLog, CoordinatorShard, DecodeError, EventLoop, Now, ReadError,
     RequestId, Rewriting, ShardFactory, wall_clock,
 };
+use crate::stalls::{Kind, StallGuard, Stalls, Work};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
 use rookery_protocol::batch::BatchError;
-use rookery_raft::ids::LeaderEpoch;
+use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -86,6 +87,7 @@ pub(super) struct PartitionTask<S: CoordinatorShard, L> {
     started: Instant,
     next_request: RequestId,
     waiting: BTreeMap<RequestId, Reply<S>>,
+    stalls: Stalls,
 }
 
 impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
@@ -103,7 +105,15 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
             started: runtime.started,
             next_request: 0,
             waiting: BTreeMap::new(),
+            stalls: runtime.stalls.get().cloned().unwrap_or_default(),
         }
+    }
+
+    fn work(&self, action: &'static str) -> Work {
+        let image = self.image.borrow();
+        let topic = image.as_ref().and_then(|image| image.topics.by_name(self.config.topic));
+        let topic_id = topic.map_or(TopicId::NONE, |topic| topic.id);
+        Work::new(Kind::Coordinator, action).on(TopicIdPartition { topic_id, partition: self.partition })
     }
 
     pub async fn run(mut self, mut queue: mpsc::Receiver<Command<S>>, mut stop: impl Future<Output = ()> + Unpin) {
@@ -124,12 +134,16 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 End::Record(error) => {
                     tracing::error!(topic, partition, epoch = epoch.0, %error, "failed to load the coordinator; it remains unavailable");
                     metrics::counter!("rookery_coordinator_failed_loads_total", "topic" => topic).increment(1);
+                    let mut stall = self.stalls.guard(self.work("load the coordinator of"));
+                    stall.failed(error);
                     refuse_until(&mut queue, CoordinatorError::CoordinatorNotAvailable, &mut stop).await;
                     break;
                 }
                 End::Append(_) | End::Read(_) | End::Batch(_) | End::Panicked | End::OversizedEvent(_) => {
                     tracing::warn!(topic, partition, epoch = epoch.0, error = %end, "reloading the coordinator");
                     metrics::counter!("rookery_coordinator_reloads_total", "topic" => topic).increment(1);
+                    // Not cleared by a load: the same failure may follow each one.
+                    self.stalls.failed(self.work("run the coordinator of"), &end);
                     let mut slept = pin!(tokio::time::sleep(pause));
                     pause = (pause * 2).min(RELOAD_PAUSE.1);
                     refuse_until(&mut queue, CoordinatorError::CoordinatorLoadInProgress, &mut slept).await;
@@ -256,7 +270,8 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
 
     fn start_append(&self, event_loop: &mut EventLoop<S>, append: &mut Append) {
         if let Some(batch) = event_loop.next_append(self.now()) {
-            *append = append_until_taken(self.log.clone(), self.partition, self.epoch, batch).boxed().fuse();
+            let stall = self.stalls.guard(self.work("write the coordinator's state to"));
+            *append = append_until_taken(self.log.clone(), self.partition, self.epoch, batch, stall).boxed().fuse();
         }
     }
 
@@ -365,11 +380,13 @@ async fn append_until_taken<L: CoordinatorLog>(
     partition: i32,
     epoch: LeaderEpoch,
     batch: Bytes,
+    mut stall: StallGuard,
 ) -> Result<Appended, AppendError> {
     loop {
         match log.append(partition, epoch, batch.clone()).await {
             Err(AppendError::Refused(why)) => {
                 tracing::debug!(partition, why, "the log refused a batch; retrying");
+                stall.failed(why);
                 tokio::time::sleep(APPEND_RETRY).await;
             }
             outcome => return outcome,

@@ -8,6 +8,7 @@ use crate::broker::Broker;
 use crate::peer::message::error_code;
 use crate::peer::{PeerError, PeerPool, Retry};
 use crate::planted::planted;
+use crate::stalls::{Kind, Work};
 use futures_util::future::join_all;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
@@ -52,11 +53,17 @@ impl MarkerSender {
         }
         let mut pending: Vec<_> = partitions.iter().cloned().collect();
         let mut warn_after = WARN_AFTER;
+        let mut stall = self.pool.stalls().guard(Work::new(Kind::Coordinator, "end a transaction"));
         loop {
             let batches = by_leader(&retry.image(), pending).into_iter();
             let failed =
                 join_all(batches.map(|(leader, batch)| self.attempt(&retry, leader, batch, marker))).await.concat();
             let Some((partition, error)) = failed.first() else { break };
+            stall.failed(format_args!(
+                "the marker of producer {} fails on {partition} with {}",
+                marker.producer.id,
+                error.name()
+            ));
             if started.elapsed() >= warn_after {
                 warn_after *= 2;
                 let producer_id = marker.producer.id;

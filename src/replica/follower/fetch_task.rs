@@ -7,6 +7,9 @@
 //! [`crate::replica::leader::replica_service`]). If the stream is dropped meanwhile, that work
 //! completes while the next stream runs; `follower_ops` explains why that is safe.
 //!
+//! **Stalls.** A fetch that fails as a whole is a stall of the stream. A partition that the leader
+//! refuses, or whose response cannot be applied, is stalled until it gets records or is up to date.
+//!
 //! **One message for two.** After records have come, the leader has to hear two things: that they are synced, and what is wanted next. Where the disk is quick the next fetch
 //! waits for it ([`SYNC_WAIT`] at most) and says both, which saves a progress message and its answer, and a tenth of the CPU under a load of single records.
 //! Where it is not, the fetch goes ahead, and network and disks work side by side.
@@ -19,15 +22,17 @@
 use super::fetcher::{FetchEvent, FetchPosition, Fetcher, FetcherConfig};
 use crate::peer::{Lane, PeerPool};
 use crate::replica::context::Clock;
-use crate::replica::error::ReplicaError;
+use crate::replica::error::{OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::replica::message::{
     CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
 use crate::replica::partition::Partition;
 use crate::replica::replicas::Replicas;
+use crate::stalls::{Kind, StallGuard, Stalls, Work};
 use crate::storage::{self, StorageError};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
 use std::future::{pending, poll_fn};
 use std::pin::pin;
@@ -62,6 +67,8 @@ pub struct FetchSurroundings {
 
 /// One source broker's stream; dropping it ends its task.
 pub struct FetchTask {
+    source: NodeId,
+    stalls: Stalls,
     fetcher: Arc<Mutex<Fetcher>>,
     wake: Arc<Notify>,
     clock: Arc<dyn Clock>,
@@ -78,12 +85,13 @@ impl FetchTask {
         let fetcher = Fetcher::new(cluster, node, broker_epoch, surroundings.config.clone());
         let (fetcher, wake) = (Arc::new(Mutex::new(fetcher)), Arc::new(Notify::new()));
         let clock = surroundings.clock.clone();
+        let stalls = surroundings.pool.stalls().clone();
         let thread = surroundings.pool.on_thread_for(source, "replica fetch");
         let may_block = thread.is_some();
         let (pool, runtime) = thread.unwrap_or_else(|| (surroundings.pool.clone(), Handle::current()));
         let surroundings = FetchSurroundings { pool, ..surroundings };
         let stream = Stream { source, fetcher: fetcher.clone(), wake: wake.clone(), surroundings, may_block };
-        FetchTask { fetcher, wake, clock, task: runtime.spawn(stream.run()) }
+        FetchTask { source, stalls, fetcher, wake, clock, task: runtime.spawn(stream.run()) }
     }
 
     /// Whether the stream is over though nobody ended it: it panicked.
@@ -119,6 +127,7 @@ impl FetchTask {
 
     /// Follow it no more; whether nothing is left to follow.
     pub fn leave(&self, id: TopicIdPartition) -> bool {
+        self.stalls.clear(replication(self.source, id));
         let mut fetcher = self.fetcher.lock();
         // The next fetch reports it, so the task needs no wake-up.
         fetcher.stop(id);
@@ -144,6 +153,13 @@ impl Drop for FetchTask {
     }
 }
 
+/// The error is the cause, for the operator.
+type FetchResult = Result<(ReplicaFetchResponse, CompactionStates), String>;
+
+fn replication(leader: NodeId, id: TopicIdPartition) -> Work {
+    Work::new(Kind::Replication, "replicate").on(id).with_peer(leader)
+}
+
 struct Stream {
     source: NodeId,
     fetcher: Arc<Mutex<Fetcher>>,
@@ -157,6 +173,8 @@ impl Stream {
     async fn run(self) {
         let mut fetch = None;
         let mut progress = None;
+        let work = Work::new(Kind::Replication, format!("fetch from broker {}", self.source));
+        let mut stall = self.stalls().guard(work.with_peer(self.source));
         loop {
             let due = {
                 let now = self.surroundings.clock.now();
@@ -174,7 +192,8 @@ impl Stream {
                 biased;
                 response = wait_for(&mut fetch) => {
                     fetch = None;
-                    self.answered(response).await;
+                    self.report_refusals(&response, &mut stall);
+                    self.answered(response.ok()).await;
                 }
                 lost = wait_for(&mut progress) => {
                     progress = None;
@@ -188,6 +207,29 @@ impl Stream {
         }
     }
 
+    fn stalls(&self) -> &Stalls {
+        self.surroundings.pool.stalls()
+    }
+
+    fn report_refusals(&self, response: &FetchResult, stream: &mut StallGuard) {
+        let response = match response {
+            Ok((response, _)) => response,
+            Err(cause) => return stream.failed(cause),
+        };
+        let refusal = |code| {
+            let name = ErrorCode::from_code(code).map_or("an unknown error", |error| error.name());
+            format!("leader {} responds with {name}", self.source)
+        };
+        match response.error {
+            0 => stream.succeeded(),
+            code => stream.failed(refusal(code)),
+        }
+        // The follower acts on OFFSET_OUT_OF_RANGE, so that error is reported only if it cannot.
+        for refused in response.partitions.iter().filter(|p| p.error != 0 && p.error != OFFSET_OUT_OF_RANGE) {
+            self.stalls().failed(replication(self.source, refused.id), refusal(refused.error));
+        }
+    }
+
     async fn until(&self, due: Option<Duration>) {
         match due {
             Some(due) => tokio::time::sleep(due.saturating_sub(self.surroundings.clock.now())).await,
@@ -195,7 +237,7 @@ impl Stream {
         }
     }
 
-    async fn fetch(&self, mut request: ReplicaFetchRequest) -> Option<(ReplicaFetchResponse, CompactionStates)> {
+    async fn fetch(&self, mut request: ReplicaFetchRequest) -> FetchResult {
         let room = self.surroundings.replicas.answer_bytes_max();
         request.max_bytes = request.max_bytes.min(u32::try_from(room).unwrap_or(u32::MAX));
         let patience = Duration::from_millis(u64::from(request.max_wait_ms)) + ANSWER_MAX;
@@ -207,15 +249,15 @@ impl Stream {
         let body = consumed.encode(states.encode(vec![request.encode()]));
         match self.surroundings.pool.call(self.source, Lane::Replication, KIND_FETCH, body, patience).await {
             Ok(body) => match CompactionStates::decode(body, ReplicaFetchResponse::decode) {
-                Ok(response) => Some(response),
+                Ok(response) => Ok(response),
                 Err(error) => {
                     tracing::warn!(source = self.source.0, %error, "cannot decode a replica fetch response");
-                    None
+                    Err(format!("cannot decode the response: {error}"))
                 }
             },
             Err(error) => {
                 tracing::debug!(source = self.source.0, %error, "replica fetch failed");
-                None
+                Err(error.to_string())
             }
         }
     }
@@ -278,6 +320,9 @@ impl Stream {
             FetchEvent::Records { batches, .. } => batches.iter().map(Bytes::len).sum(),
             _ => 0,
         };
+        // A response with only a high watermark can arrive between two that fail.
+        let ends_stall = matches!(&event, FetchEvent::Records { asked, high_watermark, .. }
+            if copied > 0 || asked.offset >= *high_watermark);
         let compaction = states.get(id);
         let mut written = None;
         let applied = match event {
@@ -307,6 +352,9 @@ impl Stream {
         };
         match applied {
             Ok(position) => {
+                if ends_stall {
+                    self.stalls().clear(replication(self.source, id));
+                }
                 let now = self.surroundings.clock.now();
                 let pause = self.surroundings.replicas.pause_after_copying(id, copied, now);
                 let mut fetcher = self.fetcher.lock();
@@ -320,6 +368,8 @@ impl Stream {
             }
             Err(ReplicaError::NotLeaderOrFollower) => {} // another term: it has been started anew, or stopped
             Err(error) => {
+                let cause = format!("cannot apply the response of leader {}: {error}", self.source);
+                self.stalls().failed(replication(self.source, id), cause);
                 // Some of it may have been queued: ask on from where the log stands now.
                 let position = partition.follower_position(leader_epoch).ok();
                 let stuck = self.fetcher.lock().stuck(id, leader_epoch, position, self.surroundings.clock.now());

@@ -16,6 +16,7 @@
 use crate::planted::planted;
 use crate::replica::partition::Partition;
 use crate::replica::replicas::Replicas;
+use crate::stalls::{Kind, Stalls, Work};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError, IsrChange};
@@ -40,6 +41,7 @@ pub trait IsrChannel: Send + Sync + 'static {
 pub struct IsrQueue {
     waiting: Mutex<BTreeSet<TopicIdPartition>>,
     wake: Notify,
+    stalls: Stalls,
 }
 
 /// Partitions in one request.
@@ -47,6 +49,11 @@ const BATCH_MAX: usize = 1000;
 const RETRY: Duration = Duration::from_millis(100);
 
 impl IsrQueue {
+    /// A queue that reports proposals that keep failing to `stalls`.
+    pub(crate) fn reporting_to(stalls: Stalls) -> Self {
+        Self { stalls, ..Self::default() }
+    }
+
     /// The partition has something to propose.
     pub fn add(&self, id: TopicIdPartition) {
         self.waiting.lock().insert(id);
@@ -61,9 +68,12 @@ impl IsrQueue {
         replicas: Arc<dyn Replicas>,
         channel: Arc<dyn IsrChannel>,
     ) {
+        let mut stall = self.stalls.guard(Work::new(Kind::Metadata, "change ISRs"));
+        let refused = |id| Work::new(Kind::Replication, "change the ISR of").on(id);
         loop {
             let batch = self.take();
             if batch.is_empty() {
+                stall.succeeded();
                 self.wake.notified().await;
                 continue;
             }
@@ -91,20 +101,32 @@ impl IsrQueue {
             match channel.alter_partitions(request).await {
                 Some(results) if results.len() == proposals.len() => {
                     for ((partition, change), result) in proposals.iter().zip(results) {
-                        let Err(error) = result else { continue };
+                        let Err(error) = result else {
+                            self.stalls.clear(refused(partition.id()));
+                            continue;
+                        };
                         tracing::debug!(partition = %partition.id(), %error, "the controller rejected an ISR change");
                         match consequence(&error) {
                             Consequence::Wait => {}
-                            Consequence::Retry => again.push(partition.id()),
+                            Consequence::Retry => {
+                                stall.failed(error);
+                                again.push(partition.id());
+                            }
                             Consequence::TakeBack => {
+                                self.stalls.failed(refused(partition.id()), error);
                                 partition.proposal_refused(change.leader_epoch, change.partition_epoch);
                             }
                         }
                     }
                 }
-                _ => again.extend(proposals.iter().map(|(partition, _)| partition.id())),
+                _ => {
+                    stall.failed("no active controller responds");
+                    again.extend(proposals.iter().map(|(partition, _)| partition.id()));
+                }
             }
-            if !again.is_empty() {
+            if again.is_empty() {
+                stall.succeeded();
+            } else {
                 tokio::time::sleep(RETRY).await;
                 self.waiting.lock().extend(again);
             }

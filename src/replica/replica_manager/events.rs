@@ -11,6 +11,7 @@ use crate::replica::leader::isr_task::IsrQueue;
 use crate::replica::leader::replica_service::FollowerSessions;
 use crate::replica::leader::state::IsrProposal;
 use crate::replica::table::{AppliedImage, PartitionTable, followers_of};
+use crate::stalls::Stalls;
 use crate::storage::StorageError;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use std::sync::Arc;
@@ -26,14 +27,14 @@ pub(super) struct EventRouter {
 }
 
 impl EventRouter {
-    pub fn new(node: NodeId, table: &Arc<PartitionTable>) -> Self {
+    pub fn new(node: NodeId, table: &Arc<PartitionTable>, stalls: Stalls) -> Self {
         let signals = Arc::new(Signals::default());
         Self {
             node,
             image: table.image.clone(),
             sessions: Arc::default(),
             fetch_tasks: Arc::default(),
-            isr: Arc::default(),
+            isr: Arc::new(IsrQueue::reporting_to(stalls)),
             store_failure: Arc::new(StoreFailure::new(table, signals.clone())),
             signals,
         }

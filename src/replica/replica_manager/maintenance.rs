@@ -17,6 +17,7 @@ use super::retention::Retention;
 use super::scrub::Scrub;
 use crate::replica::activity::ReplicaCounts;
 use crate::replica::context::ReplicaContext;
+use crate::replica::leader::catch_up_watch::CatchUpWatch;
 use crate::replica::leader::isr_task::{IsrChannel, IsrQueue};
 use crate::replica::partition::Partition;
 use crate::replica::replicas::Replicas;
@@ -69,9 +70,11 @@ impl Maintenance {
         let scrubbing = self.scrub.run();
         let cleaning = self.cleaner.run();
         let checking_lag = async {
+            let mut catch_up = CatchUpWatch::new(self.context.node, self.context.stalls.clone());
             loop {
                 lag.tick().await;
                 self.check_lag().await;
+                catch_up.check(&self.table);
             }
         };
         let checkpointing = async {

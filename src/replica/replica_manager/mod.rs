@@ -57,6 +57,8 @@ mod repair_tests;
 mod retention;
 pub mod scrub;
 mod signals;
+#[cfg(test)]
+mod stall_tests;
 mod store_failure;
 mod strays;
 #[cfg(test)]
@@ -91,6 +93,7 @@ use super::table::PartitionTable;
 use super::traffic::TopicTraffic;
 use super::unpackers::Unpackers;
 use crate::peer::PeerPool;
+use crate::stalls::Stalls;
 use crate::storage::{LogDirectory, StorageError};
 use cleaner::{Cleaner, CleanerConfigs, CompactionProblem};
 use delete_records::{RecordDeleter, RecordsDeleted};
@@ -165,10 +168,12 @@ impl ReplicaManager {
         let table = Arc::new(PartitionTable::new());
         let logs = Arc::new(Logs::new(directory, config.topic_configs.clone()));
         let traffic = Arc::new(TopicTraffic::default());
-        let events = Arc::new(EventRouter::new(node, &table));
+        let stalls = pool.stalls().clone();
+        let events = Arc::new(EventRouter::new(node, &table, stalls.clone()));
         let identity = (node, BrokerEpoch::UNKNOWN);
         let mut context = ReplicaContext::new(identity, config.replica.clone(), clock.clone(), events.clone());
         context.activity = table.activity.clone();
+        context.stalls = stalls;
         let context = Arc::new(context);
         let replicas = Arc::new(LocalReplicas::new(
             node,
@@ -286,6 +291,11 @@ impl ReplicaManager {
     /// Counts the replicas by state.
     pub fn counts(&self) -> ReplicaCounts {
         self.table.counts()
+    }
+
+    /// The node's stalls.
+    pub(crate) fn stalls(&self) -> &Stalls {
+        &self.context.stalls
     }
 
     /// The open logs.

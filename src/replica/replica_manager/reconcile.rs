@@ -27,6 +27,7 @@ use crate::replica::partition::refused::{EarlyRefusals, ProducerBatch};
 use crate::replica::partition::{Applied, Partition, Role};
 use crate::replica::replicas::LocalReplicas;
 use crate::replica::table::{PartitionTable, Partitions};
+use crate::stalls::{Kind, Work};
 use crate::storage::{LogDirectory, PartitionLog, StorageError, StoreHealth};
 use parking_lot::Mutex;
 use rookery_protocol::batch::RecordBatchHeader;
@@ -205,7 +206,10 @@ impl Reconciler {
                     partition.store_reopened(log);
                     self.apply(&image, *id, registration);
                 }
-                Err(error) => tracing::warn!(partition = %id, %error, "failed to delete a damaged log; retrying"),
+                Err(error) => {
+                    tracing::warn!(partition = %id, %error, "failed to delete a damaged log; retrying");
+                    self.report("replace the damaged log of", *id, &error);
+                }
             }
         }
     }
@@ -287,6 +291,7 @@ impl Reconciler {
                 }
                 Err(error) => {
                     tracing::error!(partition = %id, %error, "failed to create the log of a new replica; retrying");
+                    self.report("create the log of", **id, &error);
                     self.unfinished.lock().missing.insert(**id);
                 }
             }
@@ -331,6 +336,7 @@ impl Reconciler {
                 }
                 Err(error) => {
                     tracing::debug!(partition = %id, %error, "still cannot create the log of a new replica");
+                    self.report("create the log of", id, &error);
                     self.unfinished.lock().missing.insert(id);
                 }
             }
@@ -430,10 +436,15 @@ impl Reconciler {
         }
     }
 
+    fn report(&self, action: &'static str, id: TopicIdPartition, error: &StorageError) {
+        self.context.stalls.failed(Work::new(Kind::Storage, action).on(id), error);
+    }
+
     fn refresh_logs(&self, image: &MetadataImage) {
         for (id, partition) in self.table.load().iter() {
             if let Err(error) = self.logs.configure(&partition.log(), image) {
                 tracing::warn!(partition = %id, %error, "failed to apply topic configs to the log; retrying");
+                self.report("apply the topic configs to", *id, &error);
                 self.unfinished.lock().configs = true;
             }
         }

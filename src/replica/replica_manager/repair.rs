@@ -56,6 +56,7 @@ use crate::replica::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::replica::message::{BatchRequest, BatchResponse, CompactionStates};
 use crate::replica::partition::{Partition, Role};
 use crate::replica::table::PartitionTable;
+use crate::stalls::{Kind, StallGuard, Work};
 use crate::storage::{self, PeerBatch, RepairError, Repaired, StorageError};
 use bytes::Bytes;
 use rookery_raft::ids::{DirectoryId, LeaderEpoch, NodeId, TopicIdPartition};
@@ -92,7 +93,10 @@ pub struct DamageCounts {
 
 /// How long each damaged batch has waited for its repair.
 #[derive(Default)]
-pub(super) struct Waiting(BTreeMap<(TopicIdPartition, i64), Wait>);
+pub(super) struct Waiting {
+    batches: BTreeMap<(TopicIdPartition, i64), Wait>,
+    stalls: BTreeMap<TopicIdPartition, StallGuard>,
+}
 
 #[derive(Clone, Copy)]
 struct Wait {
@@ -180,16 +184,18 @@ impl Repair {
         let mut sooner = |at: Duration| pause = Some(pause.map_or(at, |pause: Duration| pause.min(at)));
         let table = self.table.load_full();
         let mut still = BTreeMap::new();
+        let mut unrepaired = BTreeMap::new();
         for (id, partition) in table.iter() {
             self.give_up_unreadable(partition);
             for damage in partition.log().damaged() {
                 let key = (*id, damage.last_offset);
                 let begun = Wait { since: self.context.clock.now(), incompatible_since: None };
-                let mut wait = waiting.0.get(&key).copied().unwrap_or(begun);
+                let mut wait = waiting.batches.get(&key).copied().unwrap_or(begun);
                 match self.mend_one(partition, damage.last_offset, &mut wait).await {
                     Mended::Done => {}
                     Mended::Later => {
                         still.insert(key, wait);
+                        unrepaired.entry(*id).or_insert((damage.last_offset, "no usable copy is available yet"));
                         sooner(AGAIN);
                     }
                     Mended::Nowhere => {
@@ -197,12 +203,19 @@ impl Repair {
                             let (what, offset) = (&damage.what, damage.last_offset);
                             tracing::error!(partition = %id, offset, %what, "NO REPLICA has an intact copy of a damaged batch");
                         }
+                        unrepaired.insert(*id, (damage.last_offset, "no replica has an intact copy"));
                         sooner(AGAIN_NOWHERE);
                     }
                 }
             }
         }
-        waiting.0 = still;
+        waiting.batches = still;
+        waiting.stalls.retain(|id, _| unrepaired.contains_key(id));
+        for (id, (offset, cause)) in unrepaired {
+            let guard = || self.context.stalls.guard(Work::new(Kind::Storage, "repair").on(id));
+            let stall = waiting.stalls.entry(id).or_insert_with(guard);
+            stall.failed(format_args!("the batch that ends at offset {offset} is damaged, and {cause}"));
+        }
         self.reconciler.replace_failed_logs(|registration, since| self.is_replaceable(registration, since));
         if !self.log_news().is_empty() {
             self.given_up.send_replace(());

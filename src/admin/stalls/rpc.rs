@@ -1,0 +1,88 @@
+//! Reads the stalls of another node.
+
+use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
+use crate::stalls::{Stall, Stalls};
+use bytes::Bytes;
+use rookery_raft::ids::{NodeId, TopicIdPartition};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The request kind on [`Lane::Replication`]. An older node responds with an error.
+pub(crate) const KIND_STALLS: u16 = 0x740;
+const TIMEOUT: Duration = Duration::from_secs(2);
+const REPORTS_MAX: usize = 200;
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Request {
+    /// Leaves out the stalls of other partitions.
+    pub partition: Option<TopicIdPartition>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Response {
+    /// The first [`REPORTS_MAX`] stalls.
+    pub reports: Vec<Report>,
+    /// The number of further stalls.
+    pub omitted: u16,
+}
+
+/// A [`Stall`] between nodes.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// A string, so that a newer node can add kinds.
+    pub kind: String,
+    pub action: String,
+    pub partition: Option<TopicIdPartition>,
+    pub peer: Option<NodeId>,
+    pub seconds: u64,
+    pub cause: String,
+}
+
+impl From<Stall> for Report {
+    fn from(Stall { work, age, cause }: Stall) -> Self {
+        Self {
+            kind: work.kind.as_str().to_owned(),
+            action: work.action.into_owned(),
+            partition: work.partition,
+            peer: work.peer,
+            seconds: age.as_secs(),
+            cause,
+        }
+    }
+}
+
+pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
+    let is_wanted = |stall: &Stall| request.partition.zip(stall.work.partition).is_none_or(|(wanted, id)| wanted == id);
+    let mut wanted = stalls.list().into_iter().filter(is_wanted);
+    let reports = wanted.by_ref().take(REPORTS_MAX).map(Report::from).collect();
+    Response { reports, omitted: u16::try_from(wanted.count()).unwrap_or(u16::MAX) }
+}
+
+/// `None` if the node does not respond, or runs a version without this request.
+pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Option<Response> {
+    let body = peers.call(node, Lane::Replication, KIND_STALLS, vec![encode(&request)], TIMEOUT).await.ok()?;
+    let mut response: Response = rmp_serde::from_slice(&body).ok()?;
+    response.reports.truncate(REPORTS_MAX);
+    Some(response)
+}
+
+/// Serves this node's stalls to the other nodes.
+pub(crate) struct StallService(pub Stalls);
+
+impl PeerService for StallService {
+    fn call(&self, _: PeerIdentity, _: u16, body: Bytes) -> ServiceFuture<'_> {
+        Box::pin(async move {
+            let malformed = |_| PeerError::Service { code: 1, message: "malformed request".into() };
+            let request = rmp_serde::from_slice(&body).map_err(malformed)?;
+            Ok(vec![encode(&serve(&self.0, request))])
+        })
+    }
+
+    fn may_repeat(&self) -> bool {
+        true
+    }
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec_named(value).expect("a message is plain data").into()
+}

@@ -1,0 +1,100 @@
+//! Reports replicas on running brokers that stay outside the ISR without progress.
+//!
+//! A follower reports its own errors. This check on the leader needs no cooperation, so it also
+//! finds a follower that sees no error, does not fetch, or runs an older version.
+//!
+//! 1. A replica is watched while this broker leads its partition, its own broker is active, and it
+//!    is outside the ISR, not being removed and not throttled. A throttle may pause it for minutes.
+//! 2. It makes progress when it reports another synced offset.
+//! 3. The replicas of one broker take turns in one stream, so the progress of any of them counts
+//!    for all. A stuck one is reported once the others have caught up.
+//!
+//! The watch only reports; it changes nothing.
+
+use crate::replica::follower::throttle::UNLIMITED;
+use crate::replica::table::PartitionTable;
+use crate::stalls::{Kind, StallGuard, Stalls, Work};
+use rookery_raft::controller::balancer_control::running_move;
+use rookery_raft::ids::{MetadataOffset, NodeId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::image::broker_configs::BrokerConfigs;
+use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS, is_listed_replica};
+use std::collections::BTreeMap;
+
+/// Bounds the work of one check; each replica that catches up makes room for another.
+const REPORTED_PER_BROKER_MAX: usize = 500;
+
+pub(in crate::replica) struct CatchUpWatch {
+    node: NodeId,
+    stalls: Stalls,
+    /// The image from which `brokers` was built.
+    scanned_at: Option<MetadataOffset>,
+    brokers: BTreeMap<NodeId, BTreeMap<TopicIdPartition, Watched>>,
+}
+
+#[derive(Default)]
+struct Watched {
+    /// The last synced offset that the replica has reported.
+    synced: Option<i64>,
+    stall: Option<StallGuard>,
+}
+
+impl CatchUpWatch {
+    pub fn new(node: NodeId, stalls: Stalls) -> Self {
+        Self { node, stalls, scanned_at: None, brokers: BTreeMap::new() }
+    }
+
+    /// Compares each watched replica with the last check.
+    pub fn check(&mut self, table: &PartitionTable) {
+        let image = table.image.load_full();
+        if self.scanned_at.replace(image.offset) != Some(image.offset) {
+            self.scan(&image);
+        }
+        for (broker, replicas) in &mut self.brokers {
+            let mut has_progressed = false;
+            for (id, watched) in replicas.iter_mut() {
+                let synced = table.get(*id).and_then(|partition| {
+                    partition.with_leader(|leader| Some(leader.follower(*broker)?.fetched?.synced)).flatten()
+                });
+                has_progressed |= synced.is_some_and(|synced| watched.synced.replace(synced) != Some(synced));
+            }
+            if has_progressed {
+                replicas.values_mut().for_each(|watched| watched.stall = None);
+                continue;
+            }
+            for (id, watched) in replicas.iter_mut().take(REPORTED_PER_BROKER_MAX) {
+                let Some(partition) = table.get(*id) else { continue };
+                let stall = watched.stall.get_or_insert_with(|| {
+                    let work = Work::new(Kind::CatchUp, format!("bring broker {broker} into the ISR of"));
+                    self.stalls.guard(work.on(*id).with_peer(*broker))
+                });
+                let log_end = partition.log().offsets().log_end;
+                match watched.synced {
+                    Some(synced) => stall.failed(format_args!("it stays at offset {synced} of {log_end}")),
+                    None => stall.failed("no fetch of it has been accepted"),
+                }
+            }
+        }
+    }
+
+    fn scan(&mut self, image: &MetadataImage) {
+        let mut before = std::mem::take(&mut self.brokers);
+        for (id, state) in image.topics.partitions().filter(|(_, state)| state.leader == self.node) {
+            for broker in state.replicas.iter().filter(|id| !state.isr.contains(id) && !state.removing.contains(id)) {
+                if image.cluster.is_active(*broker) && !is_throttled(image, id, *broker) {
+                    let watched = before.get_mut(broker).and_then(|replicas| replicas.remove(&id));
+                    self.brokers.entry(*broker).or_default().insert(id, watched.unwrap_or_default());
+                }
+            }
+        }
+    }
+}
+
+/// Whether the balancer or a dynamic config limits the rate at which `broker` copies the partition.
+fn is_throttled(image: &MetadataImage, id: TopicIdPartition, broker: NodeId) -> bool {
+    let topic = image.topics.by_id(id.topic_id);
+    let list = topic.and_then(|topic| image.configs.topic(&topic.name, FOLLOWER_THROTTLED_REPLICAS));
+    let has_rate = || BrokerConfigs::new(broker, []).number(image, FOLLOWER_THROTTLED_RATE) as u64 != UNLIMITED;
+    running_move(image, id).is_some()
+        || list.is_some_and(|list| has_rate() && is_listed_replica(list, id.partition, broker))
+}

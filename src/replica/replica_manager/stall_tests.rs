@@ -1,0 +1,136 @@
+//! Replication that keeps failing is reported with its cause, and replication that works is not.
+
+use super::*;
+use crate::peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, ProbeOutcome};
+use crate::replica::KIND_FETCH;
+use crate::replica::error::CORRUPT_MESSAGE;
+use crate::replica::leader::catch_up_watch::CatchUpWatch;
+use crate::replica::message::{FetchPartition, FetchedPartition, ReplicaFetchResponse};
+use crate::replica::testing::*;
+use crate::stalls::SHOWN_AFTER;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS};
+use rookery_raft::record::{ConfigResource, MetadataRecord};
+use tokio::time::sleep;
+
+const TICK: Duration = Duration::from_millis(500);
+
+fn causes(manager: &ReplicaManager) -> Vec<String> {
+    manager.stalls().list().into_iter().map(|stall| format!("{}: {}", stall.work.action, stall.cause)).collect()
+}
+
+/// A leader that gives the same response to every fetch; `None` is a failed connection.
+#[derive(Default)]
+struct MockLeader(Mutex<Option<FetchedPartition>>);
+
+impl Carrier for MockLeader {
+    fn call(&self, node: NodeId, _: Lane, kind: u16, _: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        let partition = self.0.lock().clone().filter(|_| kind == KIND_FETCH);
+        Box::pin(async move {
+            sleep(TICK).await;
+            let partitions = vec![partition.ok_or(PeerError::Closed(node))?];
+            Ok(ReplicaFetchResponse { error: 0, session_id: 1, partitions }.encode().concat().into())
+        })
+    }
+
+    fn probe(&self, _: NodeId) -> BoxFuture<'static, ProbeOutcome> {
+        Box::pin(std::future::pending())
+    }
+}
+
+struct TokioClock(tokio::time::Instant);
+
+impl Clock for TokioClock {
+    fn now(&self) -> Duration {
+        self.0.elapsed()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        0
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_reports_why_it_cannot_replicate_until_it_can() {
+    let leader = Arc::new(MockLeader::default());
+    let pool = PeerPool::carried_by(identity(ME), AddressBook::new(), PeerEvents::new(), leader.clone());
+    let manager = start_as(ME, open(&store()), Arc::new(TokioClock(tokio::time::Instant::now())), pool);
+    let mut log = Log::new();
+    log.register(&manager, 1);
+    log.tell(&manager, &[registration(OTHER, 2)]);
+    log.tell(&manager, &topic("t", TOPIC, OTHER));
+    let response = |error, high_watermark, batches| FetchedPartition {
+        id: P,
+        error,
+        leader_epoch: LeaderEpoch(0),
+        high_watermark,
+        log_start: 0,
+        diverging: None,
+        batches,
+    };
+    let mut damaged = batch(&[1000]).to_vec();
+    *damaged.last_mut().unwrap() ^= 1;
+    for (response, expected) in [
+        (None, Some(format!("fetch from broker {OTHER}: the connection to node {OTHER} closed"))),
+        (Some(response(CORRUPT_MESSAGE, -1, vec![])), Some(format!("leader {OTHER} responds with CORRUPT_MESSAGE"))),
+        (Some(response(0, 0, vec![])), None),
+        (Some(response(0, 1, vec![damaged.into()])), Some(format!("cannot apply the response of leader {OTHER}: "))),
+    ] {
+        *leader.0.lock() = response;
+        sleep(SHOWN_AFTER + 10 * TICK).await;
+        let causes = causes(&manager);
+        assert_eq!(causes.len(), expected.iter().len(), "{causes:?}");
+        assert!(expected.is_none_or(|expected| causes[0].contains(&expected)), "{causes:?}");
+    }
+    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
+    assert_eq!(manager.stalls().list(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_reports_a_replica_without_progress_unless_it_is_throttled() {
+    let (store, mut log) = (store(), Log::new());
+    let manager = start(&store);
+    log.register(&manager, 1);
+    log.tell(&manager, &[registration(OTHER, 2)]);
+    log.tell(&manager, &[MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }]);
+    log.tell(&manager, &alone_of_two("t", TOPIC));
+    (0..100).for_each(|_| assert!(append(&manager, P, 0).is_ok()));
+    store.commit();
+    let mut watch = CatchUpWatch::new(ME, manager.stalls().clone());
+    // Runs the check for longer than the threshold, while the follower fetches at these offsets.
+    let mut observe = async |offset_at: fn(i64) -> Option<i64>| {
+        for tick in 0..30 {
+            if let Some(offset) = offset_at(tick) {
+                let position = FetchPartition {
+                    id: P,
+                    leader_epoch: LeaderEpoch(0),
+                    wanted: offset,
+                    synced: offset,
+                    last_fetched_epoch: LeaderEpoch(0),
+                    log_start: 0,
+                    max_bytes: 1,
+                };
+                manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &position).unwrap();
+            }
+            watch.check(&manager.table);
+            sleep(TICK).await;
+        }
+        causes(&manager).concat()
+    };
+    let stalled = |cause| format!("bring broker {OTHER} into the ISR of: {cause}");
+    assert_eq!(observe(|_| None).await, stalled("no fetch of it has been accepted"));
+    assert_eq!(observe(|tick| Some(1 + tick / 10)).await, "");
+    assert_eq!(observe(|_| Some(3)).await, stalled("it stays at offset 3 of 100"));
+
+    let config = |resource, name: &str, value: &str| MetadataRecord::Config {
+        resource,
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    log.tell(&manager, &[config(ConfigResource::topic("t"), FOLLOWER_THROTTLED_REPLICAS, "*")]);
+    assert_eq!(observe(|_| Some(3)).await, stalled("it stays at offset 3 of 100"), "no rate is set");
+    log.tell(&manager, &[config(ConfigResource::broker(OTHER), FOLLOWER_THROTTLED_RATE, "1")]);
+    assert_eq!(observe(|_| Some(3)).await, "");
+}

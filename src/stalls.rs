@@ -1,0 +1,316 @@
+//! [`Stalls`]: the work that keeps failing on one node, since when and why.
+//!
+//! A component that retries without a limit reports each failure here. Health, `why` and the
+//! `rookery_stalls` metric show the failures that have lasted for [`SHOWN_AFTER`]. Nothing else
+//! reads them: a stall never changes readiness or a decision.
+//!
+//! | the work | report with | ends |
+//! |---|---|---|
+//! | has a task that retries it | [`Stalls::guard`], [`StallGuard::failed`] | on [`StallGuard::succeeded`], or when the guard is dropped |
+//! | is repeated by a client or a peer | [`Stalls::failed`] | on [`Stalls::clear`], or [`EXPIRES_AFTER`] after the last failure |
+//!
+//! Each node has one table. `PeerPool::stalls`, `PeerEvents::stalls` and `Admission::stalls` all
+//! return it. It holds at most [`ENTRIES_MAX`] entries of each [`Kind`], and [`TEXT_MAX`] bytes of
+//! each text. Its lock is taken last, and never held during a call.
+
+use parking_lot::{Mutex, MutexGuard};
+use rookery_raft::ids::{NodeId, TopicIdPartition};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Longer than an election or a failover, whose failures need no attention.
+pub(crate) const SHOWN_AFTER: Duration = Duration::from_secs(10);
+/// Longer than the retry backoff of the common Kafka clients.
+pub(crate) const EXPIRES_AFTER: Duration = Duration::from_secs(20);
+const ENTRIES_MAX: usize = 1000;
+const TEXT_MAX: usize = 400;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The owner of the entries that have no guard.
+const UNGUARDED: u64 = 0;
+
+/// The area of a stall. Causes are listed before the symptoms that they produce.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// Replication of the metadata log, and requests to the controller.
+    Metadata,
+    /// Connections between nodes.
+    Peer,
+    /// Work on the local logs.
+    Storage,
+    /// A follower's fetches.
+    Replication,
+    /// Loads and writes of the group and transaction coordinators.
+    Coordinator,
+    /// Connections and requests of clients that are refused again and again.
+    Client,
+    /// A leader sees no progress of a replica outside the ISR.
+    CatchUp,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 7] =
+        [Kind::Metadata, Kind::Peer, Kind::Storage, Kind::Replication, Kind::Coordinator, Kind::Client, Kind::CatchUp];
+
+    /// The name in metrics and between nodes.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Kind::Metadata => "metadata",
+            Kind::Peer => "peer",
+            Kind::Storage => "storage",
+            Kind::Replication => "replication",
+            Kind::Coordinator => "coordinator",
+            Kind::Client => "client",
+            Kind::CatchUp => "catch_up",
+        }
+    }
+}
+
+/// What fails. Equal values name the same stall.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Work {
+    pub kind: Kind,
+    /// Completes "node 1 has failed to", and is followed by the partition if there is one.
+    pub action: Cow<'static, str>,
+    pub partition: Option<TopicIdPartition>,
+    /// The other node that is involved. `why broker` shows the stall for that node too.
+    pub peer: Option<NodeId>,
+}
+
+impl Work {
+    pub fn new(kind: Kind, action: impl Into<Cow<'static, str>>) -> Self {
+        let action = match action.into() {
+            Cow::Owned(action) => Cow::Owned(shorten(action)),
+            constant => constant,
+        };
+        Self { kind, action, partition: None, peer: None }
+    }
+
+    pub fn on(self, partition: TopicIdPartition) -> Self {
+        Self { partition: Some(partition), ..self }
+    }
+
+    pub fn with_peer(self, peer: NodeId) -> Self {
+        Self { peer: Some(peer), ..self }
+    }
+}
+
+/// Work that has been failing for at least [`SHOWN_AFTER`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stall {
+    pub work: Work,
+    /// The time since the first failure.
+    pub age: Duration,
+    /// The last error. It may contain text from a client.
+    pub cause: String,
+}
+
+/// A handle to one node's stalls.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Stalls(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    table: Mutex<Table>,
+    /// Whether each kind may have entries, so that a success normally takes no lock.
+    in_use: [AtomicBool; Kind::ALL.len()],
+    guards: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// By kind. The key includes the guard, because a task may overlap with its successor.
+    entries: [BTreeMap<(Work, u64), Entry>; Kind::ALL.len()],
+    swept: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    first: Instant,
+    last: Instant,
+    cause: String,
+}
+
+impl Stalls {
+    /// Reports one failure of work that no task owns. It is shown once it has recurred for
+    /// [`SHOWN_AFTER`].
+    pub fn failed(&self, work: Work, cause: impl Display) {
+        self.record((work, UNGUARDED), Instant::now(), cause.to_string());
+    }
+
+    /// Ends a stall that was reported with [`Self::failed`]. Cheap enough to call on each success.
+    pub fn clear(&self, work: Work) {
+        if self.0.in_use[work.kind as usize].load(Ordering::Relaxed) {
+            self.table().entries[work.kind as usize].remove(&(work, UNGUARDED));
+        }
+    }
+
+    /// Returns a reporter for a task's retries. Nothing is stored until the first failure.
+    pub fn guard(&self, work: Work) -> StallGuard {
+        let owner = self.0.guards.fetch_add(1, Ordering::Relaxed) + 1;
+        StallGuard { stalls: self.clone(), key: (work, owner), since: None }
+    }
+
+    /// The current stalls, in the order of their kinds.
+    pub fn list(&self) -> Vec<Stall> {
+        let now = Instant::now();
+        let table = self.table();
+        let lasting = table.entries.iter().flatten().filter(|((_, owner), entry)| {
+            let failed_until = if *owner == UNGUARDED { entry.last } else { now };
+            failed_until.duration_since(entry.first) >= SHOWN_AFTER
+        });
+        lasting
+            .map(|((work, _), entry)| Stall {
+                work: work.clone(),
+                age: now.duration_since(entry.first),
+                cause: entry.cause.clone(),
+            })
+            .collect()
+    }
+
+    /// Brings the gauge up to date.
+    pub fn export_metrics(&self) {
+        let stalls = self.list();
+        for kind in Kind::ALL {
+            let count = stalls.iter().filter(|stall| stall.work.kind == kind).count();
+            metrics::gauge!("rookery_stalls", "kind" => kind.as_str()).set(count as f64);
+        }
+    }
+
+    fn record(&self, key: (Work, u64), first: Instant, cause: String) {
+        let kind = key.0.kind as usize;
+        let mut table = self.table();
+        let entries = &mut table.entries[kind];
+        let known = entries.get(&key).map(|entry| entry.first);
+        if known.is_some() || entries.len() < ENTRIES_MAX {
+            entries.insert(key, Entry { first: known.unwrap_or(first), last: Instant::now(), cause: shorten(cause) });
+            self.0.in_use[kind].store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Locks the table, and removes the entries that have expired.
+    fn table(&self) -> MutexGuard<'_, Table> {
+        let now = Instant::now();
+        let mut table = self.0.table.lock();
+        if table.swept.is_none_or(|at| now.duration_since(at) >= SWEEP_INTERVAL) {
+            table.swept = Some(now);
+            for (entries, in_use) in table.entries.iter_mut().zip(&self.0.in_use) {
+                entries
+                    .retain(|(_, owner), entry| *owner != UNGUARDED || now.duration_since(entry.last) < EXPIRES_AFTER);
+                in_use.store(!entries.is_empty(), Ordering::Relaxed);
+            }
+        }
+        table
+    }
+}
+
+/// Reports the failures of one task. Dropping it ends the stall.
+#[derive(Debug)]
+pub(crate) struct StallGuard {
+    stalls: Stalls,
+    key: (Work, u64),
+    /// Also kept here, because a full table may take the entry only later.
+    since: Option<Instant>,
+}
+
+impl StallGuard {
+    /// Starts the stall, or replaces its cause.
+    pub fn failed(&mut self, cause: impl Display) {
+        let since = *self.since.get_or_insert_with(Instant::now);
+        self.stalls.record(self.key.clone(), since, cause.to_string());
+    }
+
+    /// Ends the stall. Takes no lock unless there was a failure.
+    pub fn succeeded(&mut self) {
+        if self.since.take().is_some() {
+            self.stalls.table().entries[self.key.0.kind as usize].remove(&self.key);
+        }
+    }
+}
+
+impl Drop for StallGuard {
+    fn drop(&mut self) {
+        self.succeeded();
+    }
+}
+
+fn shorten(mut text: String) -> String {
+    if text.len() > TEXT_MAX {
+        text.truncate(text.floor_char_boundary(TEXT_MAX - '…'.len_utf8()));
+        text.push('…');
+        text.shrink_to_fit();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::advance;
+
+    fn work() -> Work {
+        Work::new(Kind::Client, "accept a request")
+    }
+
+    fn causes(stalls: &Stalls) -> Vec<String> {
+        stalls.list().into_iter().map(|stall| stall.cause).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guard_shows_its_last_cause_from_the_threshold_until_it_succeeds_or_is_dropped() {
+        let stalls = Stalls::default();
+        let mut guard = stalls.guard(work());
+        guard.failed("first");
+        advance(SHOWN_AFTER / 2).await;
+        guard.failed("second");
+        assert_eq!(stalls.list(), []);
+        advance(EXPIRES_AFTER * 2).await;
+        let age = SHOWN_AFTER / 2 + EXPIRES_AFTER * 2;
+        assert_eq!(stalls.list(), [Stall { work: work(), age, cause: "second".to_owned() }]);
+        guard.succeeded();
+        guard.failed("third");
+        assert_eq!(stalls.list(), []);
+
+        let mut successor = stalls.guard(work());
+        successor.failed("fourth");
+        advance(SHOWN_AFTER).await;
+        drop(guard);
+        assert_eq!(causes(&stalls), ["fourth"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unguarded_failure_is_shown_only_while_it_recurs() {
+        let stalls = Stalls::default();
+        stalls.failed(work(), "too large");
+        advance(SHOWN_AFTER).await;
+        assert_eq!(stalls.list(), []);
+        stalls.failed(work(), "too large");
+        assert_eq!(causes(&stalls), ["too large"]);
+        advance(EXPIRES_AFTER).await;
+        stalls.failed(work(), "much later");
+        assert_eq!(stalls.list(), []);
+        advance(SHOWN_AFTER).await;
+        stalls.failed(work(), "again");
+        assert_eq!(causes(&stalls), ["again"]);
+        stalls.clear(work());
+        assert_eq!(stalls.list(), []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_one_kind_is_bounded_and_hides_no_other_kind() {
+        let stalls = Stalls::default();
+        let long = "é".repeat(TEXT_MAX);
+        for _ in 0..2 {
+            (0..2 * ENTRIES_MAX).for_each(|n| stalls.failed(Work::new(Kind::Client, format!("{n}{long}")), &long));
+            stalls.failed(Work::new(Kind::Peer, "connect"), "refused");
+            advance(SHOWN_AFTER).await;
+        }
+        let listed = stalls.list();
+        assert_eq!((listed.len(), listed[0].work.kind), (ENTRIES_MAX + 1, Kind::Peer));
+        assert!(listed.iter().all(|stall| stall.cause.len().max(stall.work.action.len()) <= TEXT_MAX));
+    }
+}
