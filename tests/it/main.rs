@@ -83,6 +83,7 @@ mod exactly_once_admin;
 #[cfg(feature = "rocksdb")]
 mod harness;
 #[cfg(feature = "rocksdb")]
+mod fetch_sessions;
 mod health;
 #[cfg(feature = "rocksdb")]
 mod history;

@@ -115,8 +115,8 @@ mod tests {
     use super::*;
     use crate::replica::message::FetchPartition;
     use crate::replica::testing::*;
-    use crate::replica::{AppendOutcome, ReplicaManager};
-    use crate::storage::MemoryStore;
+    use crate::replica::{AppendOutcome, ConsumerFetch, ReplicaManager};
+    use crate::storage::{MemoryStore, ReadLimit};
     use rookery_raft::ids::BrokerEpoch;
 
     fn append_at(manager: &ReplicaManager, timestamps: &[i64]) -> AppendOutcome {
@@ -138,6 +138,19 @@ mod tests {
 
     fn found(offset: i64, timestamp_ms: i64, epoch: i32) -> Result<FoundOffset, ReplicaError> {
         Ok(FoundOffset { offset, timestamp_ms, leader_epoch: LeaderEpoch(epoch) })
+    }
+
+    /// A follower that has synced the records of epoch 0 below `offset`.
+    fn follower_at(offset: i64, leader_epoch: i32) -> FetchPartition {
+        FetchPartition {
+            id: P,
+            leader_epoch: LeaderEpoch(leader_epoch),
+            wanted: offset,
+            synced: offset,
+            last_fetched_epoch: LeaderEpoch(0),
+            log_start: 0,
+            max_bytes: 1,
+        }
     }
 
     const ANY: LeaderEpoch = LeaderEpoch::NONE;
@@ -191,18 +204,50 @@ mod tests {
             assert_eq!(find(spec).await, Err(ReplicaError::OffsetNotAvailable), "{spec:?}");
         }
         assert_eq!(find(OffsetSpec::Earliest).await, found(0, -1, 0));
-        let asked = FetchPartition {
-            id: P,
-            leader_epoch: LeaderEpoch(1),
-            wanted: 1,
-            synced: 1,
-            last_fetched_epoch: LeaderEpoch(0),
-            log_start: 0,
-            max_bytes: 1,
-        };
+        let asked = follower_at(1, 1);
         manager.partition(P).expect("a replica").follower_fetch(OTHER, BrokerEpoch(2), &asked).expect("it follows");
         assert_eq!(find(OffsetSpec::Latest).await, found(1, -1, 1));
         assert_eq!(find(OffsetSpec::Timestamp(0)).await, found(0, 1000, 0));
+    }
+
+    #[tokio::test]
+    async fn a_new_leader_finds_committed_records_by_time_before_it_knows_the_high_watermark() {
+        for (uncommitted, largest) in [(2000, found(1, 3000, 0)), (4000, Err(ReplicaError::OffsetNotAvailable))] {
+            let (store, mut log) = (store(), Log::new());
+            let manager = start(&store);
+            log.register(&manager, 1);
+            log.tell(&manager, &topic("t", TOPIC, ME));
+            append_at(&manager, &[1000, 3000]);
+            append_at(&manager, &[uncommitted]);
+            store.commit();
+            manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &follower_at(2, 0)).unwrap();
+            log.tell(&manager, &[change_of(1, ME)]);
+            let find = |spec| manager.find_offset(P, ANY, spec);
+            assert_eq!(find(OffsetSpec::Timestamp(1500)).await, found(1, 3000, 0));
+            assert_eq!(find(OffsetSpec::Timestamp(3500)).await, Err(ReplicaError::OffsetNotAvailable));
+            assert_eq!(find(OffsetSpec::MaxTimestamp).await, largest);
+            assert_eq!(find(OffsetSpec::Latest).await, Err(ReplicaError::OffsetNotAvailable));
+        }
+    }
+
+    /// Otherwise a consumer would go back to a deleted offset, and from there by its reset policy.
+    #[tokio::test]
+    async fn no_epoch_ends_below_the_log_start_for_a_consumer() {
+        let (store, mut log, manager) = five_records();
+        log.tell(&manager, &[change_of(1, ME)]);
+        append_at(&manager, &[5000, 6000, 7000]);
+        store.commit();
+        let partition = manager.partition(P).unwrap();
+        partition.delete_records(7).unwrap();
+        let end = partition.epoch_end(ANY, LeaderEpoch(0)).unwrap();
+        assert_eq!(end, Some(EpochEndOffset { epoch: LeaderEpoch(0), end_offset: 7 }));
+        let diverging_end = |offset| {
+            let fetch = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: 0, max_bytes: 1 };
+            let read = partition.consumer_read(&fetch, ReadLimit { max_bytes: 1, at_least_one: true }, true);
+            read.map(|read| read.unwrap().diverging.map(|diverging| diverging.end_offset))
+        };
+        assert!(matches!(diverging_end(6), Err(ReplicaError::OffsetOutOfRange { .. })));
+        assert_eq!([7, 8].map(diverging_end), [Ok(None), Ok(Some(7))]);
     }
 
     #[tokio::test]

@@ -15,6 +15,7 @@ mod late_answers;
 pub(super) mod newcomers;
 mod no_room;
 mod races;
+mod trimmed;
 mod world;
 
 use crate::simulation::invariants::Violation;

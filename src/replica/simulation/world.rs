@@ -333,6 +333,14 @@ impl Lone {
         Self { store, partition, service, context, clock }
     }
 
+    /// The same broker after a crash.
+    pub fn crashed(self, id: NodeId) -> Self {
+        self.store.crash(0);
+        self.store.reopen().expect("reopens");
+        let (partition, context, _, service) = open(id, &self.store, BrokerEpoch(i64::from(id.0)), &self.clock);
+        Self { partition, service, context, ..self }
+    }
+
     /// Milliseconds pass; the time then.
     pub fn pass(&self, millis: u64) -> Duration {
         self.clock.0.fetch_add(millis, Ordering::Relaxed);

@@ -1,0 +1,202 @@
+//! Two replicas whose logs are trimmed from the front, in every short history.
+
+use super::controller::Controller;
+use super::world::{Lone, PARTITION};
+use crate::replica::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
+use crate::replica::leader::replica_service::Collected;
+use crate::replica::leader::state::{BrokerView, PartitionState};
+use crate::replica::partition::Applied;
+use crate::storage::ReadLimit;
+use bytes::Bytes;
+use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const OLD: NodeId = NodeId(1);
+const NEW: NodeId = NodeId(2);
+const RECORDS_PER_BATCH: i64 = 2;
+
+/// `OLD` leads, then `NEW` is elected, perhaps uncleanly, and `OLD` returns as its follower.
+#[derive(Debug, Clone, Copy)]
+struct History {
+    /// Batches that `NEW` copies from `OLD`.
+    shared: i64,
+    /// The log start of `OLD` during that copy.
+    copied_from: i64,
+    /// Further batches of `OLD`. They belong to a transaction that never ends.
+    lost: i64,
+    old_start: i64,
+    /// Batches that `NEW` writes.
+    written: i64,
+    new_start: i64,
+    /// Whether empty logs lose their leader epochs, as in the directories of earlier releases.
+    forgets_epochs: bool,
+    crashes: bool,
+}
+
+fn histories() -> Vec<History> {
+    let mut all = Vec::new();
+    for (shared, lost, written) in (0..27).map(|n| (n % 3, n / 3 % 3, n / 9)) {
+        for copied_from in 0..=shared * RECORDS_PER_BATCH {
+            for old_start in copied_from..=(shared + lost) * RECORDS_PER_BATCH {
+                for new_start in copied_from..=(shared + written) * RECORDS_PER_BATCH {
+                    all.extend([(false, false), (false, true), (true, true)].map(|(forgets_epochs, crashes)| {
+                        History { shared, copied_from, lost, old_start, written, new_start, forgets_epochs, crashes }
+                    }));
+                }
+            }
+        }
+    }
+    all
+}
+
+struct Metadata {
+    state: PartitionState,
+    brokers: BTreeMap<NodeId, BrokerView>,
+}
+
+impl Metadata {
+    /// Elects `leader` as the only member of the ISR.
+    fn elect(&mut self, leader: NodeId, replica: &Lone) {
+        let epoch = self.state.leader_epoch.0 + 1;
+        self.state.leader = leader;
+        self.state.leader_epoch = LeaderEpoch(epoch);
+        self.state.partition_epoch = PartitionEpoch(epoch);
+        self.state.isr = [leader].into();
+        self.state.min_insync_replicas = 1;
+        assert_eq!(replica.partition.apply(&self.state, &self.brokers), Ok(Applied::BecameLeader));
+    }
+
+    /// Lets `follower` fetch until the leader has nothing more for it.
+    fn replicate(&self, leader: &Lone, id: NodeId, follower: &Lone) -> Result<(), String> {
+        let partition = &follower.partition;
+        let epoch = self.state.leader_epoch;
+        partition.apply(&self.state, &self.brokers).unwrap();
+        let mut fetcher = Fetcher::new(ClusterId::NONE, id, BrokerEpoch(id.0.into()), FetcherConfig::default());
+        fetcher.start(PARTITION, epoch, partition.follower_position(epoch).unwrap());
+        for _ in 0..10 {
+            let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap()).unwrap();
+            let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
+                unreachable!("a forced response");
+            };
+            let Some(event) = fetcher.on_response(slot.response(partitions).0, Duration::ZERO).pop() else {
+                return Ok(());
+            };
+            match event {
+                FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => partition
+                    .append_as_follower(epoch, asked, &batches, high_watermark)
+                    .and_then(|_| partition.follow_log_start(epoch, log_start)),
+                FetchEvent::Diverged { asked, diverging, .. } => {
+                    partition.resolve_divergence(epoch, asked, diverging, Default::default()).map(drop)
+                }
+                FetchEvent::OutOfRange { asked, log_start, .. } => partition.restart(epoch, asked, log_start).map(drop),
+            }
+            .map_err(|error| format!("the follower is stuck: {error}"))?;
+            follower.store.commit();
+            fetcher.moved(PARTITION, epoch, partition.follower_position(epoch).unwrap());
+        }
+        Err("the follower repeats its fetch".into())
+    }
+}
+
+fn write(leader: &Lone, batches: i64, is_transactional: bool) {
+    for index in 0..batches {
+        let mut batch = RecordBatchBuilder::new();
+        if is_transactional {
+            batch = batch.producer(7, 0, (index * RECORDS_PER_BATCH) as i32).transactional(true);
+        }
+        for _ in 0..RECORDS_PER_BATCH {
+            batch.push(0, None, None, &[]);
+        }
+        leader.append(batch.build().unwrap().into_bytes());
+    }
+    leader.store.commit();
+}
+
+fn trim(leader: &Lone, log_start: i64) {
+    leader.partition.delete_records(log_start).unwrap();
+    leader.store.commit();
+}
+
+fn restart(id: NodeId, replica: Lone, history: History) -> Lone {
+    let log = replica.partition.log();
+    if history.forgets_epochs && log.offsets().log_start == log.offsets().log_end {
+        log.truncate_fully_and_start_at(log.offsets().log_end, log.end()).unwrap();
+        replica.store.commit();
+    }
+    if history.crashes { replica.crashed(id) } else { replica }
+}
+
+fn batches(replica: &Lone, from: i64) -> Vec<Bytes> {
+    let limit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
+    replica.partition.log().read(from, i64::MAX, limit).unwrap().batches
+}
+
+fn run(history: History, mut metadata: Metadata) -> Result<(), String> {
+    let (old, new) = (Lone::new(OLD), Lone::new(NEW));
+    metadata.elect(OLD, &old);
+    write(&old, history.shared, false);
+    trim(&old, history.copied_from);
+    metadata.replicate(&old, NEW, &new)?;
+    // A new leader epoch withdraws the proposal to add the follower to the ISR.
+    metadata.elect(OLD, &old);
+    write(&old, history.lost, true);
+    trim(&old, history.old_start);
+
+    metadata.elect(NEW, &new);
+    write(&new, history.written, false);
+    trim(&new, history.new_start);
+    let (old, new) = (restart(OLD, old, history), restart(NEW, new, history));
+    metadata.elect(NEW, &new);
+    metadata.replicate(&new, OLD, &old)?;
+    if new.partition.pending_proposal().is_none() {
+        return Err("the follower does not join the ISR".into());
+    }
+    write(&new, 1, false);
+    metadata.replicate(&new, OLD, &old)?;
+
+    let old = restart(OLD, old, history);
+    let log = old.partition.log();
+    let offsets = log.offsets();
+    // Only a deletion of shared records applies to the new leader's log too.
+    let deleted = history.new_start.max(history.old_start.min(history.shared * RECORDS_PER_BATCH));
+    if !(history.new_start..=deleted).contains(&offsets.log_start) {
+        return Err(format!("the follower's log starts at {}", offsets.log_start));
+    }
+    if batches(&old, offsets.log_start) != batches(&new, offsets.log_start) {
+        return Err("the logs differ".into());
+    }
+    if log.last_stable_offset(offsets.log_end) != offsets.log_end {
+        return Err("the follower keeps a transaction that the leader does not have".into());
+    }
+    Ok(())
+}
+
+#[test]
+fn a_follower_converges_wherever_the_logs_start() {
+    let entry = Controller::new(&[OLD, NEW]).now().clone();
+    let mut failures = BTreeMap::new();
+    for history in histories() {
+        if let Err(what) = run(history, Metadata { state: entry.state.clone(), brokers: entry.brokers.clone() }) {
+            failures.entry(what).or_insert(history);
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn an_in_sync_follower_keeps_an_empty_log_that_starts_above_the_leaders() {
+    let entry = Controller::new(&[OLD, NEW]).now().clone();
+    let mut metadata = Metadata { state: entry.state, brokers: entry.brokers };
+    let (leader, follower) = (Lone::new(OLD), Lone::new(NEW));
+    metadata.elect(OLD, &leader);
+    write(&leader, 2, false);
+    let log = follower.partition.log();
+    log.truncate_fully_and_start_at(4, log.end()).unwrap();
+    metadata.state.isr.insert(NEW);
+    metadata.state.partition_epoch.0 += 1;
+    leader.partition.apply(&metadata.state, &metadata.brokers).unwrap();
+    metadata.replicate(&leader, NEW, &follower).unwrap();
+    assert_eq!((log.offsets().log_start, log.offsets().log_end), (4, 4));
+}
