@@ -1,14 +1,17 @@
 # `make help` lists the targets. Their logic lives in scripts/.
 .DEFAULT_GOAL := help
+ifeq ($(PROFILE),quick)
+export ROOKERY ?= $(abspath $(or $(CARGO_TARGET_DIR),target))/quick/rookery
+endif
 .PHONY: help root setup build package test-package cluster cluster-stop cluster-status cluster-logs cluster-clean test test-long sim test-console test-clients test-upgrade faults faults-gaps faults-latency faults-rolling faults-calm faults-campaign faults-table faults-check verify fix bench bench-micro growth scale soak clean
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 18
 
-setup: ## Install system packages, build RocksDB once and configure cargo to use it
+setup: ## Install system packages and RocksDB once, and configure cargo (ROOKERY_ROCKSDB=source or conda)
 	@scripts/setup
-build: setup ## Build the release binary
-	@cargo build --release --locked
+build: setup ## Build the release binary (PROFILE=quick builds faster, for any target that runs it)
+	@cargo build --profile $(or $(filter quick,$(PROFILE)),release) --locked
 package: ## Build the tarball, the .deb and the container image into target/dist (PGO=0 ROOKERY=)
 	@scripts/packages package && scripts/packaging/build
 test-package: root package ## Test the packages, the compose file and the Helm chart; needs root
@@ -30,7 +33,7 @@ test-long: setup ## Run 1,000 simulation seeds, Kafka's tools and clients, and a
 	@scripts/test-long
 sim: ## Run the simulations with many seeds in an optimized build (SEEDS=)
 	@ROOKERY_SIM_SEEDS="$(or $(SEEDS),1000)" scripts/sim
-test-upgrade: setup ## Upgrade three nodes from the released commit, roll back, upgrade and finalize, under load (ROOKERY_OLD= ROOKERY=)
+test-upgrade: setup ## Upgrade three nodes from a released commit, roll back, upgrade and finalize, under load (RELEASE= ROOKERY_OLD= ROOKERY=)
 	@scripts/test-upgrade
 test-console: setup ## Test the web console in Chromium against real nodes (ROOKERY=)
 	@[ -n "$(ROOKERY)" ] || cargo build --locked --bin rookery
