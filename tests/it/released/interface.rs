@@ -1,7 +1,7 @@
 //! Lists the names that scripts and clients depend on, and checks that no released one is gone.
 //!
-//! `tests/fixtures/interface.txt` is the same list, taken from the released binary. Each line is
-//! `subject: name name ...`. Additions pass, and help texts are free to change.
+//! Each `interface.txt` in `tests/fixtures` is the same list, taken from a released binary. Each
+//! line is `subject: name name ...`. Additions pass, and help texts are free to change.
 
 use super::{api_versions, command, fixtures, path_from};
 use crate::harness::{BINARY, Cluster, Role, run};
@@ -44,9 +44,23 @@ const SCRIPT: &[&str] = &[
     "group delete g --bootstrap",
     "topic grow t --partitions 2 --bootstrap",
     "topic delete t --bootstrap",
+    "queue create q --partitions 1 --http",
+    "queue configure q --max-deliveries 3 --http",
+    "queue send q record --http",
+    "queue redrive q --http",
+    "balancer mode --http",
+    "cluster finalize-upgrade --dry-run --http",
+    "user create u --bootstrap",
+    "user list --bootstrap",
+    "user delete u --bootstrap",
+    "quota set --user u producer_byte_rate=1000 --bootstrap",
+    "quota list --bootstrap",
+    "quota delete --user u --bootstrap",
 ];
 
-/// Released entries that this build lacks on purpose.
+/// Each release's list, and the entries of it that this build lacks on purpose.
+const RELEASES: &[(&str, &[&str])] = &[("interface.txt", WITHDRAWN), ("2dd6ccb2/interface.txt", &[])];
+
 const WITHDRAWN: &[&str] = &[
     // Refused, so that a client with an unset plan does not rebalance the whole cluster.
     "schema MovesToBegin: .partitions:null",
@@ -216,13 +230,15 @@ fn elements(array: &Value) -> impl Iterator<Item = &Value> {
 #[test]
 fn every_released_name_still_exists() {
     let Interface(current) = Interface::of(Path::new(BINARY), Path::new(env!("CARGO_MANIFEST_DIR")));
-    let mut missing = Vec::new();
-    for line in fs::read_to_string(fixtures().join("interface.txt")).unwrap().lines().skip(1) {
-        let (subject, names) = line.split_once(": ").unwrap();
-        let exists = |name: &str| current.get(subject).is_some_and(|names| names.contains(name));
-        missing.extend(names.split(' ').filter(|name| !exists(name)).map(|name| format!("{subject}: {name}")));
+    for (file, withdrawn) in RELEASES {
+        let mut missing = Vec::new();
+        for line in fs::read_to_string(fixtures().join(file)).unwrap().lines().skip(1) {
+            let (subject, names) = line.split_once(": ").unwrap();
+            let exists = |name: &str| current.get(subject).is_some_and(|names| names.contains(name));
+            missing.extend(names.split(' ').filter(|name| !exists(name)).map(|name| format!("{subject}: {name}")));
+        }
+        assert_eq!(missing, *withdrawn, "listed in {file}, but missing from this build");
     }
-    assert_eq!(missing, WITHDRAWN, "released, but missing from this build");
 }
 
 #[test]
@@ -232,5 +248,7 @@ fn generate() {
     for (subject, names) in Interface::of(&path_from("FIXTURE_BINARY"), &path_from("FIXTURE_SOURCE")).0 {
         writeln!(text, "{subject}: {}", Vec::from_iter(names).join(" ")).unwrap();
     }
-    fs::write(fixtures().join("interface.txt"), text).unwrap();
+    let folder = fixtures().join(path_from("FIXTURE_RELEASE"));
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join("interface.txt"), text).unwrap();
 }

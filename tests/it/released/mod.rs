@@ -1,4 +1,4 @@
-//! Compatibility with the released commit, f83a2cd.
+//! Compatibility with the released commits, f83a2cd and 2dd6ccb2.
 //!
 //! | file | what it checks |
 //! |---|---|

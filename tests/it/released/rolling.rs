@@ -31,38 +31,45 @@ fn an_upgrade_a_rollback_and_a_finalized_upgrade_lose_nothing() {
     }
     test.restart(0, &new);
     test.restart(1, &new);
-    // Both an old and a new active controller must leave the version as it is.
-    for old_node_leads in [true, false] {
+    let has_newer_version = rookery_raft::image::supported_features()["metadata.version"].max > released;
+    // The controller moves in both directions between the versions.
+    for old_node_leads in [true, false, true] {
         test.move_controller(|i| (i == 2) == old_node_leads);
-        let error = try_command(&test.cluster, FINALIZE).expect_err("finalized beside an old node");
-        eprintln!("finalizing is refused: {}", error.trim());
-        assert!(error.contains("older version: 3"), "{error}");
-        // The command checks before it asks the controller; Kafka's tools do not.
-        let update = FeatureUpdateKey {
-            feature: "metadata.version".into(),
-            max_version_level: released + 1,
-            ..Default::default()
-        };
-        let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-        let response = ask(test.cluster.nodes[0].kafka, 2, &request);
-        assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code(), "{response:?}");
+        if has_newer_version {
+            check_finalizing_is_refused(&test.cluster, released);
+        }
     }
     test.restart(2, &new);
     assert!((0..NODES).all(|i| metadata_version(&test.cluster, i) == released));
 
-    command(&test.cluster, FINALIZE);
-    let is_finalized = |i| metadata_version(&test.cluster, i) > released;
-    test.cluster.until("every node reports the new version", || (0..NODES).all(is_finalized).then_some(()));
+    if has_newer_version {
+        command(&test.cluster, FINALIZE);
+        let is_finalized = |i| metadata_version(&test.cluster, i) > released;
+        test.cluster.until("every node reports the new version", || (0..NODES).all(is_finalized).then_some(()));
 
-    test.stop(2);
-    let node = &test.cluster.nodes[2];
-    let ports = [node.kafka, node.peer, node.http];
-    let (error, _) =
-        refused_by(&old, &server_args(3, node.role, &test.cluster.data_dir(2), ports, &test.cluster.voters()));
-    eprintln!("the old binary is refused: {error}");
-    assert!(error.contains("version"), "{error}");
-    test.launch(2, &new);
+        test.stop(2);
+        let node = &test.cluster.nodes[2];
+        let ports = [node.kafka, node.peer, node.http];
+        let (error, _) =
+            refused_by(&old, &server_args(3, node.role, &test.cluster.data_dir(2), ports, &test.cluster.voters()));
+        eprintln!("the old binary is refused: {error}");
+        assert!(error.contains("version"), "{error}");
+        test.launch(2, &new);
+    }
     test.check();
+}
+
+/// Node 3 runs the released binary.
+fn check_finalizing_is_refused(cluster: &Cluster, released: i16) {
+    let error = try_command(cluster, FINALIZE).expect_err("finalized beside an old node");
+    eprintln!("finalizing is refused: {}", error.trim());
+    assert!(error.contains("older version: 3"), "{error}");
+    // The command checks before it asks the controller; Kafka's tools do not.
+    let update =
+        FeatureUpdateKey { feature: "metadata.version".into(), max_version_level: released + 1, ..Default::default() };
+    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    let response = ask(cluster.nodes[0].kafka, 2, &request);
+    assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code(), "{response:?}");
 }
 
 struct LoadedCluster {

@@ -40,7 +40,10 @@ fn generate() {
     if has_security {
         security::write_balancer_state(&cluster);
     }
-    let fixture = contents::fixture_for(&cluster);
+    let mut fixture = contents::fixture_for(&cluster);
+    if let Ok(release) = std::env::var("FIXTURE_RELEASE") {
+        fixture.set_file_name(format!("{release}-{}", fixture.file_name().unwrap().display()));
+    }
     // The last run stays in the journal and in the metadata log's write-ahead log.
     cluster.kill(0);
     archive(&cluster.data_dir(0), &fixture);
