@@ -1,7 +1,7 @@
 //! Ends and renews locks: acknowledgements, and the end of a share session.
 
 use super::locks::Lock;
-use super::records::Outcome;
+use super::records::{Outcome, Record, State};
 use super::{Ack, AckKind, Claim, Holder, Now, REASON_BYTES_MAX, Refusal, SharePartition, Ticket};
 use crate::coordinator::group::share::DeadLetterCause;
 use crate::planted::planted;
@@ -16,9 +16,14 @@ fn invalid_state(message: &'static str) -> Result<(), Refusal> {
     Err(Refusal { code: ErrorCode::InvalidRecordState, message })
 }
 
+fn is_finishing(record: &Record) -> bool {
+    record.state == State::Committing(Outcome::Finish)
+}
+
 impl SharePartition {
     /// Applies all acknowledgements or none. The caller confirms them when the ticket is committed.
-    /// Renewals alone need no write, and have no ticket.
+    /// Renewals alone need no write, and have no ticket. A member's late acknowledgements of
+    /// finished records are [ignored](Self::late_below).
     pub fn acknowledge(&mut self, claim: Claim<'_>, acks: &[Ack], now: Now) -> Result<Option<Ticket>, Refusal> {
         self.tick(now);
         let mut previous = -1;
@@ -29,11 +34,12 @@ impl SharePartition {
             previous = ack.last_offset;
             self.check_options(&ack.kind)?;
         }
-        acks.iter().try_for_each(|ack| self.check_locks(claim, ack))?;
+        let late_below = self.late_below(claim, acks);
+        acks.iter().try_for_each(|ack| self.check_locks(claim, ack, late_below))?;
         // Records that fail together share their jitter, so they stay one range and one fetch.
         let random = self.jitter.random();
         for ack in acks {
-            for offset in ack.first_offset..=ack.last_offset {
+            for offset in self.held(claim, ack).collect::<Vec<_>>() {
                 self.apply(offset, &ack.kind, random, now);
             }
         }
@@ -71,12 +77,39 @@ impl SharePartition {
         }
     }
 
-    fn check_locks(&self, claim: Claim<'_>, ack: &Ack) -> Result<(), Refusal> {
+    /// The offsets of `ack` that the sender has locked.
+    fn held(&self, claim: Claim<'_>, ack: &Ack) -> impl Iterator<Item = i64> {
+        let locks = self.locks.range(ack.first_offset..=ack.last_offset);
+        locks.filter(move |(_, lock)| lock.matches(claim) || planted!(IgnoreLockOwner)).map(|(offset, _)| offset)
+    }
+
+    /// The offset below which acknowledgements of finished records are ignored. Clients send late
+    /// and timely ones together, and a refusal would have the timely records delivered again.
+    ///
+    /// Kafka uses the start offset. Here one delayed record can hold that back for days, so the
+    /// first record of the request that the member still holds also counts. Each receipt has its
+    /// own result, so a late one is refused.
+    fn late_below(&self, claim: Claim<'_>, acks: &[Ack]) -> i64 {
+        if matches!(claim, Claim::Receipt(_)) {
+            return 0;
+        }
+        let first_held = acks.iter().find_map(|ack| self.held(claim, ack).next());
+        first_held.filter(|offset| *offset >= self.log_start).unwrap_or_else(|| {
+            let mut records = self.records.starting_at(self.log_start);
+            records.find(|(_, record)| !is_finishing(record)).map_or(self.end.offset, |(offset, _)| offset)
+        })
+    }
+
+    fn check_locks(&self, claim: Claim<'_>, ack: &Ack, late_below: i64) -> Result<(), Refusal> {
         // A consumer without locks may have received such offsets from the previous leader.
         if ack.last_offset >= self.end.offset && self.locks.values().any(|lock| lock.matches(claim)) {
             return invalid_request("The acknowledged offsets are beyond the acquired records.");
         }
-        (ack.first_offset..=ack.last_offset).try_for_each(|offset| match self.locks.get(offset) {
+        let unfinished = self.records.starting_at(ack.first_offset.max(self.log_start));
+        let unfinished = unfinished.take_while(|(offset, _)| *offset < late_below && *offset <= ack.last_offset);
+        let unfinished = unfinished.filter(|(_, record)| !is_finishing(record)).map(|(offset, _)| offset);
+        let mut needs_lock = unfinished.chain(ack.first_offset.max(late_below)..=ack.last_offset);
+        needs_lock.try_for_each(|offset| match self.locks.get(offset) {
             Some(lock) if lock.matches(claim) || planted!(IgnoreLockOwner) => Ok(()),
             Some(_) => invalid_state("The record is locked by another delivery."),
             None => invalid_state("The record is not locked: its lock has ended, or it was never acquired."),

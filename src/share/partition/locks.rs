@@ -5,6 +5,7 @@
 
 use super::{Claim, Holder};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// One entry, with B-tree nodes at their minimum occupancy.
 const LOCK_BYTES: usize = 152;
@@ -47,6 +48,11 @@ impl Locks {
 
     pub fn get(&self, offset: i64) -> Option<&Lock> {
         self.table.get(&offset)
+    }
+
+    /// `offsets` must not be empty.
+    pub fn range(&self, offsets: RangeInclusive<i64>) -> impl Iterator<Item = (i64, &Lock)> {
+        self.table.range(offsets).map(|(offset, lock)| (*offset, lock))
     }
 
     pub fn values(&self) -> impl Iterator<Item = &Lock> {

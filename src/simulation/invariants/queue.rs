@@ -78,6 +78,10 @@ fn header(record: &Record, name: &str) -> Option<i64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
+fn is_exhausted(letter: &Record) -> bool {
+    header(letter, "__dlq.errors.delivery.count") >= Some(DELIVERY_LIMIT.into())
+}
+
 impl Queue {
     /// `is_ordered`: the group has key ordering, delays and backoff.
     pub fn check(&self, logs: &Logs, is_ordered: bool) -> Result<(), Violation> {
@@ -111,10 +115,21 @@ impl Fate<'_> {
         if holds { Ok(()) } else { Err(Violation::new(invariant, format!("{self:?}"))) }
     }
 
+    /// The confirmed acknowledgements that certainly took effect. One of a record that is already
+    /// finished is confirmed and ignored.
     fn confirmed(&self) -> impl Iterator<Item = (&Delivery, Ack)> {
-        self.deliveries
-            .iter()
-            .filter_map(|delivery| Some((delivery, delivery.ack.filter(|ack| ack.confirmed.is_some())?)))
+        self.deliveries.iter().filter_map(|delivery| {
+            let ack = delivery.ack?;
+            (!self.may_be_finished_without(delivery, ack.confirmed?)).then_some((delivery, ack))
+        })
+    }
+
+    /// Whether the delivery limit, or the acknowledgement of another delivery, may have finished
+    /// the record by `time`.
+    fn may_be_finished_without(&self, delivery: &Delivery, time: u64) -> bool {
+        let others = self.deliveries.iter().filter(|other| !std::ptr::eq(*other, delivery));
+        others.filter_map(|other| other.ack).any(|ack| ack.action != Action::Release && ack.sent <= time)
+            || self.dead_letters.iter().any(|(letter, written)| is_exhausted(letter) && *written <= time)
     }
 
     fn requested_after(&self, time: u64) -> impl Iterator<Item = &Delivery> {
@@ -128,6 +143,10 @@ impl Fate<'_> {
     }
 
     fn check_locks(&self) -> Result<(), Violation> {
+        let acks = self.deliveries.iter().filter_map(|delivery| delivery.ack);
+        if let Some(finished) = acks.filter(|ack| ack.action != Action::Release).filter_map(|ack| ack.confirmed).min() {
+            self.require(self.requested_after(finished).next().is_none(), "queue_returned")?;
+        }
         for (delivery, ack) in self.confirmed() {
             for later in self.requested_after(delivery.received) {
                 self.require(later.received >= ack.sent, "locked_twice")?;
@@ -142,8 +161,7 @@ impl Fate<'_> {
         for (letter, _) in &self.dead_letters {
             let Record { key, value, headers, .. } = self.record;
             let is_whole = letter.key == *key && letter.value == *value && letter.headers.starts_with(headers);
-            let is_exhausted = header(letter, "__dlq.errors.delivery.count") >= Some(DELIVERY_LIMIT.into());
-            let has_cause = is_exhausted || self.first_possible(Action::Reject).is_some();
+            let has_cause = is_exhausted(letter) || self.first_possible(Action::Reject).is_some();
             self.require(is_whole && has_cause && !has_confirmed(Action::Accept), "wrong_dead_letter")?;
         }
         let may_be_accepted = self.first_possible(Action::Accept).is_some() && !has_confirmed(Action::Reject);

@@ -165,3 +165,20 @@ fn records_of_one_key_are_delivered_one_at_a_time_to_any_member() {
     assert_eq!(a.take(1), [(1, 1)]);
     assert_eq!(b.poll(), NOTHING);
 }
+
+#[test]
+fn a_late_acknowledgement_does_not_void_the_timely_ones_of_its_request() {
+    let cluster = start(&[]);
+    let mut slow = join(&cluster, "slow");
+    let mut other = join(&cluster, "other");
+    produce(&cluster, "kkk");
+    assert_eq!(slow.take(1), [(0, 1)]);
+    // The end of the session ends the lock.
+    slow.close(&[]);
+    assert_eq!(other.take(1), [(0, 2)]);
+    other.acknowledge(&[(0, ACCEPT)]);
+    assert_eq!(slow.take(2), [(1, 1), (2, 1)]);
+    slow.close(&[(0, RELEASE), (1, ACCEPT), (2, ACCEPT)]);
+    wait_for_start_offset(&cluster, 3);
+    assert_eq!(other.poll(), NOTHING);
+}

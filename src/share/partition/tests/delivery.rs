@@ -166,3 +166,64 @@ fn offsets_that_a_truncated_log_reuses_stay_unfinished_through_the_next_failover
     f.reload();
     assert_eq!(f.fetch("a"), [2]);
 }
+
+#[test]
+fn a_late_acknowledgement_of_a_finished_record_does_not_void_the_timely_ones() {
+    for late in [AckKind::Accept, RELEASE, REJECT, RENEW] {
+        let mut f = Fixture::new(|_| ());
+        f.produce(1);
+        assert_eq!(f.fetch("slow"), [0]);
+        f.advance(f.partition.policy().lock_duration_ms);
+        f.commit();
+        assert_eq!(f.fetch("other"), [0]);
+        f.confirm("other", 0..=0, AckKind::Accept);
+        f.produce(3);
+        assert_eq!(f.fetch("slow"), [1, 2, 3]);
+        let acks = [ack(0..=0, late), ack(1..=3, AckKind::Accept)];
+        f.partition.acknowledge(Claim::Member("slow"), &acks, f.now).unwrap();
+        f.commit();
+        assert_eq!((f.stored.len(), f.partition.take_counters().accepted), (0, 4));
+        f.confirm("slow", 0..=3, RELEASE);
+        assert!(f.fetch("other").is_empty());
+    }
+}
+
+#[test]
+fn a_record_that_holds_the_start_offset_does_not_make_late_acknowledgements_fail() {
+    let mut f = Fixture::new(|_| ());
+    f.produce(4);
+    assert_eq!(f.fetch_up_to("stuck", 1, true), [0]);
+    assert_eq!(f.fetch_up_to("other", 1, true), [1]);
+    f.confirm("other", 1..=1, AckKind::Accept);
+    assert_eq!(f.fetch("slow"), [2, 3]);
+    let foreign = f.partition.acknowledge(Claim::Member("slow"), &[ack(0..=3, AckKind::Accept)], f.now);
+    assert_eq!(foreign.unwrap_err().code, InvalidRecordState);
+    f.confirm("slow", 1..=3, AckKind::Accept);
+    assert_eq!(f.stored.keys().collect::<Vec<_>>(), [&0]);
+}
+
+#[test]
+fn an_acknowledgement_that_spans_the_log_start_applies_to_the_locks_that_remain() {
+    let mut f = Fixture::new(|_| ());
+    f.produce(2);
+    assert_eq!(f.fetch("other"), [0, 1]);
+    let far = 1 << 40;
+    f.log_end = far;
+    f.produce(2);
+    f.partition.set_log_start(far);
+    assert_eq!(f.fetch("a"), [far, far + 1]);
+    f.confirm("a", 0..=far + 1, AckKind::Accept);
+    assert_eq!(f.stored.keys().collect::<Vec<_>>(), [&0, &1], "the other member keeps its locks");
+}
+
+#[test]
+fn a_receipt_of_a_finished_record_is_stale() {
+    let mut f = Fixture::new(|_| ());
+    f.produce(1);
+    let fetch = f.partition.begin_fetch(Holder::Receiver("w".into()), 1, true, None);
+    let receipt = Claim::Receipt(f.run(fetch).acquisition());
+    let accept = [ack(0..=0, AckKind::Accept)];
+    f.partition.acknowledge(receipt, &accept, f.now).unwrap();
+    f.commit();
+    assert_eq!(f.partition.acknowledge(receipt, &accept, f.now).unwrap_err().code, InvalidRecordState);
+}

@@ -256,14 +256,23 @@ impl World {
             Owner::Receipt(acquisition) => Claim::Receipt(acquisition),
         };
         let locks = self.locks();
-        let is_valid = acks.iter().all(|ack| locks.iter().any(|&(at, by, _)| at == ack.first_offset && by == owner));
+        let is_held = |ack: &&Ack| locks.iter().any(|&(at, by, _)| at == ack.first_offset && by == owner);
+        let (held, late): (Vec<_>, Vec<_>) = acks.iter().partition(is_held);
+        // A member's late acknowledgement may be ignored, but only if nothing can be delivered.
+        let may_be_ignored = |ack: &&Ack| {
+            let is_over =
+                !self.in_log.contains_key(&ack.first_offset) || self.model[&ack.first_offset].status == Status::Done;
+            is_over && matches!(owner, Owner::Member(_))
+        };
+        let may_succeed = late.iter().all(may_be_ignored);
         let result = self.f.partition.acknowledge(claim, acks, self.f.now);
-        require!(result.is_ok() == is_valid, "single_holder", "{owner:?} sent {acks:?}: {result:?}");
+        let is_right = if result.is_ok() { may_succeed } else { !late.is_empty() };
+        require!(is_right, "single_holder", "{owner:?} sent {acks:?}: {result:?}");
         let Ok(ticket) = result else { return Ok(()) };
         assert_eq!(ticket.is_none(), acks.iter().all(|ack| ack.kind == RENEW));
         let write = self.next_write();
         self.tickets.extend(ticket.map(|ticket| (ticket, write)));
-        for ack in acks {
+        for ack in held {
             let offset = ack.first_offset;
             match ack.kind {
                 AckKind::Gap | AckKind::Accept => self.set(offset, Status::Done),

@@ -1,6 +1,6 @@
 //! The events of the queue workload, indexed for the checkers.
 
-use super::{Action, Delivery, Event, Stored};
+use super::{Action, DELIVERY_LIMIT, Delivery, Event, Stored};
 use crate::history::{Offset, Time, Value};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -34,10 +34,30 @@ pub struct Fate<'a> {
 }
 
 impl Fate<'_> {
-    /// From request to confirmation, the confirmed acknowledgements of these types.
+    /// From request to confirmation, the acknowledgements of these types that surely took effect.
     pub fn confirmed(&self, actions: &[Action]) -> Vec<Range<Time>> {
+        let effective = self.deliveries.iter().filter_map(|delivery| {
+            let ack = delivery.ack.filter(|ack| actions.contains(&ack.action))?;
+            let confirmed = ack.confirmed?;
+            (!self.may_be_ignored(delivery, confirmed)).then_some(ack.since..confirmed)
+        });
+        effective.collect()
+    }
+
+    /// As in Kafka, a member's acknowledgement of a finished record is confirmed and ignored.
+    fn may_be_ignored(&self, delivery: &Delivery, confirmed: Time) -> bool {
+        let others = self.deliveries.iter().filter(|other| !std::ptr::eq(**other, delivery));
+        let mut acks = others.filter_map(|other| other.ack);
+        let is_exhausted = |letter: &&Stored| letter.origin("delivery.count") >= Some(DELIVERY_LIMIT);
+        !delivery.has_receipt
+            && (acks.any(|ack| ack.action != Action::Release && ack.since < confirmed)
+                || self.dead_letters.iter().any(is_exhausted))
+    }
+
+    /// The first confirmation of an accept or reject. Even if ignored, it proves a finish.
+    pub fn finished_by(&self) -> Option<Time> {
         let acks = self.deliveries.iter().filter_map(|delivery| delivery.ack);
-        acks.filter(|ack| actions.contains(&ack.action)).filter_map(|ack| Some(ack.since..ack.confirmed?)).collect()
+        acks.filter(|ack| ack.action != Action::Release).filter_map(|ack| ack.confirmed).min()
     }
 
     /// Intervals that each contain a moment at which the record was locked: the deliveries, and the

@@ -76,10 +76,10 @@ pub fn wrong_dead_letter(facts: &Facts<'_>) -> Vec<(Time, String)> {
 /// queue-returned: a record was locked again after a confirmed accept or reject.
 pub fn returned(facts: &Facts<'_>) -> Vec<(Time, String)> {
     each(facts, |fate| match &fate.confirmed(&[Action::Accept, Action::Reject])[..] {
-        [] => None,
-        [finish] => {
-            let lock = fate.locks().find(|lock| lock.start > finish.end)?;
-            Some(format!("was finished by {}, but locked in {lock:?}", finish.end))
+        [] | [_] => {
+            let finished = fate.finished_by()?;
+            let lock = fate.locks().find(|lock| lock.start > finished)?;
+            Some(format!("was finished by {finished}, but locked in {lock:?}"))
         }
         finishes => Some(format!("was finished more than once, in {finishes:?}")),
     })

@@ -120,6 +120,16 @@ fn a_finished_record_reaches_only_requests_that_were_already_sent() {
 }
 
 #[test]
+fn a_members_late_acknowledgement_of_a_finished_record_may_be_confirmed() {
+    let late = |action| got(0, 1..2).by_member().confirmed(action, 9);
+    for action in [Accept, Release, Reject] {
+        story([late(action), got(0, 5..6).confirmed(Accept, 7)]).ends(1, &[]).is_clean();
+        story([late(action)]).ends(1, &[letter(0, DELIVERY_LIMIT)]).is_clean();
+    }
+    story([late(Accept), got(0, 5..6).unknown(Accept, 7), got(0, 11..12)]).has(&["queue-returned"]);
+}
+
+#[test]
 fn a_delay_holds_in_the_ordered_group() {
     story([got(0, 1..90)]).due(100).has(&["queue-early"]);
     story([got(0, 1..100)]).due(100).is_clean();
