@@ -102,7 +102,7 @@ fn end_at(log: &PartitionLog, offset: i64) -> StateEnd {
 /// so the group starts again: a repeated record is better than one that is never delivered.
 fn valid_end(log: &PartitionLog, end: StateEnd) -> i64 {
     match end.epoch.and_then(|epoch| log.end_offset_for_epoch(epoch)) {
-        Some(found) if Some(found.epoch) == end.epoch => found.end_offset,
+        Some(found) if Some(found.epoch) == end.epoch => found.end_offset.max(log.offsets().log_start),
         Some(_) => log.offsets().log_start,
         None => log.offsets().log_end,
     }

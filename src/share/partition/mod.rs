@@ -143,11 +143,12 @@ impl SharePartition {
         self.skip_deleted();
     }
 
-    /// Raises the end offset to the log start.
+    /// Raises the end offset to the log start. The epoch stays that of the last record read, so
+    /// that the next load can detect a leader that has other records at the skipped offsets.
     fn skip_deleted(&mut self) {
         if self.log_start > self.end.offset && !self.writes.is_truncating() {
             self.counters.removed += (self.log_start - self.end.offset) as u64;
-            self.skip_to(StateEnd { offset: self.log_start, epoch: None });
+            self.skip_to(StateEnd { offset: self.log_start, ..self.end });
             self.end_due_ms = None;
         }
     }

@@ -136,3 +136,34 @@ async fn a_fetch_that_is_dropped_between_partitions_unlocks_its_records() {
     drop(fetch);
     assert_eq!(at_once(next).await.ranges[0].delivery_count, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_log_start_inside_a_transaction_does_not_expose_its_aborted_records() {
+    for (commits, expected) in [(false, &[4][..]), (true, &[1, 2, 4])] {
+        let leader = Leader::start();
+        leader.set("share.isolation.level", "read_committed");
+        (0..3).for_each(|sequence| leader.append(P, testing::transactional_batch(1, 0, sequence)));
+        assert_eq!(leader.fetch("m").await, NONE);
+        leader.replica().delete_records(1).unwrap();
+        leader.store.commit();
+        assert_eq!(leader.fetch("m").await, NONE, "the transaction is still open");
+        let marker = TransactionMarker::new(1, 0, 0, commits);
+        leader.replica().append_marker(marker, MarkerRules::default(), LeaderEpoch(0)).unwrap();
+        leader.produce("a");
+        assert_eq!(leader.consume("m").await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_released_record_of_an_aborted_transaction_is_dropped_under_read_committed() {
+    let leader = Leader::start();
+    leader.append(P, testing::transactional_batch(1, 0, 0));
+    assert_eq!(leader.fetch("m").await, [0]);
+    leader.set("share.isolation.level", "read_committed");
+    let marker = TransactionMarker::new(1, 0, 0, false);
+    leader.replica().append_marker(marker, MarkerRules::default(), LeaderEpoch(0)).unwrap();
+    leader.produce("a");
+    leader.acknowledge("m", &[0], AckKind::Release { delay_ms: None }).await.unwrap();
+    assert_eq!(leader.consume("m").await, [2]);
+    assert_eq!(leader.backend.unfinished(), NONE);
+}

@@ -204,3 +204,50 @@ async fn no_record_is_skipped_if_the_new_leader_never_saw_the_stored_epoch() {
     unclean.apply(testing::change_of(2, ME));
     assert_eq!(unclean.consume("m").await, [0, 1, 2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_record_is_skipped_if_an_unclean_leader_reuses_offsets_that_were_deleted() {
+    let old = Leader::start();
+    old.produce("a");
+    assert_eq!(old.consume("m").await, [0]);
+    old.produce("bcd");
+    old.replica().delete_records(4).unwrap();
+    old.store.commit();
+    assert_eq!(old.fetch("m").await, NONE);
+    sleep(2 * SECOND).await;
+    let unclean = Leader::with(old.backend.clone(), usize::MAX);
+    unclean.produce("a");
+    unclean.apply(testing::change_of(1, ME));
+    unclean.produce("wxyz");
+    assert_eq!(unclean.consume("m").await, [1, 2, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_was_emptied_neither_repeats_nor_skips_records_after_a_leader_change() {
+    let leader = Leader::start();
+    leader.produce("a");
+    assert_eq!(leader.consume("m").await, [0]);
+    leader.apply(testing::change_of(1, ME));
+    leader.produce("bc");
+    leader.replica().delete_records(3).unwrap();
+    leader.store.commit();
+    for epoch in [2, 3] {
+        assert_eq!(leader.fetch("m").await, NONE);
+        sleep(2 * SECOND).await;
+        leader.apply(testing::change_of(epoch, ME));
+    }
+    leader.produce("d");
+    assert_eq!(leader.consume("m").await, [3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_position_beyond_the_end_of_an_empty_log_moves_back() {
+    let old = Leader::start();
+    old.produce("abc");
+    assert_eq!(old.consume("m").await, [0, 1, 2]);
+    let empty = Leader::with(old.backend.clone(), usize::MAX);
+    empty.apply(testing::change_of(1, ME));
+    assert_eq!(empty.fetch("m").await, NONE);
+    empty.produce("x");
+    assert_eq!(empty.consume("m").await, [0]);
+}

@@ -161,3 +161,21 @@ fn a_group_is_listed_and_can_be_reset_or_deleted_only_when_empty() {
     assert_eq!(f.delete_share_group(), Ok(()));
     assert_eq!((f.bench.event_loop.live_keys().len(), f.bench.budget.usage().bytes), (0, 0));
 }
+
+#[test]
+fn a_member_can_load_the_partitions_of_a_topic_that_grows_or_is_recreated() {
+    let mut f = Fixture::sharing(&[]);
+    let mut epoch = f.share_heartbeat(&join("x")).unwrap().member_epoch;
+    for (recreates, partitions) in [(false, 5), (true, 5), (true, 2)] {
+        if recreates {
+            f.delete_topic("a");
+        }
+        f.grow("a", partitions);
+        f.bench.fail_over(false);
+        let response = f.share_heartbeat(&heartbeat("x", epoch)).unwrap();
+        epoch = response.member_epoch;
+        assert_eq!(assigned(&response), Some(f.partitions(&["a"])));
+        let load = LoadState { create_group: false, ..f.load_request(partitions as i32 - 1, 0) };
+        assert_eq!(f.try_load(load).unwrap().end.offset, 0);
+    }
+}
