@@ -35,6 +35,10 @@ impl<K: Ord + Clone> Timers<K> {
         }
     }
 
+    pub(super) fn deadline(&self, key: &K) -> Option<Duration> {
+        self.by_key.get(key).copied()
+    }
+
     /// Moves every deadline: for as long as `by` no time has passed for them. O(n log n).
     pub fn postpone(&mut self, by: Duration) {
         self.by_key.values_mut().for_each(|at| *at += by);

@@ -603,3 +603,58 @@ fn rewriting_drops_the_dead_keeps_the_live_and_what_it_does_not_understand() {
     }
     assert!(bench.records().contains(&foreign));
 }
+
+/// The coordinator is unconfirmed for `outage`, as when all nodes are frozen.
+fn suspend(bench: &mut Bench, outage: Duration, meanwhile: impl FnOnce(&mut Bench)) {
+    bench.event_loop.set_standing(bench.now, false);
+    bench.pass(outage);
+    meanwhile(bench);
+    bench.event_loop.set_standing(bench.now, true);
+}
+
+/// librdkafka gives up its member id when its own session timer fires, and joins as a new member.
+#[test]
+fn after_an_outage_a_rebalance_waits_only_briefly_for_a_member_whose_session_has_run_out() {
+    for joins_before_confirmation in [true, false] {
+        let mut bench = Bench::new();
+        let [_gone, returning] = <[_; 2]>::try_from(bench.stable("g", 2)).unwrap();
+        let mut joining = None;
+        suspend(&mut bench, seconds(60), |bench| {
+            joining = joins_before_confirmation.then(|| bench.send(GroupRequest::Join(join("g"))));
+        });
+        let joining = joining.unwrap_or_else(|| bench.send(GroupRequest::Join(join("g"))));
+        bench.pass(seconds(2));
+        assert_eq!(bench.ask(beat("g", 1, &returning.member_id)), Err(RebalanceInProgress));
+        bench.pass(seconds(2));
+        let rejoined = bench.ask_join(rejoin("g", &returning.member_id));
+        assert_eq!((rejoined.error, rejoined.generation), (None, 2));
+        assert_eq!(bench.joined(joining).generation, 2);
+        assert_eq!(bench.describe("g").members.len(), 2);
+    }
+}
+
+#[test]
+fn a_short_outage_neither_shortens_a_session_nor_prolongs_a_rebalance() {
+    let mut bench = Bench::new();
+    bench.stable("g", 1);
+    suspend(&mut bench, seconds(4), |_| ());
+    let joining = bench.send(GroupRequest::Join(join("g")));
+    bench.pass(seconds(5));
+    assert_eq!(bench.state("g"), "PreparingRebalance");
+    bench.pass(seconds(1));
+    assert_eq!(bench.joined(joining).members.len(), 1);
+}
+
+#[test]
+fn a_new_member_that_waits_for_a_rebalance_survives_an_outage() {
+    let mut bench = Bench::new();
+    let slow = bench.stable("g", 1).remove(0);
+    let joining = bench.send(GroupRequest::Join(join("g")));
+    suspend(&mut bench, seconds(1), |_| ());
+    for _ in 0..10 {
+        assert_eq!(bench.ask(beat("g", 1, &slow.member_id)), Err(RebalanceInProgress));
+        bench.pass(seconds(3));
+    }
+    bench.ask_join(rejoin("g", &slow.member_id));
+    assert_eq!(bench.joined(joining).error, None);
+}

@@ -76,6 +76,9 @@ pub struct Member {
     pub awaiting_join: Option<RequestId>,
     /// The SyncGroup that waits for the assignment.
     pub awaiting_sync: Option<RequestId>,
+    /// Set while it has been silent since an outage: how long a rebalance waits for it, on the
+    /// monotonic clock.
+    pub awaited_until: Option<Duration>,
 }
 
 impl Member {
@@ -264,6 +267,7 @@ impl ClassicGroup {
                 is_new: false,
                 awaiting_join: None,
                 awaiting_sync: None,
+                awaited_until: None,
             });
         }
         group.leader = record.leader.clone().filter(|leader| group.members.contains_key(leader));

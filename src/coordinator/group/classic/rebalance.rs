@@ -19,6 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How long after an outage a rebalance waits for a member whose session ran out during it. It is
+/// the clients' default heartbeat interval.
+const OUTAGE_GRACE: Duration = Duration::from_secs(3);
+
 /// What a group needs from around it while one event is handled.
 pub struct Context<'a> {
     pub now: Now,
@@ -112,6 +116,7 @@ impl ClassicGroup {
 
     fn join_again(&mut self, cx: &mut Context<'_>, request: RequestId, join: JoinGroupRequest) {
         let id = join.member_id.clone();
+        self.end_silence(&id);
         let unchanged = self.member(&id).is_some_and(|member| member.protocols == join.protocols);
         match self.state {
             GroupState::PreparingRebalance => self.update_and_rebalance(cx, request, join),
@@ -149,6 +154,7 @@ impl ClassicGroup {
             is_new: true,
             awaiting_join: Some(request),
             awaiting_sync: None,
+            awaited_until: None,
         });
         // A new member has no id yet and sends no heartbeats; a client that went away must not stay for ever.
         cx.schedule(self.session_key(&id), cx.config.new_member_join_timeout);
@@ -257,6 +263,7 @@ impl ClassicGroup {
             self.complete_join(cx);
         } else {
             cx.schedule(TimerKey::Join(self.group_id.clone()), self.rebalance_timeout());
+            self.shorten_silent_sessions(cx);
         }
     }
 
@@ -386,6 +393,7 @@ impl ClassicGroup {
     }
 
     fn has_synced(&mut self, cx: &mut Context<'_>, id: &str) {
+        self.end_silence(id);
         if self.pending_sync.remove(id) && self.pending_sync.is_empty() {
             cx.timers.cancel(&TimerKey::Sync(self.group_id.clone()));
         }
@@ -567,21 +575,50 @@ impl ClassicGroup {
     pub fn restart_session(&mut self, cx: &mut Context<'_>, id: &str) {
         if let Some(member) = self.member(id) {
             cx.schedule(self.session_key(id), member.session_timeout());
+            self.end_silence(id);
         }
     }
 
-    /// Nobody could be heard of until now: every member's session begins anew.
-    pub fn restart_sessions(&mut self, cx: &mut Context<'_>) {
-        let ids: Vec<_> = self.members().map(|m| m.member_id.clone()).collect();
+    fn end_silence(&mut self, id: &str) {
+        if self.member(id).is_some_and(|member| member.awaited_until.is_some()) {
+            self.update_member(id, |member| member.awaited_until = None);
+        }
+    }
+
+    /// Restarts the sessions after the coordinator refused heartbeats for `stopped`, by which the
+    /// timers were postponed. New members send no heartbeats, and keep their deadline.
+    ///
+    /// A client may have abandoned its member id meanwhile and joined again, as librdkafka does. So
+    /// a rebalance waits for a silent member only as long as its old session would have lasted.
+    pub fn resumed(&mut self, cx: &mut Context<'_>, stopped: Duration) {
+        let ids: Vec<_> = self.members().filter(|m| !m.is_new).map(|m| m.member_id.clone()).collect();
         for id in ids {
+            let session_end = cx.timers.deadline(&self.session_key(&id)).map(|at| at.saturating_sub(stopped));
+            let session_end = self.member(&id).and_then(|member| member.awaited_until).or(session_end);
             self.restart_session(cx, &id);
+            let earliest = cx.now.monotonic + OUTAGE_GRACE;
+            self.update_member(&id, |member| member.awaited_until = session_end.map(|at| at.max(earliest)));
+        }
+        if self.state == GroupState::PreparingRebalance {
+            self.shorten_silent_sessions(cx);
+        }
+    }
+
+    fn shorten_silent_sessions(&self, cx: &mut Context<'_>) {
+        for member in self.members() {
+            if let Some(at) = member.awaited_until {
+                cx.timers.schedule(self.session_key(&member.member_id), at);
+            }
         }
     }
 
     /// Restarts the sessions after a load or a downgrade. Rebalances if the group has no leader,
     /// or exceeds a lowered `group.max.size`.
     pub fn loaded(&mut self, cx: &mut Context<'_>) {
-        self.restart_sessions(cx);
+        let ids: Vec<_> = self.members().map(|m| m.member_id.clone()).collect();
+        for id in ids {
+            self.restart_session(cx, &id);
+        }
         if self.size() > cx.config.size_max || (self.size() > 0 && self.leader.is_none()) {
             self.prepare_rebalance(cx);
         }
