@@ -16,6 +16,9 @@
 //! - A replica never leads again in an epoch that it resigned (architecture, invariant 5), so no
 //!   shard needs a second election in one epoch. An expired lease does not end the epoch: the log
 //!   refuses appends until it is renewed ([`ReplicaLog`]).
+//!
+//! A shard's image includes its own election. So it is at least as new as that of every earlier
+//! coordinator, and a topic that the log names and the image lacks has been deleted.
 
 use super::{CoordinatorRuntime, CoordinatorShard, ReplicaLog};
 use crate::replica::ReplicaManager;
@@ -98,6 +101,8 @@ impl<C: Coordinator> Elections<C> {
         }
         let Some((id, log)) = current else { return };
         let led = self.replicas.led(*id);
+        // The replicas may have this metadata before the publisher does.
+        runtime.advance_image(self.replicas.image());
         for partition in runtime.partitions().into_iter().filter(|partition| !led.contains_key(partition)) {
             runtime.resigned(partition);
         }

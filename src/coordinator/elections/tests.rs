@@ -187,3 +187,26 @@ async fn groups_were_hashed_by_the_setting_and_not_by_the_partitions_that_the_to
     let one = f.replicas.partition(rookery_raft::ids::TopicIdPartition { topic_id: TOPIC, partition: 1 });
     assert_eq!(one.expect("a replica").log().offsets().log_end, 1);
 }
+
+#[tokio::test]
+async fn a_shard_that_is_elected_before_its_publisher_runs_keeps_the_offsets_of_new_topics() {
+    let mut f = Fixture::start();
+    f.tell(&alone(OFFSETS, TOPIC));
+    f.until(Ok(-1)).await;
+    let older = f.log.0.clone();
+    f.tell(&alone("t", OTHER_TOPIC));
+    f.commit(3).await;
+    // As on a broker that catches up: one delta has both the topic and the election.
+    f.tell(&[change_of(1, NodeId::NONE)]);
+    f.until(Err(CoordinatorError::NotCoordinator)).await;
+    f.groups.runtime().set_image(&older);
+    f.log.tell(&f.replicas, &[change_of(2, ME)]);
+    f.until(Ok(3)).await;
+    let barrier = f.groups.delete_groups(vec!["other".into()]);
+    tokio::pin!(barrier);
+    while futures_util::poll!(&mut barrier).is_pending() {
+        f.store.commit();
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(f.ask().await, Ok(3));
+}

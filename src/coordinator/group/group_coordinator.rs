@@ -275,8 +275,8 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
         refused
     }
 
-    /// Topics were deleted: their offsets go, in every partition led here. A partition that moves meanwhile keeps them
-    /// until they expire.
+    /// Deletes the offsets of these topics in every loaded shard. Under [`Elections`], the shards
+    /// do that by themselves.
     pub async fn topics_deleted(&self, topics: Vec<(TopicName, TopicId)>) {
         let one = |partition| self.runtime.request(partition, GroupRequest::TopicsDeleted(topics.clone()));
         for result in join_all(self.runtime.partitions().into_iter().map(one)).await {
@@ -298,13 +298,8 @@ impl Coordinator for GroupCoordinator<ReplicaLog> {
         &self.runtime
     }
 
-    fn on_metadata_update(self: &Arc<Self>, delta: &MetadataDelta, image: &Arc<MetadataImage>, configs: &TopicConfigs) {
+    fn on_metadata_update(self: &Arc<Self>, _: &MetadataDelta, image: &Arc<MetadataImage>, configs: &TopicConfigs) {
         let max_message_bytes = configs.number(image, GROUP_METADATA_TOPIC, "max.message.bytes");
         self.set_max_message_bytes(usize::try_from(max_message_bytes).unwrap_or(0));
-        let deleted: Vec<_> = delta.topics.deleted().map(|topic| (topic.name.clone(), topic.id)).collect();
-        if !deleted.is_empty() {
-            let groups = self.clone();
-            tokio::spawn(async move { groups.topics_deleted(deleted).await });
-        }
     }
 }

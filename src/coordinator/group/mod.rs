@@ -12,6 +12,7 @@
 //! | `administration` | lists, describes and deletes groups |
 //! | `summary` | reads all groups of a shard with their offsets |
 //! | `offsets`, `offset_*` | offset commits, fetches and expiry |
+//! | `deleted_topics` | deletes the offsets of deleted topics |
 //! | `transactional_offsets` | offsets that a transaction commits (KIP-447) |
 //! | `records` | the record formats of `__consumer_offsets` |
 //! | `admission`, `record_limit` | the limits on memory and record size |
@@ -53,6 +54,9 @@
 //! - An acknowledged offset commit is below the high watermark, so every later coordinator has it.
 //! - Every waiting request has a deadline: the join timer for JoinGroup, the sync or store timer
 //!   for SyncGroup, and the runtime's write timeout for a write.
+//! - No session expires while the coordinator is unconfirmed, and all restart afterwards. A
+//!   rebalance waits for a member that stays silent only until its old session would have ended,
+//!   and at least 3 s from the confirmation.
 //! - After every event the shard's memory is counted against `group.state.max.bytes`. The limit
 //!   refuses requests only: a log of any size loads.
 //!
@@ -62,7 +66,8 @@
 //! - When a member repeats a JoinGroup or SyncGroup, the older request gets REBALANCE_IN_PROGRESS;
 //!   Kafka never responds to it. A leader that repeats its SyncGroup gets its first assignment;
 //!   Kafka writes both and returns one.
-//! - Deleting a topic keeps the offsets of a later topic with the same name.
+//! - Deleting a topic deletes its offsets even if their coordinator is unavailable, and keeps those
+//!   of a later topic with the same name.
 
 mod administration;
 mod admission;
@@ -70,6 +75,7 @@ mod classic;
 mod classic_requests;
 mod config;
 mod consumer;
+mod deleted_topics;
 mod group_coordinator;
 mod group_table;
 mod modern;
@@ -91,6 +97,8 @@ mod types;
 mod admission_tests;
 #[cfg(test)]
 mod bench;
+#[cfg(test)]
+mod deleted_topics_tests;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]

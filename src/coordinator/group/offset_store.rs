@@ -129,6 +129,11 @@ impl OffsetStore {
         entries.filter_map(|(key, entry)| Some((&key.group, &key.topic, key.partition, entry.latest.as_ref()?)))
     }
 
+    /// The topics that have offsets, pending ones included. A name may repeat.
+    pub fn topic_names(&self) -> impl Iterator<Item = &TopicName> {
+        self.topics.keys().chain(self.pending.range(..).map(|(key, _)| &key.topic))
+    }
+
     /// Whether anything, even a tombstone in flight, is known of the group.
     pub fn knows(&self, group: &GroupId) -> bool {
         self.entries_of(group).next().is_some() || self.has_pending(group)

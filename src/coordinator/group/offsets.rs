@@ -1,4 +1,4 @@
-//! Offsets: OffsetCommit, OffsetFetch, OffsetDelete, and the offsets of deleted topics.
+//! Offsets: OffsetCommit, OffsetFetch and OffsetDelete.
 
 use super::offset_rules::Committer;
 use super::records::{GroupChange, OFFSET_BYTES, OffsetAndMetadata};
@@ -49,6 +49,7 @@ impl GroupShard {
         let api_version = if commit.knows_group_id_not_found { 9 } else { 8 };
         let error = match self.apply_commit(now, commit, api_version, out) {
             Ok(result) => return out.answer_written(request, GroupResponse::CommitOffsets(result)),
+            Err(ErrorCode::CoordinatorLoadInProgress) => CoordinatorError::CoordinatorLoadInProgress,
             Err(ErrorCode::FencedInstanceId) => CoordinatorError::FencedInstanceId,
             Err(ErrorCode::GroupIdNotFound) => CoordinatorError::GroupIdNotFound,
             Err(ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch) => CoordinatorError::IllegalGeneration,
@@ -104,6 +105,10 @@ impl GroupShard {
         let commit = committer.commit;
         if !commit.is_well_formed() {
             return Err(ErrorCode::InvalidRequest);
+        }
+        if commit.topics.iter().any(|topic| self.is_deleted_topic(&topic.name, topic.topic_id)) {
+            // A deletion overtook the request. The handler resolves the topics of its retry again.
+            return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         if self.groups.contains(&commit.group_id) {
             return self.validate_commit(committer);
@@ -191,7 +196,9 @@ impl GroupShard {
 
     fn fetch_all(&self, group: &GroupId, stable: bool) -> Vec<FetchedTopic> {
         let mut topics: Vec<FetchedTopic> = Vec::new();
-        for (name, partition, value) in self.offsets.of_group(group, stable) {
+        let offsets = self.offsets.of_group(group, stable);
+        for (name, partition, value) in offsets.filter(|(name, _, value)| !self.is_deleted_topic(name, value.topic_id))
+        {
             let offset = fetched(partition, Some(value));
             match topics.last_mut() {
                 Some(last) if last.name == *name => last.partitions.push(offset),
@@ -232,25 +239,6 @@ impl GroupShard {
         for (topic, partition) in keys {
             self.delete_offset(group_id, &topic, partition, out);
         }
-    }
-
-    /// Offsets of topics that are gone. One committed to a newer topic of the same name stays.
-    pub(super) fn topics_deleted(&mut self, request: RequestId, topics: &[(TopicName, TopicId)], out: &mut Out) {
-        let is_of = |topic: &TopicName, value: &OffsetAndMetadata| {
-            let same = |id: TopicId| value.topic_id == TopicId::NONE || id == TopicId::NONE || value.topic_id == id;
-            topics.iter().any(|(name, id)| name == topic && same(*id))
-        };
-        // A tombstone drops every value of its key, so all of them must be of the deleted topic.
-        let offsets =
-            self.offsets.iter().chain(self.offsets.iter_pending()).filter(|(group_id, topic, partition, value)| {
-                is_of(topic, value) && self.offsets.values(group_id, topic, *partition).all(|other| is_of(topic, other))
-            });
-        let gone: BTreeSet<_> =
-            offsets.map(|(group_id, topic, partition, _)| (group_id.clone(), topic.clone(), partition)).collect();
-        for (group_id, topic, partition) in gone {
-            self.delete_offset(&group_id, &topic, partition, out);
-        }
-        out.answer_written(request, GroupResponse::TopicsDeleted);
     }
 }
 

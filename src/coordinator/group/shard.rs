@@ -226,11 +226,12 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn metadata_changed(&mut self, now: Now, image: &Arc<MetadataImage>, out: &mut Out) {
-        self.image = image.clone();
+        let previous = std::mem::replace(&mut self.image, image.clone());
         // Session timeouts are group configs, so the sessions start with the first image.
         if !std::mem::replace(&mut self.has_image, true) {
             self.restart_modern_timers(now, out);
         }
+        self.drop_offsets_of_deleted_topics(&previous, out);
         self.drop_share_state_of_deleted_topics(now, out);
     }
 
@@ -311,7 +312,7 @@ impl CoordinatorShard for GroupShard {
     fn resumed(&mut self, now: Now, stopped: Duration, out: &mut Out) {
         self.timers.postpone(stopped);
         for id in self.groups.active_ids() {
-            self.with_group(now, &id, out, |group, cx| group.restart_sessions(cx));
+            self.with_group(now, &id, out, |group, cx| group.resumed(cx, stopped));
         }
         self.restart_modern_timers(now, out);
     }

@@ -85,7 +85,9 @@ impl GroupShard {
 
     fn committed_progress(&self, id: &GroupId) -> Vec<(TopicName, Vec<PartitionProgress>)> {
         let mut topics: Vec<(TopicName, Vec<PartitionProgress>)> = Vec::new();
-        for (name, partition, value) in self.offsets.of_group(id, true).filter(|(_, _, value)| value.offset >= 0) {
+        let offsets = self.offsets.of_group(id, true).filter(|(_, _, value)| value.offset >= 0);
+        for (name, partition, value) in offsets.filter(|(name, _, value)| !self.is_deleted_topic(name, value.topic_id))
+        {
             let progress = PartitionProgress { partition, next: value.offset, unfinished: 0 };
             match topics.last_mut() {
                 Some((last, partitions)) if *last == *name => partitions.push(progress),

@@ -1,0 +1,86 @@
+//! Deletes the offsets of deleted topics.
+//!
+//! A shard compares its offsets with every metadata image, so it also finds the topics that were
+//! deleted while it hung, loaded or had no leader.
+//!
+//! # Invariants
+//! - The shard's image is at least as new as the one that accepted any of its offsets. For earlier
+//!   coordinators see `elections.rs`; this node's handlers get an image after the shards do.
+//! - No offset is accepted or listed for another topic than the one that has its name now.
+//!
+//! The record of a commit with its own retention (OffsetCommit 2 to 4) has no topic id. After a
+//! load, such an offset belongs to whichever topic has its name.
+
+use super::records::OffsetAndMetadata;
+use super::shard::GroupShard;
+use super::types::GroupResponse;
+use crate::coordinator::{RequestId, ShardOutput};
+use rookery_raft::ids::{TopicId, TopicName};
+use rookery_raft::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
+
+type Out = ShardOutput<GroupShard>;
+
+/// A shard without metadata has the empty image, which says nothing about topics.
+fn has_metadata(image: &MetadataImage) -> bool {
+    image.offset.0 >= 0
+}
+
+fn may_be_same(a: TopicId, b: TopicId) -> bool {
+    a == b || a == TopicId::NONE || b == TopicId::NONE
+}
+
+fn is_deleted(image: &MetadataImage, name: &str, id: TopicId) -> bool {
+    has_metadata(image) && !image.topics.id_of(name).is_some_and(|current| may_be_same(current, id))
+}
+
+impl GroupShard {
+    /// Whether the topic that had this id is gone. `false` if the id is unknown.
+    pub(super) fn is_deleted_topic(&self, name: &str, id: TopicId) -> bool {
+        id != TopicId::NONE && is_deleted(&self.image, name, id)
+    }
+
+    /// Applies the deletions between `previous` and the shard's image. Unless there is one, or the
+    /// image is the first, it costs two lookups per topic and none per offset.
+    pub(super) fn drop_offsets_of_deleted_topics(&mut self, previous: &MetadataImage, out: &mut Out) {
+        let image = self.image.clone();
+        if !has_metadata(previous) {
+            return self.drop_offsets(|name, value| is_deleted(&image, name, value.topic_id), out);
+        }
+        let deleted = self.offsets.topic_names().filter_map(|name| {
+            let id = previous.topics.id_of(name).filter(|id| is_deleted(&image, name, *id))?;
+            Some((name.clone(), id))
+        });
+        let deleted: BTreeMap<_, _> = deleted.collect();
+        if !deleted.is_empty() {
+            self.drop_offsets(|name, value| deleted.get(name).is_some_and(|id| may_be_same(*id, value.topic_id)), out);
+        }
+    }
+
+    /// [`GroupRequest::TopicsDeleted`](super::GroupRequest), for a shard that gets no metadata.
+    pub(super) fn topics_deleted(&mut self, request: RequestId, topics: &[(TopicName, TopicId)], out: &mut Out) {
+        let is_of = |topic: &TopicName, value: &OffsetAndMetadata| {
+            topics.iter().any(|(name, id)| name == topic && may_be_same(*id, value.topic_id))
+        };
+        self.drop_offsets(is_of, out);
+        out.answer_written(request, GroupResponse::TopicsDeleted);
+    }
+
+    /// A tombstone drops every value of its key, pending ones too, so all of them must be stale.
+    fn drop_offsets(&mut self, is_stale: impl Fn(&TopicName, &OffsetAndMetadata) -> bool, out: &mut Out) {
+        let stale =
+            self.offsets.iter().chain(self.offsets.iter_pending()).filter(|(group, topic, partition, value)| {
+                is_stale(topic, value)
+                    && self.offsets.values(group, topic, *partition).all(|other| is_stale(topic, other))
+            });
+        let keys: BTreeSet<_> =
+            stale.map(|(group, topic, partition, _)| (group.clone(), topic.clone(), partition)).collect();
+        if !keys.is_empty() {
+            tracing::info!(offsets = keys.len(), "removed the offsets of deleted topics");
+        }
+        for (group, topic, partition) in keys {
+            self.delete_offset(&group, &topic, partition, out);
+        }
+        self.report_usage();
+    }
+}
