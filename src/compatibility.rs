@@ -70,6 +70,8 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | difference | reason |
 |---|---|
 | Only acquired records count toward `share.partition.max.record.locks`. | One slow record does not stall a partition. |
+| [Late acknowledgements](queues.md#acknowledgements) of finished records are also ignored above the start offset, \
+if they precede the timely ones. | One delayed record can hold the start offset for days. |
 | A dead letter has the key, value and headers by default. | It can be processed after the original is deleted. |
 | A record waits while its dead-letter topic is unwritable. | Kafka archives it, and the dead letter is lost. |
 | The fetch of a member that holds locks waits at most 250 ms. | franz-go cannot acknowledge while it prefetches. |
@@ -121,6 +123,8 @@ SyncGroup gets UNKNOWN_SERVER_ERROR and the broker logs the group's size.
 | A group may always use 1,023 KiB. | A low `message.max.bytes` that is meant for producers does not stop groups. |
 | `cleanup.policy` stays `compact`; retention configs have no effect. | They would delete current offsets. \
 The coordinator compacts the topic itself, and `offsets.retention.minutes` expires offsets. |
+| The log start moves, and a fetch below it continues there ([offsets](groups.md#offsets)). | \
+The coordinator compacts by copying the current records to the end. |
 | `compression.type` has no effect. | The coordinator's compaction keeps the topic small. |
 | CreatePartitions is refused. | Groups are hashed to partitions, so most groups would lose their offsets. |
 | Only FindCoordinator creates `__transaction_state`. | It needs the `transaction.state.log.*` settings. |

@@ -45,6 +45,8 @@ pub(crate) struct LogBatch {
     pub base_offset: i64,
     pub last_offset: i64,
     pub kind: BatchKind,
+    /// When the coordinator wrote it, in milliseconds since 1970; 0 if unknown.
+    pub unix_ms: i64,
     /// Each with its offset; empty for a control batch.
     pub records: Vec<(i64, CoordinatorRecord)>,
 }
@@ -70,7 +72,13 @@ impl LogBatch {
 impl From<DecodedBatch> for LogBatch {
     fn from(batch: DecodedBatch) -> Self {
         let kind = if batch.skipped { BatchKind::Unknown } else { BatchKind::Plain };
-        Self { base_offset: batch.base_offset, last_offset: batch.last_offset, kind, records: batch.records }
+        Self {
+            base_offset: batch.base_offset,
+            last_offset: batch.last_offset,
+            kind,
+            unix_ms: 0,
+            records: batch.records,
+        }
     }
 }
 
@@ -137,7 +145,8 @@ fn decode_batch(batch: &RecordBatch) -> Result<LogBatch, BatchError> {
     } else {
         BatchKind::Plain
     };
-    Ok(LogBatch { base_offset: batch.base_offset(), last_offset: batch.last_offset(), kind, records })
+    let unix_ms = batch.header().max_timestamp;
+    Ok(LogBatch { base_offset: batch.base_offset(), last_offset: batch.last_offset(), kind, unix_ms, records })
 }
 
 #[cfg(test)]

@@ -11,6 +11,14 @@
 //! Why nothing old comes back: a copy is made only of a record that is the newest of its key among all that was
 //! **emitted**, not only among what is in the log, and later changes are emitted after it. Offsets never change.
 //!
+//! # Readers
+//!
+//! Lag monitors follow these logs. So the runtime rewrites a batch only after a grace period, or
+//! while the dead records exceed 4 MiB. Both are properties of the log, so a failover neither
+//! restarts nor shortens the wait, and the log's size stays bounded. A reader that is still passed
+//! continues at the log start (`replica/consumer/fetch.rs`) and meets the copies, as after a
+//! compaction.
+//!
 //! # Transactions
 //!
 //! A transactional record becomes live at its commit marker, unless a later record of its key is
@@ -26,9 +34,12 @@ use crate::planted::planted;
 use crate::state_budget::{allocation_bytes, map_entry_bytes};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// A log below this size is rewritten only for its number of records.
 const LOG_BYTES_MIN: usize = 4 << 20;
+/// The dead records that a log keeps for its readers. They add to the time of a load.
+const GRACE_BYTES_MAX: usize = 4 << 20;
 
 /// When to rewrite, and how much at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,6 +181,19 @@ impl LiveKeys {
             .any(|(offset, record)| self.pending.contains(&record.key) && self.is_live(&record.key, *offset));
         let is_decided = !is_open || planted!(RewriteOpenTransaction);
         is_decided && (!overrides_pending || planted!(CopyOverridesPendingOffset))
+    }
+
+    /// How many of the log's first `batches` need not be kept for readers. A timestamp far in the
+    /// future comes from a wrong clock, and counts as old.
+    pub(super) fn beyond_grace(&self, batches: &[LogBatch], unix_ms: i64, grace: Duration) -> usize {
+        let mut dead_bytes = self.log_bytes.saturating_sub(self.live_bytes);
+        let is_kept = |batch: &LogBatch| {
+            let is_recent = Duration::from_millis(unix_ms.abs_diff(batch.unix_ms)) < grace;
+            let fits = dead_bytes <= GRACE_BYTES_MAX;
+            dead_bytes = dead_bytes.saturating_sub(batch.record_bytes());
+            is_recent && fits
+        };
+        batches.iter().position(is_kept).unwrap_or(batches.len())
     }
 
     /// Stops counting the log's first batch, which is being rewritten.

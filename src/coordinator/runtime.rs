@@ -83,6 +83,15 @@ impl RuntimeConfig {
         }
     }
 
+    /// How long a record stays in the log for its readers: five minutes by default.
+    fn reader_grace(&self) -> Duration {
+        #[cfg(test)]
+        if REWRITE_EAGERLY.get() {
+            return Duration::ZERO;
+        }
+        self.rewrite_interval.saturating_mul(10)
+    }
+
     #[cfg(test)]
     fn rewriting_eagerly(mut self) -> Self {
         self.rewrite_interval = Duration::from_millis(150);
@@ -179,6 +188,17 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
     /// Publishes the metadata to all shards, including those that load later.
     pub(crate) fn set_image(&self, image: &Arc<MetadataImage>) {
         self.image.send_replace(Some(image.clone()));
+    }
+
+    /// Like [`set_image`](Self::set_image), unless the shards have this image or a newer one.
+    pub(super) fn advance_image(&self, image: Arc<MetadataImage>) {
+        self.image.send_if_modified(|known| {
+            let is_newer = known.as_ref().is_none_or(|known| known.offset < image.offset);
+            if is_newer {
+                *known = Some(image);
+            }
+            is_newer
+        });
     }
 
     /// This broker leads `partition` in `epoch`: loads it from `log`. An epoch not above the known one changes nothing.

@@ -29,6 +29,7 @@
 //! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
 //! | `exactly_once_admin` | transactions and new group types in the CLI, the HTTP API and `why` |
+//! | `group_offsets` | offsets of recreated topics; readers of `__consumer_offsets` |
 //! | `manual` | the commands of the README and of getting started |
 //! | `memory` | clients that do not read, stall, or send what unpacks to much take no more than `memory.budget` |
 //! | `health` | status commands with topics at risk, a lagging group, a node down and no quorum |
@@ -80,6 +81,8 @@ mod conflicts;
 mod disks;
 #[cfg(feature = "rocksdb")]
 mod exactly_once_admin;
+#[cfg(feature = "rocksdb")]
+mod group_offsets;
 #[cfg(feature = "rocksdb")]
 mod harness;
 #[cfg(feature = "rocksdb")]

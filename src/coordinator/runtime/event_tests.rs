@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::coordinator::batch::RECORD_BYTES_MAX;
+use crate::coordinator::wall_clock::SIMULATED_UNIX_MS;
 use crate::coordinator::{AppendError, CoordinatorRecord, DecodeError, Effects, MemoryLog, RequestId, decode_batches};
 use bytes::Bytes;
 
@@ -171,7 +172,7 @@ async fn a_shard_gets_the_newest_image_before_the_next_request_and_after_a_load(
 
 #[tokio::test(start_paused = true)]
 async fn a_few_large_records_are_rewritten_only_if_most_of_their_bytes_are_dead() {
-    for (keys, log_start) in [(1, 5), (8, 0)] {
+    for (keys, log_start) in [(1, 4), (8, 0)] {
         let (log, runtime) = start().await;
         for index in 0..8 {
             runtime.call(0, WRITE, move |_, _, out| out.write(record(index % keys, 1 << 20))).await.unwrap();
@@ -180,4 +181,31 @@ async fn a_few_large_records_are_rewritten_only_if_most_of_their_bytes_are_dead(
         let bounds = log.bounds(0, EPOCH).await.unwrap();
         assert_eq!((bounds.start, bounds.end), (log_start, 8));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_records_stay_for_five_minutes_whoever_leads() {
+    let at_minute = |minute: i64| SIMULATED_UNIX_MS.set(Some(minute * 60_000));
+    let (log, runtime) = start().await;
+    let write = async |count| {
+        for _ in 0..count {
+            runtime.call(0, WRITE, |_, _, out| (0..1000).for_each(|_| out.write(record(0, 1)))).await.unwrap();
+        }
+    };
+    let log_start = async |epoch| {
+        tokio::time::sleep(runtime.config.rewrite_interval * 3).await;
+        log.bounds(0, epoch).await.unwrap().start
+    };
+    at_minute(0);
+    write(20).await;
+    at_minute(4);
+    write(20).await;
+    assert_eq!(log_start(EPOCH).await, 0);
+    let next = LeaderEpoch(EPOCH.0 + 1);
+    log.lead(0, next);
+    runtime.elected(&log, 0, next);
+    assert_eq!(log_start(next).await, 0);
+    at_minute(5);
+    assert_eq!(log_start(next).await, 20_000);
+    SIMULATED_UNIX_MS.set(None);
 }

@@ -28,6 +28,8 @@ use tokio::time::Instant;
 const APPEND_RETRY: Duration = Duration::from_millis(50);
 /// Until a rewriting that found no memory is tried again.
 const REWRITE_RETRY: Duration = Duration::from_millis(200);
+/// From a load to its first rewrite, so that frequent failovers do not let the log grow.
+const FIRST_REWRITE: Duration = Duration::from_secs(3);
 /// First and longest pause before a load is tried again.
 const RELOAD_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 /// Between two looks whether a coordinator is confirmed again.
@@ -37,6 +39,16 @@ const REQUESTS_PER_TURN: usize = 256;
 
 /// The append that is under way; never ready if there is none.
 type Append = Fuse<BoxFuture<'static, Result<Appended, AppendError>>>;
+
+/// What follows one step of a rewrite.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RewriteStep {
+    /// The next step starts as soon as the log start has moved, or after the interval.
+    Continues,
+    /// The remaining batches are kept for readers.
+    Finished,
+    NoMemory,
+}
 
 /// Why an active or loading partition stopped being one.
 #[derive(Debug, Error)]
@@ -226,14 +238,17 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         let mut high_watermark = log.high_watermark(partition, epoch)?;
         let mut append = Append::terminated();
         let mut effects = RunningEffects::new();
-        let mut rewrite_at = Instant::now() + self.config.rewrite_interval;
+        let mut rewrite_at = Instant::now() + self.config.rewrite_interval.min(FIRST_REWRITE);
+        let mut last_step = RewriteStep::Finished;
         loop {
             self.look(&mut event_loop);
             let committed = *high_watermark.borrow_and_update();
             event_loop.high_watermark(self.now(), committed);
             if let Some(log_start) = event_loop.log_start_due() {
                 log.advance_log_start(partition, epoch, log_start).await?;
-                rewrite_at = Instant::now();
+                if last_step == RewriteStep::Continues {
+                    rewrite_at = Instant::now();
+                }
             }
             self.start_append(&mut event_loop, &mut append);
             self.deliver(&mut event_loop);
@@ -260,8 +275,11 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                     self.look(&mut event_loop);
                     event_loop.tick(self.now());
                     if rewrite_at <= Instant::now() {
-                        let pause = self.rewrite(&mut event_loop).await?;
-                        rewrite_at = Instant::now() + pause;
+                        last_step = self.rewrite(&mut event_loop).await?;
+                        rewrite_at = Instant::now() + match last_step {
+                            RewriteStep::NoMemory => REWRITE_RETRY,
+                            RewriteStep::Continues | RewriteStep::Finished => self.config.rewrite_interval,
+                        };
                     }
                 }
             }
@@ -284,18 +302,25 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         }
     }
 
-    /// One step, if it is wanted: how soon to look again.
-    async fn rewrite(&self, event_loop: &mut EventLoop<S>) -> Result<Duration, End> {
+    /// Rewrites the first batches of the log, if enough of it is dead.
+    async fn rewrite(&self, event_loop: &mut EventLoop<S>) -> Result<RewriteStep, End> {
         let bounds = self.log.bounds(self.partition, self.epoch).await?;
         if !event_loop.wants_rewriting(bounds.start) {
-            return Ok(self.config.rewrite_interval);
+            return Ok(RewriteStep::Continues);
         }
         let bytes = self.config.limits.rewrite.bytes_per_step;
         // Not waited for: requests would wait with it.
-        let Some(_room) = self.config.reads.try_take(bytes) else { return Ok(REWRITE_RETRY) };
+        let Some(_room) = self.config.reads.try_take(bytes) else { return Ok(RewriteStep::NoMemory) };
         let mut batches = Vec::new();
         for read in self.log.read(self.partition, self.epoch, bounds.start, bytes).await? {
             batches.extend(LogBatch::decode_all(&read)?);
+        }
+        let due = event_loop.live_keys().beyond_grace(&batches, self.now().unix_ms, self.config.reader_grace());
+        // Otherwise a busy log would be read again for every batch that ages.
+        let step = if due < batches.len() { RewriteStep::Finished } else { RewriteStep::Continues };
+        batches.truncate(due);
+        if batches.is_empty() {
+            return Ok(step);
         }
         match event_loop.rewrite_batches(batches) {
             Rewriting::Emitted => {
@@ -309,7 +334,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
                 );
             }
         }
-        Ok(self.config.rewrite_interval)
+        Ok(step)
     }
 
     /// Whether this coordinator may speak now. Looked at before every answer from what it knows alone, and before any timer.

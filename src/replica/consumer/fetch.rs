@@ -8,7 +8,7 @@
 
 use super::answer_budget;
 use super::fetch_clock::FetchClock;
-use super::fetch_session::{Asked, FetchContext};
+use super::fetch_session::{Asked, ConsumerFetch, FetchContext};
 use super::read_ahead::{ReadAheadJob, Served};
 use super::replica_selector::ClientLocation;
 use crate::memory::Held;
@@ -23,7 +23,10 @@ use crate::replica::table::PartitionTable;
 use crate::replica::traffic::TopicTraffic;
 use crate::storage::{self, ReadLimit};
 use rookery_protocol::batch::RecordBatchHeader;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -107,6 +110,14 @@ struct Pass {
     incremental: bool,
     isolation: IsolationLevel,
     max_bytes: usize,
+}
+
+/// Where a read that failed at `offset` continues. A coordinator compacts its log by copying the
+/// live records to the end and moving the log start. Readers see that as a gap, as in Kafka.
+fn resume_at(image: &MetadataImage, partition: &Partition, offset: i64, error: &ReplicaError) -> Option<i64> {
+    let is_compacted = error.kafka_code() == ErrorCode::OffsetOutOfRange.code()
+        && image.topics.by_id(partition.id().topic_id).is_some_and(|topic| is_internal(&topic.name));
+    is_compacted.then(|| partition.log().offsets().log_start).filter(|log_start| (0..*log_start).contains(&offset))
 }
 
 /// Serves the Fetch requests of consumers.
@@ -260,11 +271,20 @@ impl ConsumerFetches {
             let read = match id.as_ref().map(|id| table.get(id)) {
                 Err(unknown) => Err(unknown.clone()),
                 Ok(None) => Err(ReplicaError::NotLeaderOrFollower),
-                Ok(Some(partition)) => match partition.try_read_from(from(partition), fetch, limit, isolation) {
-                    Ok(ReadOutcome::Ready(read)) => Ok(read),
-                    Ok(ReadOutcome::NeedsDisk(disk)) => on_miss(disk)?,
-                    Err(error) => Err(error),
-                },
+                Ok(Some(partition)) => {
+                    let mut fetch = *fetch;
+                    loop {
+                        let read = match partition.try_read_from(from(partition), &fetch, limit, isolation) {
+                            Ok(ReadOutcome::Ready(read)) => Ok(read),
+                            Ok(ReadOutcome::NeedsDisk(disk)) => on_miss(disk)?,
+                            Err(error) => Err(error),
+                        };
+                        match read.as_ref().err().and_then(|error| resume_at(&image, partition, fetch.offset, error)) {
+                            Some(offset) => fetch = ConsumerFetch { offset, last_fetched_epoch: -1, ..fetch },
+                            None => break read,
+                        }
+                    }
+                }
             };
             if let Ok(result) = &read
                 && result.preferred_replica.is_none()

@@ -368,3 +368,26 @@ async fn a_load_poll_reports_each_produced_and_consumed_byte_once() {
         assert_eq!((load.size_bytes, [load.bytes_in, load.bytes_out]), (size, traffic));
     }
 }
+
+#[tokio::test]
+async fn only_a_reader_of_a_coordinator_topic_continues_at_the_log_start() {
+    let out_of_range = Err(rookery_protocol::error::ErrorCode::OffsetOutOfRange.code());
+    for (name, below_start) in [("__consumer_offsets", Ok(2)), ("__transaction_state", Ok(2)), ("t", out_of_range)] {
+        let (store, mut log) = (store(), Log::new());
+        let manager = start(&store);
+        log.register(&manager, 1);
+        log.tell(&manager, &alone(name, TOPIC));
+        for _ in 0..4 {
+            append(&manager, P, 0).unwrap();
+        }
+        store.commit();
+        manager.partition(P).unwrap().delete_records(2).unwrap();
+        store.commit();
+        for (offset, expected) in [(1, below_start), (3, Ok(3)), (-1, out_of_range), (5, out_of_range)] {
+            let answer = manager.consumer_fetch(&once(&[(name, offset)]), within(Duration::ZERO)).await;
+            let read = answer.reads[0].read.as_ref().map_err(|error| error.kafka_code());
+            let first = read.map(|read| RecordBatchHeader::parse(&read.batches[0]).unwrap().base_offset);
+            assert_eq!(first, expected, "{name} at {offset}");
+        }
+    }
+}

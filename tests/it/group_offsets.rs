@@ -1,0 +1,85 @@
+//! Committed offsets when their topic is deleted, and readers of `__consumer_offsets`.
+
+use crate::harness::{Cluster, Role, ask, metadata};
+use crate::raw_clients::{Producer, send};
+use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use rookery_protocol::messages::{FetchRequest, OffsetCommitRequest, OffsetFetchRequest};
+
+const SETTINGS: &[&str] = &[
+    "--set=offsets.topic.num.partitions=1",
+    "--set=offsets.topic.replication.factor=1",
+    "--set=transaction.state.log.num.partitions=1",
+    "--set=transaction.state.log.replication.factor=1",
+];
+
+fn create(cluster: &Cluster, topic: &str) {
+    cluster.rookery(&["topic", "create", topic, "--partitions", "1", "--replication-factor", "1"], "");
+}
+
+fn commit(cluster: &Cluster, topic: &str) {
+    cluster.until("the commit succeeds", || (cluster.commit_offset(0, topic, 5) == "NONE").then_some(()));
+}
+
+fn topics_with_offsets(cluster: &Cluster) -> Vec<String> {
+    let request = OffsetFetchRequest { group_id: "g".into(), topics: None, ..Default::default() };
+    send(cluster, 7, &request, |r| r.error_code).topics.iter().map(|topic| topic.name.to_string()).collect()
+}
+
+#[test]
+fn a_topic_that_is_recreated_while_the_coordinator_is_down_has_no_offsets() {
+    let mut cluster = Cluster::planned(&[Role::Broker, Role::Broker, Role::Controller]);
+    [2, 0].into_iter().for_each(|i| cluster.launch_with(i, SETTINGS));
+    cluster.wait_ready(0);
+    ["kept", "plain", "pending"].into_iter().for_each(|topic| create(&cluster, topic));
+    commit(&cluster, "kept");
+    commit(&cluster, "plain");
+    Producer::init(&cluster, "writer").send_offset("g", "pending", 5);
+    cluster.launch_with(1, SETTINGS);
+    cluster.wait_ready(1);
+
+    cluster.kill(0);
+    cluster.until("the coordinator is fenced", || (metadata(cluster.nodes[1].kafka).brokers.len() == 1).then_some(()));
+    for topic in ["plain", "pending"] {
+        cluster.rookery(&["topic", "delete", topic], "");
+        create(&cluster, topic);
+    }
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    Producer::resume(&cluster, "writer").commit();
+    let stable = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable: true, ..Default::default() };
+    send(&cluster, 7, &stable, |r| r.error_code);
+    assert_eq!(topics_with_offsets(&cluster), ["kept"]);
+}
+
+#[test]
+fn a_reader_of_the_offsets_topic_continues_when_the_log_start_passes_it() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    create(&cluster, "t");
+    commit(&cluster, "t");
+    // 6 MB of outdated records.
+    let partition =
+        OffsetCommitRequestPartition { committed_metadata: Some("m".repeat(4000).into()), ..Default::default() };
+    let topic = OffsetCommitRequestTopic { name: "t".into(), partitions: vec![partition; 100], ..Default::default() };
+    let request = OffsetCommitRequest {
+        group_id: "g".into(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    for _ in 0..15 {
+        send(&cluster, 8, &request, |r| r.topics[0].partitions[0].error_code);
+    }
+
+    let partitions = vec![FetchPartition { fetch_offset: 0, partition_max_bytes: 1, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "__consumer_offsets".into(), partitions, ..Default::default() }];
+    let fetch = FetchRequest { topics, ..Default::default() };
+    cluster.until("the log start moves", || {
+        let data = ask(cluster.nodes[0].kafka, 12, &fetch).responses.remove(0).partitions.remove(0);
+        assert_eq!(data.error_code, 0);
+        assert!(data.records.is_some_and(|records| !records.is_empty()));
+        (data.log_start_offset > 0).then_some(())
+    });
+}
