@@ -11,13 +11,15 @@
 //! | `offsets` | a run in which a group member commits offsets while its coordinator fails |
 //! | `transactions` | a run with transactional producers and `read_committed` consumers |
 //! | `queues` | a run with share consumers and a dead-letter topic |
-//! | `workload` | runs the applications of those two |
+//! | `administration` | a run in which records, topics and groups are deleted under long-lived consumers |
+//! | `workload` | runs the applications of those three |
 //! | `schedules` | runs in which a certain thing happens |
 //! | `directed` | short runs that lead straight to a rare state |
 //! | `balancing` | runs in which the balancer heals, and maintenance mode |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
 
+mod administration;
 pub(super) mod balancing;
 mod clients;
 pub(super) mod directed;
@@ -122,6 +124,8 @@ struct World {
     topic: Option<TopicId>,
     creating: Option<JoinHandle<()>>,
     partitions: BTreeMap<TopicIdPartition, PartitionInvariants>,
+    /// The leader epoch of each partition's latest unclean election.
+    unclean_epochs: BTreeMap<TopicIdPartition, LeaderEpoch>,
     fenced: FencedLeader,
     history: OneHistory,
     cluster: OneCluster,
@@ -188,6 +192,7 @@ impl World {
             topic: None,
             creating: None,
             partitions: BTreeMap::new(),
+            unclean_epochs: BTreeMap::new(),
             fenced: FencedLeader::default(),
             history: OneHistory::default(),
             cluster: OneCluster::default(),

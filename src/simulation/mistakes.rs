@@ -150,6 +150,7 @@ impl Row {
             "cleaner" => crate::storage::compaction_model::simulate(seed),
             "moves" => cluster::schedules::moving(seed).map(drop),
             "exactly_once" => cluster::schedules::transactions(seed).map(drop),
+            "administration" => cluster::schedules::administration(seed).map(drop),
             "queues" => cluster::schedules::queues(seed).map(drop),
             "consumers" => crate::coordinator::group::simulate_consumers(seed).map(drop),
             "voting" => cluster::schedules::voting(seed).map(drop),

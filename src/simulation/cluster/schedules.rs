@@ -54,6 +54,12 @@ pub(crate) fn queues(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, |world| world.run_queue(seed)).0
 }
 
+/// Records, topics and groups are deleted under long-lived consumers and random faults. Every third
+/// seed allows unclean elections.
+pub(crate) fn administration(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, |world| world.run_administration(seed % 3 == 2)).0
+}
+
 /// So long the cluster is without a quorum.
 const NO_QUORUM: u64 = 15_000;
 /// No producer waits longer for an acknowledgement.

@@ -202,6 +202,28 @@ fn a_queue_finishes_every_record_once_and_in_order_under_faults() {
 }
 
 #[test]
+fn administration_under_faults_stalls_no_replica_and_no_consumer() {
+    let expected = [
+        "deleted_records",
+        "log_starts_inside_batches",
+        "log_starts_inside_transactions",
+        "logs_emptied_by_retention",
+        "deleted_topics",
+        "added_partitions",
+        "reassignments",
+        "deleted_groups",
+        "reset_groups",
+        "outages",
+        "rebootstraps",
+        "validated_positions",
+        "FETCH_SESSION_TOPIC_ID_ERROR",
+        "unclean_elections",
+        "retained_records",
+    ];
+    these_see(seeds(3, 4), schedules::administration, &expected);
+}
+
+#[test]
 fn two_internal_topics_requested_at_once_are_both_created() {
     const SECOND: InternalTopic = InternalTopic {
         name: "__share_group_state",
@@ -247,6 +269,11 @@ fn the_same_seed_gives_the_same_transactions() {
 #[test]
 fn the_same_seed_gives_the_same_queue_deliveries() {
     assert_deterministic(1, |world| world.run_queue(0));
+}
+
+#[test]
+fn the_same_seed_gives_the_same_administration() {
+    assert_deterministic(1, |world| world.run_administration(false));
 }
 
 fn assert_deterministic(default_seeds: u64, schedule: fn(&mut World) -> Result<Seen, Violation>) {

@@ -8,10 +8,10 @@
 //! | `failover` | a test of how long a killed broker delays a producer |
 
 mod applications;
-mod consumer;
+pub(super) mod consumer;
 mod failover;
 mod pending_offset;
-mod producer;
+pub(super) mod producer;
 
 use super::faults::Fault;
 use super::workload::{Application, Shared, Stage, TOPIC, Workload, client, delivery};

@@ -105,23 +105,29 @@ impl World {
         for (_, event) in image.events.range(self.events..) {
             if let Happening::PartitionsChanged { change: PartitionChangeKind::UncleanLeader, partitions } = &event.what
             {
-                self.elected_uncleanly(&partitions.listed)?;
+                self.elected_uncleanly(image, &partitions.listed)?;
             }
         }
         self.events = image.events.next_number();
         Ok(())
     }
 
-    fn elected_uncleanly(&mut self, partitions: &[PartitionTransition]) -> Result<(), Violation> {
+    fn elected_uncleanly(
+        &mut self,
+        image: &MetadataImage,
+        partitions: &[PartitionTransition],
+    ) -> Result<(), Violation> {
         self.seen.add("unclean_elections");
         if !self.wishes.unclean_was_allowed {
             return Err(Violation::new("unclean", "an unclean election that nobody has allowed".to_owned()));
         }
         for transition in partitions {
-            let of_number = |id: &&TopicIdPartition| id.partition == transition.partition;
-            let id = self.partitions.keys().find(of_number).copied();
-            let id = id.expect("there are partitions of one topic");
-            self.partitions.get_mut(&id).expect("it is there").elected_uncleanly(transition.leader_epoch);
+            let Some(topic_id) = image.topics.id_of(&transition.topic) else { continue };
+            let id = TopicIdPartition { topic_id, partition: transition.partition };
+            self.unclean_epochs.insert(id, transition.leader_epoch);
+            if let Some(invariants) = self.partitions.get_mut(&id) {
+                invariants.elected_uncleanly(transition.leader_epoch);
+            }
         }
         Ok(())
     }

@@ -4,15 +4,17 @@
 //! |---|---|
 //! | `client` | routing and retries; delays requests and loses responses |
 //! | `delivery` | carries client requests to the handlers; delays requests between brokers |
+//! | `records` | decodes fetched batches as a consumer does |
 //!
 //! Applications are futures that the world polls every millisecond. After the faults they finish
 //! [stage by stage](Stage).
 
 pub(super) mod client;
 pub(super) mod delivery;
+pub(super) mod records;
 
 use super::{HEALED_WITHIN, Seen, Violation, World};
-use crate::simulation::invariants::{ExactlyOnce, Queue};
+use crate::simulation::invariants::{ExactlyOnce, Queue, Retained};
 use delivery::Flight;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -59,6 +61,7 @@ pub(super) struct Shared {
     pub ended: u64,
     pub history: ExactlyOnce,
     pub queue: Queue,
+    pub retained: Retained,
     pub seen: Seen,
     /// Lines for the trace.
     notes: Vec<String>,
@@ -67,6 +70,8 @@ pub(super) struct Shared {
 pub(super) struct Workload {
     pub shared: Rc<RefCell<Shared>>,
     pub applications: Vec<Application>,
+    /// Checks the brokers after every millisecond.
+    pub watch: fn(&World, &mut Shared) -> Result<(), Violation>,
 }
 
 pub(super) struct Application {
@@ -94,10 +99,11 @@ impl World {
             ended: 0,
             history: ExactlyOnce::default(),
             queue: Queue::default(),
+            retained: Retained::default(),
             seen: Seen::default(),
             notes: Vec::new(),
         }));
-        Workload { applications: applications(&shared), shared }
+        Workload { applications: applications(&shared), shared, watch: |_, _| Ok(()) }
     }
 
     /// Heals the cluster and runs all stages. One that never ends violates the invariant `stuck`.
@@ -139,7 +145,7 @@ impl World {
     pub(super) fn tick_with(&mut self, workload: &mut Workload) -> Result<(), Violation> {
         self.tick(false)?;
         self.update(&mut workload.shared.borrow_mut());
-        let mut result = Ok(());
+        let mut result = (workload.watch)(self, &mut workload.shared.borrow_mut());
         workload.applications.retain_mut(|application| match (&mut application.run).now_or_never() {
             None => true,
             Some(ended) => {

@@ -20,6 +20,7 @@
 //! | `unclean` | an unclean election happens only where it was allowed, is told of, and takes nothing that the new leader has on its disk |
 //! | `exactly_once` | `read_committed` sees whole committed transactions, and nothing else |
 //! | `queue` | a share group finishes each record once, on time and in the order of its key |
+//! | `retained` | an acknowledged record stays until it is deleted on request, and stays in its topic |
 //! | `liveness` | once everything is healed, everything works again |
 //!
 //! They know no simulation: whoever runs one tells them what it sees.
@@ -40,6 +41,7 @@ mod one_history;
 mod one_value;
 mod present_life;
 pub(crate) mod queue;
+mod retained;
 mod single_leader;
 mod unclean;
 mod unfenced;
@@ -60,6 +62,7 @@ pub(crate) use one_history::OneHistory;
 pub(crate) use one_value::{OneValue, logs_match};
 pub(crate) use present_life::present_life;
 pub(crate) use queue::Queue;
+pub(crate) use retained::{Acknowledged, Retained};
 pub(crate) use single_leader::SingleLeader;
 use unclean::Histories;
 pub(crate) use unfenced::unfenced;

@@ -3,25 +3,24 @@
 use super::client::{Call, Client, Stop, Target};
 use super::delivery::Late;
 use super::{Stage, TOPIC};
+use crate::simulation::cluster::workload::records::{Content, fetched_records};
 use crate::simulation::invariants::Value;
 use bytes::Bytes;
-use rookery_protocol::batch::{ControlRecordType, RecordBatches};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
 use rookery_protocol::messages::offset_fetch::OffsetFetchRequestTopic;
 use rookery_protocol::messages::{FetchRequest, JoinGroupRequest, OffsetFetchRequest, SyncGroupRequest};
-use std::collections::BTreeSet;
 
 /// The only member of a group. It is static, so joining fences its predecessor.
-pub(super) struct Member {
+pub(in crate::simulation::cluster) struct Member {
     /// Also the instance id.
     pub group: &'static str,
     pub id: SmolStr,
     pub generation: i32,
 }
 
-fn to_group<R>(group: &'static str, version: i16, request: R) -> Call<R> {
+pub(in crate::simulation::cluster) fn to_group<R>(group: &'static str, version: i16, request: R) -> Call<R> {
     Call { target: Target::Group(group), version, late: Late::Never, request }
 }
 
@@ -107,27 +106,13 @@ impl<'a> Consumer<'a> {
 
     /// Drops aborted batches as Kafka's consumers do, and reports the other records to the history.
     fn committed_records(&mut self, data: PartitionData) -> Result<Vec<Value>, Stop> {
-        let mut upcoming = data.aborted_transactions.unwrap_or_default();
-        let mut aborting = BTreeSet::new();
         let mut values = Vec::new();
-        for batch in RecordBatches::new(data.records.unwrap_or_default().into_bytes()) {
-            let batch = batch.expect("the broker returns whole batches");
-            let begun = upcoming.extract_if(.., |aborted| aborted.first_offset <= batch.last_offset());
-            aborting.extend(begun.map(|aborted| aborted.producer_id));
-            for record in batch.records(1 << 20).expect("the batch is valid") {
-                let record = record.expect("the record is valid");
-                if batch.header().is_control() {
-                    if record.key.and_then(|key| ControlRecordType::from_key(&key)) == Some(ControlRecordType::Abort) {
-                        aborting.remove(&batch.header().producer_id);
-                    }
-                } else if !aborting.contains(&batch.header().producer_id) {
-                    let value =
-                        Value::from_be_bytes(record.value.unwrap_or_default()[..].try_into().expect("a number"));
-                    self.client.shared().history.read(value, self.partition, record.offset)?;
-                    values.push(value);
-                }
+        for record in fetched_records(data) {
+            if let Content::Plain(value) | Content::Transactional(value) = record.content {
+                self.client.shared().history.read(value, self.partition, record.offset)?;
+                values.push(value);
             }
-            self.position = batch.last_offset() + 1;
+            self.position = record.offset + 1;
         }
         Ok(values)
     }

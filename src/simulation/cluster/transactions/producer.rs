@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 1_200;
 
-pub(super) struct Producer<'a> {
+pub(in crate::simulation::cluster) struct Producer<'a> {
     client: &'a Client,
     transactional_id: &'static str,
     is_v2: bool,
@@ -88,19 +88,34 @@ impl<'a> Producer<'a> {
 
     /// Writes a batch with one record for each source, and begins a transaction if none is open.
     pub async fn send(&mut self, partition: i32, sources: &[Option<Value>]) -> Result<(), Stop> {
-        let call = self.prepare_batch(partition, sources).await?;
-        self.client.call(&call, |response| response.responses[0].partition_responses[0].error_code).await.map(drop)
+        self.send_and_locate(partition, sources).await.map(drop)
+    }
+
+    /// The same, and returns the offset and value of each record.
+    pub async fn send_and_locate(
+        &mut self,
+        partition: i32,
+        sources: &[Option<Value>],
+    ) -> Result<Vec<(i64, Value)>, Stop> {
+        let (call, values) = self.prepare_batch(partition, sources).await?;
+        let response =
+            self.client.call(&call, |response| response.responses[0].partition_responses[0].error_code).await?;
+        Ok((response.responses[0].partition_responses[0].base_offset..).zip(values).collect())
     }
 
     /// Aborts while a batch is in flight, as after a delivery timeout.
     pub async fn abort_during_send(&mut self, partition: i32) -> Result<(), Stop> {
-        let call = self.prepare_batch(partition, &[None]).await?;
+        let (call, _) = self.prepare_batch(partition, &[None]).await?;
         self.client.attempt(&call, self.client.random(1..10)).await;
         self.end(false).await?;
         if self.is_v2 { Ok(()) } else { self.bump_epoch().await }
     }
 
-    async fn prepare_batch(&mut self, partition: i32, sources: &[Option<Value>]) -> Result<Call<ProduceRequest>, Stop> {
+    async fn prepare_batch(
+        &mut self,
+        partition: i32,
+        sources: &[Option<Value>],
+    ) -> Result<(Call<ProduceRequest>, Vec<Value>), Stop> {
         let transaction = *self.transaction.get_or_insert_with(|| self.client.shared().history.begin());
         if !self.is_v2 && self.added.insert(partition) {
             self.add_partition(partition).await?;
@@ -111,9 +126,11 @@ impl<'a> Producer<'a> {
             self.id, self.epoch
         ));
         let mut batch = RecordBatchBuilder::new().producer(self.id, self.epoch, *sequence).transactional(true);
+        let mut values = Vec::new();
         for source in sources {
             let value = self.client.shared().history.new_record(transaction, *source);
             batch.push(1, None, Some(&value.to_be_bytes()), &[]);
+            values.push(value);
             *sequence += 1;
         }
         let records = Some(batch.build().expect("it has records").into_bytes().into());
@@ -124,12 +141,8 @@ impl<'a> Producer<'a> {
             timeout_ms: 1_000,
             topic_data: vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }],
         };
-        Ok(Call {
-            target: Target::Partition(partition),
-            version: if self.is_v2 { 12 } else { 10 },
-            late: Late::Always,
-            request,
-        })
+        let version = if self.is_v2 { 12 } else { 10 };
+        Ok((Call { target: Target::Partition(partition), version, late: Late::Always, request }, values))
     }
 
     async fn add_partition(&self, partition: i32) -> Result<(), Stop> {

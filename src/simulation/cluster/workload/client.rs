@@ -14,7 +14,7 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::Request;
 use rookery_protocol::messages::header::read_response;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
-use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use std::cell::{Cell, RefCell, RefMut};
 use std::future::poll_fn;
@@ -30,6 +30,7 @@ const REQUEST_TIMEOUT_MS: u64 = 700;
 /// What a request is routed by.
 #[derive(Clone, Copy)]
 pub(in crate::simulation::cluster) enum Target {
+    Broker(NodeId),
     Partition(i32),
     Group(&'static str),
     Transaction(&'static str),
@@ -65,6 +66,23 @@ pub(in crate::simulation::cluster) struct Client {
 impl Client {
     pub fn new(name: String, shared: Rc<RefCell<Shared>>) -> Self {
         Self { name, shared, image: RefCell::default(), connection: Cell::new(0) }
+    }
+
+    /// Another client of the same workload.
+    pub fn sibling(&self, name: &str) -> Self {
+        Self::new(name.to_owned(), self.shared.clone())
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn now(&self) -> u64 {
+        self.shared().now
+    }
+
+    pub fn count(&self, what: &'static str) {
+        self.shared().seen.add(what);
     }
 
     pub fn shared(&self) -> RefMut<'_, Shared> {
@@ -157,28 +175,17 @@ impl Client {
 
     /// `None` if the target is unknown, or if the request is delayed beyond the client's timeout.
     fn send<R: Request>(&self, call: &Call<R>, reply: oneshot::Sender<bytes::Bytes>) -> Option<()> {
-        let image = self.image.borrow();
-        let topic = image.topics.by_name(match call.target {
-            Target::Partition(_) => TOPIC,
-            Target::Group(_) => GROUP_METADATA_TOPIC,
-            Target::Transaction(_) => TRANSACTION_STATE_TOPIC,
-        })?;
-        let partition = match call.target {
-            Target::Partition(partition) => partition,
-            Target::Group(key) | Target::Transaction(key) => partition_of(key, topic.partitions.len() as i32),
-        };
-        let led = topic.partition(partition)?;
+        let (to, route) = self.route(call.target)?;
         let shared = &mut *self.shared();
         let is_late = call.late != Late::Never && shared.rng.random_range(0..100) < shared.late_percent;
         let arrives = shared.now + if is_late { delay(&mut shared.rng) } else { 1 };
         if is_late {
             shared.seen.add("late_requests");
         }
-        shared.notes.push(format!("client {}: {} reaches {} at {arrives}", self.name, R::KEY.name(), led.leader));
+        shared.notes.push(format!("client {}: {} reaches {to} at {arrives}", self.name, R::KEY.name()));
         shared.flights.push(Flight {
-            to: led.leader,
-            partition: TopicIdPartition { topic_id: topic.id, partition },
-            leader_epoch: led.leader_epoch,
+            to,
+            route,
             connection: self.connection.get(),
             frame: encode(&call.request, call.version),
             arrives,
@@ -187,6 +194,23 @@ impl Client {
             handler: None,
         });
         (!is_late).then_some(())
+    }
+
+    /// The target's broker, and the partition that it leads for the target.
+    fn route(&self, target: Target) -> Option<(NodeId, Option<(TopicIdPartition, LeaderEpoch)>)> {
+        let image = self.image.borrow();
+        let by_key = |name, key| {
+            let topic = image.topics.by_name(name)?;
+            Some((topic, partition_of(key, topic.partitions.len() as i32)))
+        };
+        let (topic, partition) = match target {
+            Target::Broker(id) => return Some((id, None)),
+            Target::Partition(partition) => (image.topics.by_name(TOPIC)?, partition),
+            Target::Group(key) => by_key(GROUP_METADATA_TOPIC, key)?,
+            Target::Transaction(key) => by_key(TRANSACTION_STATE_TOPIC, key)?,
+        };
+        let led = topic.partition(partition)?;
+        Some((led.leader, Some((TopicIdPartition { topic_id: topic.id, partition }, led.leader_epoch))))
     }
 
     pub fn reconnect(&self) {

@@ -27,8 +27,8 @@ pub(in crate::simulation::cluster) enum Late {
 /// A client's request, until its response arrives.
 pub(super) struct Flight {
     pub to: NodeId,
-    pub partition: TopicIdPartition,
-    pub leader_epoch: LeaderEpoch,
+    /// The partition and leader epoch by which it was routed, if any.
+    pub route: Option<(TopicIdPartition, LeaderEpoch)>,
     pub connection: u64,
     pub frame: Bytes,
     pub arrives: u64,
@@ -92,8 +92,9 @@ impl World {
             return true;
         }
         process.reach(self.now);
-        let has_moved =
-            process.image().partition(flight.partition).is_none_or(|p| p.leader_epoch != flight.leader_epoch);
+        let has_moved = flight
+            .route
+            .is_some_and(|(id, epoch)| process.image().partition(id).is_none_or(|p| p.leader_epoch != epoch));
         let Some(handlers) = process.handlers().filter(|_| !(has_moved && flight.late == Late::UntilFailover)) else {
             return false;
         };
