@@ -9,6 +9,7 @@
 //! replaces a newer.
 
 use super::room::Room;
+use crate::storage::disk_quota::DiskQuota;
 use crate::storage::disk_reserve::DiskReserve;
 use crate::storage::disk_space::{FileSystemSpace, SpaceGauge, SpacePressure, SpaceReading, Watermarks};
 use crate::storage::{LogStore, RocksDbStore};
@@ -30,6 +31,8 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const AMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// More than a broker writes in [`AMPLE_INTERVAL`].
 const AMPLE_BYTES: u64 = 4 << 30;
+/// More than a store allocates at once, and than it frees by closing.
+const PROBE_BYTES_MIN: u64 = 128 << 20;
 /// Between two attempts to make the reserve that could not be made.
 const MAKE_AGAIN: Duration = Duration::from_secs(10);
 
@@ -38,6 +41,7 @@ pub struct SpaceWatch {
     path: PathBuf,
     watermarks: Watermarks,
     reserve: DiskReserve,
+    quota: DiskQuota,
     gauge: Mutex<SpaceGauge>,
     /// What it still has to write counts as written, once it is open.
     store: OnceLock<Arc<RocksDbStore>>,
@@ -58,7 +62,8 @@ impl SpaceWatch {
             reserve.release()?;
         }
         let (gauge, reading) = (Mutex::new(SpaceGauge::new(watermarks)), watch::Sender::default());
-        let watch = Arc::new(Self { path, watermarks, reserve, gauge, store: OnceLock::new(), reading });
+        let quota = DiskQuota::new(path.clone());
+        let watch = Arc::new(Self { path, watermarks, reserve, quota, gauge, store: OnceLock::new(), reading });
         watch.measure();
         Ok(watch)
     }
@@ -110,7 +115,16 @@ impl SpaceWatch {
 
     async fn make_reserve(self: Arc<Self>) {
         let this = self.clone();
-        match tokio::task::spawn_blocking(move || this.reserve.make()).await {
+        let make = move || {
+            let made = this.reserve.make();
+            if made.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::QuotaExceeded) {
+                // Otherwise records would use up the quota, with no reserve to recover from that.
+                this.release_reserve()?;
+                this.measure();
+            }
+            made
+        };
+        match tokio::task::spawn_blocking(make).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::warn!(%error, bytes = self.reserve.size(), "cannot create the disk reserve file; retrying");
@@ -133,6 +147,10 @@ impl SpaceWatch {
                 return false;
             }
         };
+        if self.quota.is_known() && self.reading.borrow().trouble().is_some() {
+            self.quota.recheck(self.ample_bytes(space));
+        }
+        let space = self.quota.apply(space);
         let least = if self.reserve.is_released() { self.reserve.size() } else { 0 };
         let level = gauge.measure(space, owed, least);
         self.take_in(level, space, unflushed);
@@ -142,6 +160,29 @@ impl SpaceWatch {
             store.set_space_pressure(SpacePressure { is_short, refused_below: soft.saturating_add(owed) });
         }
         level == DiskSpace::Ample && self.reserve.is_due(space.available.saturating_sub(owed), soft)
+    }
+
+    /// Free space with which the node accepts records and recreates the reserve, with a margin.
+    fn ample_bytes(&self, space: FileSystemSpace) -> u64 {
+        let soft = self.watermarks.within(self.quota.apply(space).total).soft;
+        (2 * (soft.max(self.reserve.size()) + self.reserve.size())).max(PROBE_BYTES_MIN)
+    }
+
+    /// Releases the reserve after a write has failed for lack of space, and finds out whether a
+    /// quota is the cause. Blocks.
+    fn release_reserve(&self) -> io::Result<()> {
+        // Keeps a measurement from taking the released space for free space.
+        let _gauge = self.gauge.lock();
+        // Both stores report the same shortage. The second would measure without the reserve.
+        let is_explained = self.quota.is_known() && self.reserve.is_released();
+        let probe_bytes = self.reserve.size().max(PROBE_BYTES_MIN);
+        let claims_space = FileSystemSpace::of(&self.path).is_ok_and(|space| space.available >= 2 * probe_bytes);
+        let limit = if claims_space && !is_explained { self.quota.learn(probe_bytes) } else { None };
+        self.reserve.release()?;
+        if let Some(limit) = limit {
+            self.reserve.fit_into(limit);
+        }
+        Ok(())
     }
 
     fn take_in(&self, level: DiskSpace, space: FileSystemSpace, unflushed: u64) {
@@ -180,7 +221,7 @@ impl Room for SpaceWatch {
         async move {
             let this = self.clone();
             let released = tokio::task::spawn_blocking(move || {
-                let released = this.reserve.release();
+                let released = this.release_reserve();
                 this.measure();
                 released
             });

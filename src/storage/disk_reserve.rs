@@ -39,7 +39,7 @@ const OPENING_PART: u64 = 4;
 /// The reserve of one data directory.
 pub struct DiskReserve {
     path: PathBuf,
-    size: u64,
+    size: AtomicU64,
     held: AtomicU64,
     /// It was needed, and has not been made again.
     released: AtomicBool,
@@ -52,20 +52,20 @@ impl DiskReserve {
     pub fn open(directory: &Path, bytes: u64, total: u64) -> io::Result<Self> {
         let reserve = Self {
             path: directory.join(FILE),
-            size: bytes.min(total / 8),
+            size: AtomicU64::new(bytes.min(total / 8)),
             held: AtomicU64::new(0),
             released: AtomicBool::new(false),
             wanted_back: AtomicBool::new(false),
             working: Mutex::new(()),
         };
         match fs::metadata(&reserve.path) {
-            Ok(found) if found.len() == reserve.size && is_allocated(&found) && found.nlink() == 1 => {
-                reserve.held.store(reserve.size, Ordering::Release);
+            Ok(found) if found.len() == reserve.size() && is_allocated(&found) && found.nlink() == 1 => {
+                reserve.held.store(reserve.size(), Ordering::Release);
             }
             Ok(found) => {
                 tracing::info!(
                     found = found.len(),
-                    wanted = reserve.size,
+                    wanted = reserve.size(),
                     "the disk reserve file is incomplete; recreating it"
                 );
                 reserve.remove()?;
@@ -78,12 +78,12 @@ impl DiskReserve {
 
     /// How large it is when it is held.
     pub fn size(&self) -> u64 {
-        self.size
+        self.size.load(Ordering::Acquire)
     }
 
     /// What is missing of it: space that must not be taken for room.
     pub fn owed(&self) -> u64 {
-        self.size.saturating_sub(self.held.load(Ordering::Acquire))
+        self.size().saturating_sub(self.held.load(Ordering::Acquire))
     }
 
     /// Whether it was needed and is not back.
@@ -93,7 +93,7 @@ impl DiskReserve {
 
     /// What the partition store may keep in memory, at most `wanted`: the reserve must be able to take it.
     pub fn write_buffer_bytes(&self, wanted: usize) -> usize {
-        match usize::try_from(self.size / 5 * 4).unwrap_or(usize::MAX) {
+        match usize::try_from(self.size() / 5 * 4).unwrap_or(usize::MAX) {
             0 => wanted,
             fits => wanted.min(fits),
         }
@@ -101,7 +101,7 @@ impl DiskReserve {
 
     /// Whether stores can be opened with so much available, where `replay` bytes are replayed.
     pub fn is_enough_to_open(&self, available: u64, replay: u64) -> bool {
-        available >= replay.saturating_add(self.size / OPENING_PART)
+        available >= replay.saturating_add(self.size() / OPENING_PART)
     }
 
     /// Gives the space free, for a store that needs it. Nothing happens if that was done before. Blocks.
@@ -109,20 +109,28 @@ impl DiskReserve {
         self.wanted_back.store(true, Ordering::Release);
         let _working = self.working.lock();
         self.wanted_back.store(false, Ordering::Release);
-        if self.size == 0 {
+        if self.size() == 0 {
             return Ok(());
         }
         self.released.store(true, Ordering::Release);
         if self.held.load(Ordering::Acquire) > 0 {
             self.remove()?;
-            tracing::warn!(bytes = self.size, "the disk is full; released the reserve file until space is freed");
+            tracing::warn!(bytes = self.size(), "the disk is full; released the reserve file until space is freed");
         }
         Ok(())
     }
 
+    /// Makes a reserve that is out no larger than on a file system of `total` bytes. Blocks.
+    pub(crate) fn fit_into(&self, total: u64) {
+        let _working = self.working.lock();
+        if self.held.load(Ordering::Acquire) == 0 {
+            self.size.fetch_min(total / 8, Ordering::AcqRel);
+        }
+    }
+
     /// Whether it is out and could be made now: with `headroom` left beside what is owed for it, not below `soft`.
     pub fn is_due(&self, headroom: u64, soft: u64) -> bool {
-        self.owed() > 0 && headroom >= soft.max(self.size)
+        self.owed() > 0 && headroom >= soft.max(self.size())
     }
 
     /// Allocates it. Blocks, long where the file system cannot allocate without writing.
@@ -137,22 +145,22 @@ impl DiskReserve {
             return Err(error);
         }
         if self.released.swap(false, Ordering::AcqRel) {
-            tracing::info!(bytes = self.size, "restored the disk reserve file");
+            tracing::info!(bytes = self.size(), "restored the disk reserve file");
         }
         Ok(())
     }
 
     fn fill(&self, mut file: File, allocate: fn(&File, u64) -> rustix::io::Result<()>) -> io::Result<()> {
         // From here on it is either in its place or room: counted as owed as well, it would look like a disk that fills up.
-        self.held.store(self.size, Ordering::Release);
-        match allocate(&file, self.size) {
+        self.held.store(self.size(), Ordering::Release);
+        match allocate(&file, self.size()) {
             Ok(()) => file.sync_all()?,
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
             Err(error) => return Err(error.into()),
         }
         // On ZFS, `fallocate` succeeds and leaves a sparse file.
         let found = file.metadata()?;
-        if found.len() == self.size && is_allocated(&found) {
+        if found.len() == self.size() && is_allocated(&found) {
             return Ok(());
         }
         // The blocks are not counted again: ZFS reports them only seconds after the sync.
@@ -165,7 +173,7 @@ impl DiskReserve {
         // A fixed seed would let the file system deduplicate the reserves of several nodes.
         let mut state = rand::random::<u64>() | 1;
         let mut piece = vec![0; PIECE];
-        let mut left = self.size;
+        let mut left = self.size();
         self.held.store(0, Ordering::Release);
         while left > 0 {
             if self.wanted_back.load(Ordering::Acquire) {
@@ -180,7 +188,7 @@ impl DiskReserve {
             let length = PIECE.min(usize::try_from(left).unwrap_or(PIECE));
             file.write_all(&piece[..length])?;
             left -= length as u64;
-            self.held.store(self.size - left, Ordering::Release);
+            self.held.store(self.size() - left, Ordering::Release);
         }
         Ok(())
     }

@@ -28,9 +28,9 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.parent().expect("a file lies in a directory"))?.sync_all()
 }
 
-/// Converts a file system error, keeping a full disk apart from other failures.
+/// Converts a file system error, keeping a full disk or quota apart from other failures.
 pub fn io_error(error: io::Error) -> StorageError {
-    if error.kind() == io::ErrorKind::StorageFull {
+    if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
         return StorageError::DiskFull(error.to_string().into());
     }
     StorageError::Offline(error.to_string().into())

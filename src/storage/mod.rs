@@ -47,12 +47,14 @@
 //! request frame of unknown size alive.
 
 mod aborted_index;
+pub(crate) mod allocator;
 mod batch_header;
 mod blocking;
 mod checksum;
 mod cleaner_meta;
 #[cfg(test)]
 pub(crate) mod compaction_model;
+pub(crate) mod disk_quota;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;

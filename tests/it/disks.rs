@@ -1,10 +1,13 @@
 //! Nodes live through their disks' faults, on real file systems: one that fills up, one that is full, one that hangs.
 
-use crate::harness::{Cluster, Role, expected};
+use crate::harness::{Cluster, Role, ask, expected};
 use crate::settings::{TOPIC, alter};
 use crate::small_disk::SmallDisk;
 use bytes::Bytes;
 use rookery::storage::{DataDirectory, QuorumLog};
+use rookery_protocol::batch::RecordBatchBuilder;
+use rookery_protocol::messages::ProduceRequest;
+use rookery_protocol::messages::produce::{PartitionProduceData, TopicProduceData};
 use rookery_raft::ids::NodeId;
 use rookery_raft::quorum::{Durability, LogWrite, QuorumStorage, QuorumStorageError};
 use std::time::Duration;
@@ -406,4 +409,55 @@ fn a_node_whose_disk_breaks_down_says_so_and_others_lead() {
     cluster.until("it leads again", || leads(&cluster).then_some(()));
     let metrics = cluster.metrics(0);
     assert!(metrics.contains("rookery_storage_offline 0"), "{metrics}");
+}
+
+#[test]
+fn a_full_quota_is_a_full_disk() {
+    let Some(disk) = SmallDisk::with_quota(4096, 256) else { return };
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    disk.place(&cluster.data_dir(0));
+    let settings = ["--set", "log.dirs.reserve.bytes=67108864"];
+    cluster.launch_with(0, &settings);
+    cluster.wait_ready(0);
+    for topic in ["kept", "big"] {
+        cluster.rookery(&["topic", "create", topic, "--partitions", "1", "--replication-factor", "1"], "");
+    }
+    cluster.produce("kept", 0..100);
+    let fill = |cluster: &Cluster| {
+        let is_full = || says(cluster, 0, "is full") || says(cluster, 0, "nearly full");
+        cluster.until("the node reports a full disk", || {
+            produce_megabytes(cluster, "big");
+            is_full().then_some(())
+        });
+        cluster.until("the store is open", || (is_full() && !says(cluster, 0, "offline")).then_some(()));
+    };
+    fill(&cluster);
+    assert_eq!(cluster.consume("kept"), expected(100));
+
+    // A new process does not know the quota.
+    cluster.kill(0);
+    cluster.launch_with(0, &settings);
+    let is_listening = || std::net::TcpStream::connect(("127.0.0.1", cluster.nodes[0].kafka)).is_ok();
+    cluster.until("the node has started", || is_listening().then_some(()));
+    fill(&cluster);
+    cluster.rookery(&["topic", "delete", "big"], "");
+    cluster.wait_ready(0);
+    cluster.produce("kept", 100..200);
+
+    cluster.rookery(&["topic", "create", "big", "--partitions", "1", "--replication-factor", "1"], "");
+    fill(&cluster);
+    disk.set_quota(2048);
+    cluster.wait_ready(0);
+    cluster.produce("kept", 200..300);
+    assert_eq!(cluster.consume("kept"), expected(300));
+}
+
+/// Sends eight batches of about a megabyte, whatever becomes of them.
+fn produce_megabytes(cluster: &Cluster, topic: &str) {
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(-1, None, Some(&vec![7; 1_000_000]), &[]);
+    let records = Some(builder.build().unwrap().into_bytes().into());
+    let partition_data = vec![PartitionProduceData { index: 0, records }; 8];
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
+    ask(cluster.nodes[0].kafka, 9, &ProduceRequest { acks: 1, topic_data, ..Default::default() });
 }

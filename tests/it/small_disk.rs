@@ -48,6 +48,27 @@ impl SmallDisk {
         Some(disk)
     }
 
+    /// A btrfs file system with a quota, which fails writes with EDQUOT and which `statvfs` does
+    /// not show.
+    pub fn with_quota(mebibytes: u32, quota_mebibytes: u32) -> Option<SmallDisk> {
+        let disk = SmallDisk { dir: tempfile::tempdir().unwrap() };
+        let image = disk.dir.path().join("image");
+        std::fs::File::create(&image).unwrap().set_len(u64::from(mebibytes) << 20).unwrap();
+        std::fs::create_dir(disk.mount()).unwrap();
+        let script = r#"mkfs.btrfs -q "$0" && mount -o loop "$0" "$1" && btrfs quota enable "$1""#;
+        if !Command::new("sh").args(["-c", script]).arg(&image).arg(disk.mount()).output().unwrap().status.success() {
+            eprintln!("skipped: needs root, loop devices and btrfs-progs");
+            return None;
+        }
+        run(Command::new("btrfs").args(["subvolume", "create"]).arg(disk.data()));
+        disk.set_quota(quota_mebibytes);
+        Some(disk)
+    }
+
+    pub fn set_quota(&self, mebibytes: u32) {
+        run(Command::new("btrfs").args(["qgroup", "limit", &format!("{mebibytes}M")]).arg(self.data()));
+    }
+
     fn mount(&self) -> PathBuf {
         self.dir.path().join("mount")
     }

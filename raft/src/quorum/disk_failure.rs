@@ -20,7 +20,9 @@ impl DiskFailure {
     /// A file of a snapshot. One that is not what was written is no failure of the disk.
     pub(crate) fn note_file(&self, error: &io::Error) {
         match error.kind() {
-            io::ErrorKind::StorageFull => self.note(&QuorumStorageError::DiskFull(error.to_string())),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                self.note(&QuorumStorageError::DiskFull(error.to_string()));
+            }
             // Ours, from formats and checksums.
             io::ErrorKind::InvalidData | io::ErrorKind::Other => {}
             _ => self.note(&QuorumStorageError::Io(error.to_string())),

@@ -5,11 +5,16 @@ use crate::storage::error::StorageError;
 use crate::storage::fs::io_error;
 use ::rocksdb::ErrorKind;
 
+/// How ENOSPC and EDQUOT read in glibc and musl. RocksDB has no code for the second.
+const NO_SPACE: [&str; 3] = ["No space left", "Disk quota exceeded", "Quota exceeded"];
+
 /// What an error of RocksDB means for the store.
 pub fn store_error(error: rocksdb::Error) -> StorageError {
     let text = error.to_string();
     match error.kind() {
-        ErrorKind::IOError if text.contains("No space left") => StorageError::DiskFull(text.into()),
+        ErrorKind::IOError if NO_SPACE.iter().any(|reason| text.contains(reason)) => {
+            StorageError::DiskFull(text.into())
+        }
         ErrorKind::Corruption => StorageError::Corrupt(text.into()),
         _ => StorageError::Offline(text.into()),
     }

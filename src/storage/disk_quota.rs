@@ -1,0 +1,113 @@
+//! [`DiskQuota`]: a limit on the data directory that `statvfs` does not show.
+//!
+//! User quotas and those of btrfs fail writes while the file system reports free space. Without
+//! this module the node would take that space for its own: it would recreate the reserve file that
+//! it has just released, and accept records until the store fails again.
+//!
+//! | limit | becomes | when |
+//! |---|---|---|
+//! | unknown | the size of the directory, plus what can still be allocated | a write or the reserve failed for lack of space, the file system reports enough, and a test allocation fails |
+//! | known | unknown | space is short, and a test allocation shows that the quota was raised |
+//!
+//! While the limit is known, the directory is measured as if it filled a disk of that size. A test
+//! allocation that fails may use up the quota for a moment, so it is made only that rarely.
+
+use super::disk_space::FileSystemSpace;
+use super::fs::PIECE;
+use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The quota of one data directory. All methods block.
+pub(crate) struct DiskQuota {
+    directory: PathBuf,
+    known: Mutex<Option<Known>>,
+}
+
+struct Known {
+    bytes: u64,
+    probed_at: Instant,
+}
+
+impl DiskQuota {
+    pub fn new(directory: PathBuf) -> Self {
+        Self { directory, known: Mutex::default() }
+    }
+
+    pub fn is_known(&self) -> bool {
+        self.known.lock().is_some()
+    }
+
+    /// Called after a write has failed for lack of space, if the file system claims to have
+    /// `ample` bytes. Returns the limit, unless it does have them.
+    pub fn learn(&self, ample: u64) -> Option<u64> {
+        let halves = std::iter::successors(Some(ample), |bytes| Some(bytes / 2));
+        let free = halves.take_while(|bytes| *bytes >= PIECE).find(|bytes| self.can_allocate(*bytes)).unwrap_or(0);
+        if free == ample {
+            return None;
+        }
+        let bytes = allocated_bytes(&self.directory) + free;
+        *self.known.lock() = Some(Known { bytes, probed_at: Instant::now() });
+        tracing::warn!(
+            mib = bytes >> 20,
+            "the data directory has reached a disk quota; treating that as the disk's size"
+        );
+        Some(bytes)
+    }
+
+    /// Forgets the limit if `ample` bytes can be allocated.
+    pub fn recheck(&self, ample: u64) {
+        let mut known = self.known.lock();
+        let Some(limit) = known.as_mut().filter(|limit| limit.probed_at.elapsed() >= PROBE_INTERVAL) else { return };
+        limit.probed_at = Instant::now();
+        if self.can_allocate(ample) {
+            *known = None;
+            tracing::info!("the disk quota of the data directory has free space again");
+        }
+    }
+
+    /// What the quota leaves of `space`.
+    pub fn apply(&self, space: FileSystemSpace) -> FileSystemSpace {
+        let Some(limit) = self.known.lock().as_ref().map(|limit| limit.bytes) else { return space };
+        let available = limit.saturating_sub(allocated_bytes(&self.directory));
+        FileSystemSpace { available: space.available.min(available), total: space.total.min(limit) }
+    }
+
+    fn can_allocate(&self, bytes: u64) -> bool {
+        let path = self.directory.join("quota-probe");
+        let allocated = File::create(&path).and_then(|file| {
+            // Removed first, so that a crash leaves nothing allocated.
+            fs::remove_file(&path)?;
+            allocate(file, bytes)
+        });
+        allocated.is_ok()
+    }
+}
+
+fn allocate(mut file: File, bytes: u64) -> io::Result<()> {
+    match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+            // Random, because a file system may compress.
+            let piece: Vec<u8> = std::iter::repeat_with(rand::random::<u8>).take(PIECE as usize).collect();
+            (0..bytes.div_ceil(PIECE)).try_for_each(|_| file.write_all(&piece))?;
+            file.sync_all()
+        }
+        result => Ok(result?),
+    }
+}
+
+/// Files that vanish meanwhile count as empty.
+fn allocated_bytes(directory: &Path) -> u64 {
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => allocated_bytes(&entry.path()),
+        found => found.map_or(0, |found| found.blocks() * 512),
+    };
+    fs::read_dir(directory).into_iter().flatten().flatten().map(size).sum()
+}
