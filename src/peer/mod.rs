@@ -83,5 +83,6 @@ pub use pool::{Jitter, PeerPool};
 pub use probe::ProbeOutcome;
 pub(crate) use retry::Retry;
 pub(crate) use secure::PeerSecurity;
+pub(crate) use server::PeerOverload;
 pub use server::PeerServer;
 pub use service::{KIND_PING, KIND_RESERVED_MIN, PeerService, PeerServices, ServiceFuture};

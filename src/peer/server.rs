@@ -50,8 +50,22 @@ pub(super) struct ServerShared {
     pub abort: CancellationToken,
     pub budget: PeerBudget,
     connections: Arc<Semaphore>,
+    overload: PeerOverload,
     handshakes: Arc<PendingLogins>,
     security: Option<PeerSecurity>,
+}
+
+/// When the listener last refused a node because it had no connection left.
+#[derive(Clone, Default)]
+pub(crate) struct PeerOverload(Arc<parking_lot::Mutex<Option<Instant>>>);
+
+impl PeerOverload {
+    /// A refused node tries again well within this time.
+    const RECENT: Duration = Duration::from_secs(10);
+
+    pub fn is_refusing(&self) -> bool {
+        self.0.lock().is_some_and(|at| at.elapsed() < Self::RECENT)
+    }
 }
 
 impl PeerServer {
@@ -84,6 +98,7 @@ impl PeerServer {
         let address = listener.local_addr()?;
         let shared = Arc::new(ServerShared {
             connections: Arc::new(Semaphore::new(config.connections_max)),
+            overload: PeerOverload::default(),
             handshakes: PendingLogins::new(config.handshakes_max, config.handshake_timeout),
             security,
             budget: PeerBudget::new(config.memory_bytes),
@@ -107,6 +122,10 @@ impl PeerServer {
     /// Where it listens, with the port that was chosen.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
+    }
+
+    pub(crate) fn overload(&self) -> PeerOverload {
+        self.shared.overload.clone()
     }
 
     /// Resolves when no more peers are accepted, for whatever reason.
@@ -235,7 +254,10 @@ impl Handshake {
             if self.shared.stopping.is_cancelled() {
                 return Err(Refusal::ShuttingDown);
             }
-            let permit = self.shared.connections.clone().try_acquire_owned().map_err(|_| Refusal::Overloaded)?;
+            let permit = self.shared.connections.clone().try_acquire_owned().map_err(|_| {
+                *self.shared.overload.0.lock() = Some(Instant::now());
+                Refusal::Overloaded
+            })?;
             Ok((version, Admitted { peer: hello.identity, lane, _permit: permit }))
         });
         let outcome = judged.as_ref().map(|(version, _)| *version).map_err(|refusal| *refusal);

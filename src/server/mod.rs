@@ -77,6 +77,7 @@ mod tasks;
 mod vital;
 
 mod controller_watch;
+pub(crate) mod data_runtime;
 mod discovery;
 mod disk;
 mod endpoints;

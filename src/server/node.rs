@@ -119,6 +119,7 @@ impl Node {
         let disk = Disk::monitor(&context).await?;
         security_tasks::start_audit(&context)?;
         let view = Arc::new(View::new(&context, &disk, directory, prometheus));
+        view.peer_overload.get_or_init(|| peers.overload());
         let http = HttpApi::serve(&context, ports.http, &view);
         on_bound();
         let metadata = MetadataRole::start(&mut context, &disk, directory, connections).await?;

@@ -21,6 +21,7 @@ use crate::broker::{
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::gossip::{Liveness, MembershipView};
+use crate::peer::PeerOverload;
 use crate::replica::ReplicaManager;
 use crate::security::Security;
 use crate::share::manager::ShareManager;
@@ -28,6 +29,7 @@ use crate::stalls::Stalls;
 use crate::state_budget::StateBudget;
 use crate::storage::DataDirectory;
 use crate::storage::disk_space::SpaceReading;
+use crate::storage::open_files::ListenerShares;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -66,6 +68,7 @@ pub struct View {
     pub(super) shares: OnceLock<Arc<ShareManager>>,
     pub state_budgets: OnceLock<[StateBudget; 4]>,
     pub gossip: OnceLock<watch::Receiver<Arc<MembershipView>>>,
+    pub(super) peer_overload: OnceLock<PeerOverload>,
     pub space: watch::Receiver<SpaceReading>,
     /// Why a store is not open yet, while it waits for something.
     pub obstacle: watch::Receiver<Option<String>>,
@@ -93,6 +96,7 @@ impl View {
             shares: OnceLock::new(),
             state_budgets: OnceLock::new(),
             gossip: OnceLock::new(),
+            peer_overload: OnceLock::new(),
             space: disk.space.reading(),
             obstacle: disk.obstacle.subscribe(),
             prometheus,
@@ -224,6 +228,13 @@ impl NodeView for View {
         }
         if self.broker.get().is_some() && !self.is_listening.load(Ordering::Acquire) {
             reasons.push("the Kafka listeners are not open yet".to_owned());
+        }
+        if self.peer_overload.get().is_some_and(PeerOverload::is_refusing) {
+            let ListenerShares { limit, peers, .. } = ListenerShares::current();
+            reasons.push(format!(
+                "this node refuses connections from other nodes: the limit of {limit} open files allows only {peers}; \
+                 raise the hard limit (`ulimit -Hn`, --ulimit nofile of the container, or LimitNOFILE in systemd)"
+            ));
         }
         reasons.extend(self.obstacle.borrow().clone());
         reasons.extend(self.space.borrow().trouble());

@@ -1,6 +1,6 @@
 //! How many files and connections this process may have open: the store has many, and each client takes one.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
 use std::io;
 
 /// As many as this process can be allowed; `None` without bound.
@@ -8,7 +8,12 @@ pub fn most() -> Option<u64> {
     getrlimit(Resource::Nofile).maximum
 }
 
-/// Allows this process that many. Shells give a process few at first, and let it take more.
+/// The limit on the processes and threads of this user; `None` if none applies.
+pub(crate) fn user_processes_max() -> Option<u64> {
+    getrlimit(Resource::Nproc).current.filter(|_| !getuid().is_root())
+}
+
+/// Raises the soft limit on open files to the hard limit.
 pub fn allow_most() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {

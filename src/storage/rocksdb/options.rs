@@ -32,6 +32,8 @@ pub fn database(path: &Path, write_buffers: &WriteBufferManager) -> Options {
     // A batch is read with those that follow it: the kernel may read ahead.
     options.set_advise_random_on_open(false);
     options.set_max_background_jobs(2);
+    // By default each open starts 15 threads, and aborts the process if a limit prevents one.
+    options.set_max_file_opening_threads(1);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(4);
     delete_pace::delete_in_pieces(&mut options);

@@ -1,0 +1,57 @@
+//! Builds the data runtime within the limit on processes, which counts threads.
+//!
+//! RocksDB aborts the process if it cannot start a thread. So a node that cannot start enough of
+//! them refuses to run, and the runtime leaves enough for the others.
+
+use crate::storage::open_files::user_processes_max;
+use parking_lot::RwLock;
+use std::num::NonZero;
+use std::{fs, io, thread};
+use tokio::runtime::{Builder, Runtime};
+
+/// The threads of the stores, the control runtime and replication, and the main thread.
+const OTHER_THREADS: usize = 24;
+const THREADS_MIN: usize = 32;
+/// tokio's default.
+const BLOCKING_THREADS_MAX: usize = 512;
+
+/// Must run before the process starts other threads.
+pub(crate) fn build() -> io::Result<Runtime> {
+    let startable = startable_threads(THREADS_MIN);
+    if startable < THREADS_MIN {
+        return Err(io::Error::other(format!(
+            "a node needs at least {THREADS_MIN} threads, but this process can have only {startable}: raise the \
+             limit on processes (`ulimit -u`, --pids-limit of the container, or TasksMax in systemd)"
+        )));
+    }
+    let mut builder = Builder::new_multi_thread();
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let own = thread_limit().map(|limit| limit.max(THREADS_MIN) - OTHER_THREADS);
+    if let Some(own) = own.filter(|own| *own < cores + BLOCKING_THREADS_MAX) {
+        let workers = cores.min(own / 2);
+        builder.worker_threads(workers).max_blocking_threads(own - workers);
+    }
+    builder.enable_all().build()
+}
+
+/// How many threads can run at once, up to `wanted`. Only trying shows the limits of outer control
+/// groups, and what the user's other processes have left.
+fn startable_threads(wanted: usize) -> usize {
+    let gate = RwLock::new(());
+    thread::scope(|scope| {
+        let closed = gate.write();
+        let start = |_| thread::Builder::new().spawn_scoped(scope, || drop(gate.read())).ok();
+        let started: Vec<_> = (1..wanted).map_while(start).collect();
+        drop(closed);
+        // The end of the scope would not wait for the threads to exit.
+        1 + started.into_iter().filter_map(|thread| thread.join().ok()).count()
+    })
+}
+
+/// The lower of the user's and the container's limit.
+fn thread_limit() -> Option<usize> {
+    // Version 2 and version 1 of control groups.
+    let files = ["/sys/fs/cgroup/pids.max", "/sys/fs/cgroup/pids/pids.max"];
+    let of_container = files.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok());
+    of_container.chain(user_processes_max()).min().and_then(|limit| usize::try_from(limit).ok())
+}
