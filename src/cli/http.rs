@@ -82,16 +82,16 @@ impl HttpAddress {
             Some(ValueSource::EnvVariable) => !is_flag(matches, "bootstrap") && !is_flag(matches, "command_config"),
             _ => false,
         };
-        let url = if source == Some(ValueSource::DefaultValue) {
-            flags.http.trim_start_matches("http://")
-        } else {
-            &flags.http
-        };
-        flags
-            .discovery
-            .admin_api()
-            .filter(|_| !is_chosen)
-            .unwrap_or_else(|| Self::new(url, &flags.discovery.properties().security))
+        flags.discovery.admin_api().filter(|_| !is_chosen).unwrap_or_else(|| {
+            let security = &flags.discovery.properties().security;
+            if source != Some(ValueSource::DefaultValue) {
+                return Self::new(&flags.http, security);
+            }
+            match super::server::http_listener_of_environment() {
+                Some(listener) => Self::of(&listener, security.tls.is_some(), security),
+                None => Self::new(flags.http.trim_start_matches("http://"), security),
+            }
+        })
     }
 
     /// `url` has passed [`checked_url`]. Without a scheme, it is HTTPS if the client uses TLS.

@@ -136,6 +136,8 @@ Writes one page per command, such as rookery-topic-create.1.
 /// What client commands take from the environment, where settings of a server lie too.
 const BOOTSTRAP_VARIABLE: &str = "ROOKERY_BOOTSTRAP";
 const HTTP_VARIABLE: &str = "ROOKERY_HTTP";
+/// The container image names its config file here, so that other arguments do not displace it.
+const DEFAULT_CONFIG_VARIABLE: &str = "ROOKERY_DEFAULT_CONFIG";
 const CONFIG_VARIABLE: &str = "ROOKERY_COMMAND_CONFIG";
 
 /// Parse the arguments of this process and do what they say.

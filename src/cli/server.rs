@@ -2,10 +2,12 @@
 
 use super::exit::WrongUsage;
 use super::output::Results;
+use crate::config::listeners::HostPort;
+use crate::config::sources::variable_of;
 use crate::config::{ServerConfig, Settings, Source, definitions, memory};
 use crate::security::Security;
-use crate::server::Node;
-use crate::storage::open_files;
+use crate::server::{Node, data_runtime};
+use crate::storage::{allocator, open_files};
 use crate::telemetry::{self, LogFormat};
 use clap::Args;
 use rookery_raft::image::config_def::Effect;
@@ -89,7 +91,7 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     if arguments.help_settings {
         return print_settings();
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = data_runtime::build()?;
     let reload = Arc::new(Notify::new());
     // First, because reading the settings may wait for a name server.
     let stop = {
@@ -113,6 +115,7 @@ pub fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         tracing::warn!("{warning}");
     }
     let budget = config.limits.memory.budget;
+    allocator::limit_kept_buffers(budget);
     match memory::machine_bytes().filter(|there| *there < budget) {
         None => tracing::info!(mib = budget >> 20, "memory.budget"),
         Some(there) => tracing::warn!(
@@ -196,14 +199,16 @@ fn told_to_stop() -> impl Future<Output = ()> {
 }
 
 fn read_settings(arguments: &ServerArguments, settings: &mut Settings) -> anyhow::Result<Vec<String>> {
-    if let Some(path) = &arguments.config {
+    let default_file = default_file();
+    if let Some(path) = arguments.config.as_ref().or(default_file.as_ref()) {
         settings.read_file(path)?;
     }
     // Invalid UTF-8 becomes U+FFFD, which is refused only in a setting that the node uses.
     let lossy = |text: OsString| text.to_string_lossy().into_owned();
     let mut strange = settings.read_environment(std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))));
     strange.retain(|variable| {
-        ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE, super::CONFIG_VARIABLE].contains(&variable.as_str())
+        ![super::BOOTSTRAP_VARIABLE, super::HTTP_VARIABLE, super::CONFIG_VARIABLE, super::DEFAULT_CONFIG_VARIABLE]
+            .contains(&variable.as_str())
     });
     let named = |text: &String| if text.contains("://") { text.clone() } else { format!("PLAINTEXT://{text}") };
     for (flag, name, value) in [
@@ -227,7 +232,25 @@ fn read_settings(arguments: &ServerArguments, settings: &mut Settings) -> anyhow
             .ok_or_else(|| WrongUsage(format!("--set {item}: expected NAME=VALUE, such as --set num.partitions=3")))?;
         settings.set(name.trim(), value.trim(), Source::Flag(format!("--set {name}")))?;
     }
+    if let Some(path) = &default_file {
+        settings.apply_default_file(path, arguments.config.is_none())?;
+    }
     Ok(strange)
+}
+
+fn default_file() -> Option<PathBuf> {
+    std::env::var_os(super::DEFAULT_CONFIG_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// The `http.listener` of a node that has this process's environment, as in its container.
+pub fn http_listener_of_environment() -> Option<HostPort> {
+    const NAME: &str = "http.listener";
+    let from_file = || {
+        let mut settings = Settings::default();
+        settings.read_file(&default_file()?).ok()?;
+        settings.is_set(NAME).then(|| settings.text(NAME).to_owned())
+    };
+    HostPort::parse(&std::env::var(variable_of(NAME)).ok().or_else(from_file)?)
 }
 
 fn print_settings() -> anyhow::Result<()> {

@@ -213,6 +213,31 @@ impl Settings {
         Ok(())
     }
 
+    /// Applies the rules of `ROOKERY_DEFAULT_CONFIG`, after all sources have been read. `is_read`
+    /// is false if `--config` has named another file.
+    pub(crate) fn apply_default_file(&mut self, path: &Path, is_read: bool) -> Result<(), ConfigError> {
+        let is_from_file = |settings: &Self, name| is_read && matches!(settings.source(name), Source::File(_));
+        // The file's advertised addresses are those of its own listeners.
+        if is_from_file(self, "advertised.listeners") && self.is_set("listeners") && !is_from_file(self, "listeners") {
+            self.reset("advertised.listeners");
+        }
+        let is_chosen = |name| self.is_set(name) && !is_from_file(self, name);
+        if is_chosen("log.dirs") {
+            return Ok(());
+        }
+        // A node that has data in the built-in default directory must not lose sight of it.
+        let built_in = definitions::find("log.dirs").map(|definition| Path::new(definition.default));
+        if is_chosen("log.dir") || built_in.is_some_and(|directory| directory.join("directory.json").exists()) {
+            self.reset("log.dirs");
+        } else if !is_read && path.exists() {
+            let mut defaults = Self::default();
+            defaults.read_file(path)?;
+            defaults.take_other_names();
+            self.set("log.dirs", defaults.text("log.dirs"), defaults.source("log.dirs").clone())?;
+        }
+        Ok(())
+    }
+
     /// Take `ROOKERY_NODE_ID` for `node.id`, and so on. Returns variables that begin like ours and name no setting:
     /// they are worth a warning and no more, as container platforms make such names up (`ROOKERY_SERVICE_HOST`).
     /// `KAFKA_*` variables are read as Kafka's container images read them, with lower precedence.

@@ -61,6 +61,7 @@ class Container:
         volumes: Mapping[str, Path],
         environment: Mapping[str, str],
         arguments: Sequence[str] = (),
+        user: str = "",
     ) -> None:
         number, config, root = next(NUMBERS), image().config, scratch()
         self.test, self.address = test, f"10.99.0.{number}"
@@ -77,7 +78,7 @@ class Container:
             run("mount", "--bind", volume, f"{root}{path}")
 
         variables = [*config["Env"], *(f"{name}={value}" for name, value in environment.items())]
-        chroot = ["chroot", f"--userspec={config['User']}", str(root)]
+        chroot = ["chroot", f"--userspec={user or config['User']}", str(root)]
         # The prefix of a command that runs inside the container.
         self.exec = ["ip", "netns", "exec", network, "env", "-i", *variables, *chroot]
         self.rookery = [*self.exec, *config["Entrypoint"]]

@@ -32,6 +32,15 @@ class Chart(PackageTest):
             with self.assertRaisesRegex(AssertionError, error):
                 run("helm", "template", CHART, VALUES, f"--set={value}")
 
+    def test_leaves_the_volume_group_to_openshift(self) -> None:
+        openshift = "--api-versions=security.openshift.io/v1"
+        for flags, groups in [
+            ([], ["10001"]),
+            ([openshift], []),
+            ([openshift, "--set-json=fsGroup=1000680000"], ["1000680000"]),
+        ]:
+            self.assertEqual(re.findall(r"fsGroup: (.*)", run("helm", "template", CHART, VALUES, *flags)), groups)
+
     def test_installs_scales_and_rolls(self):
         self.pods, self.volumes, self.restarted = {}, {}, []
         self.start_control_plane()

@@ -20,6 +20,23 @@ class Image(PackageTest):
         second.wait_healthy(config["Healthcheck"]["Test"])
         self.assert_consumes(host_client())
 
+    def test_uses_its_volume_with_any_flags_and_any_user_in_group_0(self) -> None:
+        config = image().config
+        for user in (config["User"], "0:0", "1000680000:0"):
+            with self.subTest(user=user):
+                volume = image().volume("/var/lib/rookery")
+                arguments = ["server", "--set", "num.partitions=3"]
+                node = Container(self, [], {"/var/lib/rookery": volume}, {}, arguments, user)
+                node.wait_healthy(config["Healthcheck"]["Test"])
+                self.assertTrue((volume / "directory.json").exists())
+                node.stop()
+
+    def test_health_check_follows_the_listener_and_ignores_proxies(self) -> None:
+        config = image().config
+        volumes = {path: image().volume(path) for path in config["Volumes"]}
+        environment = {"ROOKERY_HTTP_LISTENER": ":8080", "HTTPS_PROXY": "http://127.0.0.1:1"}
+        Container(self, [], volumes, environment).wait_healthy(config["Healthcheck"]["Test"])
+
 
 class Compose(PackageTest):
     def test_three_nodes_serve_the_host_and_containers(self):

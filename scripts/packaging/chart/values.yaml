@@ -22,6 +22,9 @@ storage:
   # Defaults to the cluster's default storage class.
   className: ""
 
+# The group that owns the volumes. Defaults to 10001, or on OpenShift to the one that it assigns.
+fsGroup: null
+
 # Access from outside Kubernetes, through one LoadBalancer Service per pod. There is neither
 # authentication nor encryption: use the annotations or source ranges to keep it private.
 external:

@@ -1,6 +1,7 @@
 //! An HTTP client with the certificates and credentials of `--command-config`.
 //!
 //! Credentials are sent only over HTTPS or directly to a loopback address, and follow no redirect.
+//! A loopback address is never reached through a proxy.
 
 use crate::client::ClientSecurity;
 use crate::security::tls::ClientTls;
@@ -9,7 +10,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 use ureq::http::{HeaderValue, Request, Uri, header};
 use ureq::middleware::MiddlewareNext;
-use ureq::{Agent, SendBody};
+use ureq::{Agent, Proxy, SendBody};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -24,7 +25,13 @@ pub fn agent(url: &str, security: &ClientSecurity, timeout: Duration) -> Result<
         let tls = security.tls.clone().map_or_else(|| ClientTls::new(&|_| None), Ok).map_err(|why| anyhow!(why))?;
         config = config.tls_config(tls.for_http());
     }
-    let is_local = url.parse::<Uri>().is_ok_and(|uri| uri.host().is_some_and(is_loopback));
+    let uri = url.parse::<Uri>().unwrap_or_default();
+    let is_local = uri.host().is_some_and(is_loopback);
+    if is_local {
+        config = config.proxy(None);
+    } else if !is_https {
+        config = config.proxy(plain_http_proxy(&uri));
+    }
     if let Some(login) = security.login.as_ref().filter(|_| is_https || is_local) {
         let mut value = HeaderValue::from_str(login.http_authorization()?.expose())?;
         value.set_sensitive(true);
@@ -32,11 +39,17 @@ pub fn agent(url: &str, security: &ClientSecurity, timeout: Duration) -> Result<
             request.headers_mut().insert(header::AUTHORIZATION, value.clone());
             next.handle(request)
         });
-        if is_local {
-            config = config.proxy(None);
-        }
     }
     Ok(config.build().into())
+}
+
+/// Left to itself, ureq also sends plain HTTP to `HTTPS_PROXY`.
+fn plain_http_proxy(uri: &Uri) -> Option<Proxy> {
+    if Proxy::try_from_env()?.is_no_proxy(uri) {
+        return None;
+    }
+    let variables = ["ALL_PROXY", "all_proxy", "HTTP_PROXY", "http_proxy"];
+    variables.into_iter().find_map(|name| Proxy::new(&std::env::var(name).ok()?).ok())
 }
 
 pub fn is_loopback(host: &str) -> bool {

@@ -40,7 +40,12 @@ spec:
       {{- end }}
       securityContext:
         runAsNonRoot: true
+        {{- /* OpenShift assigns the group, and refuses a pod that names one outside its range. */}}
+        {{- if not (kindIs "invalid" .Values.fsGroup) }}
+        fsGroup: {{ int64 .Values.fsGroup }}
+        {{- else if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
         fsGroup: 10001
+        {{- end }}
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
