@@ -12,27 +12,35 @@ use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// No more than this is not counted.
 const SMALL: usize = 32 << 10;
 /// Bytes of memory for one of a body: itself, what it is read into, and the request that is made of that.
 pub const BODY_COST: usize = 3;
+const FETCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Of one node; cloning shares it.
 #[derive(Clone, Debug)]
-pub struct Memory(Pool);
+pub struct Memory {
+    bodies: Pool,
+    /// Fetched batches, until their records count in `bodies`. Only work on the node holds it,
+    /// never a slow client, so requests wait for it. It overlaps `bodies`.
+    fetches: Pool,
+}
 
 /// Bytes taken; given back when dropped.
 pub struct Held(memory::Held);
 
 impl Memory {
     pub fn new(total: usize) -> Self {
-        Self(Pool::above(SMALL, "http", total))
+        Self { bodies: Pool::above(SMALL, "http", total), fetches: Pool::new("http", total) }
     }
 
     /// Nothing yet.
     pub fn hold(&self) -> Held {
-        Held(self.0.nothing())
+        Held(self.bodies.nothing())
     }
 
     /// More than there is counts as all of it.
@@ -43,7 +51,12 @@ impl Memory {
 
     /// Waits until `bytes` are free.
     pub async fn wait_for(&self, bytes: usize) -> Held {
-        Held(self.0.take(bytes).await)
+        Held(self.bodies.take(bytes).await)
+    }
+
+    /// Waits for the memory of a fetch. The caller must not hold that of another.
+    pub async fn for_fetch(&self, bytes: usize) -> Result<memory::Held, Problem> {
+        timeout(FETCH_WAIT_MAX, self.fetches.take(bytes)).await.map_err(|_| used_up())
     }
 }
 
@@ -65,12 +78,15 @@ impl Held {
         if self.0.try_grow_to(bytes) {
             return Ok(());
         }
-        metrics::counter!("rookery_admin_requests_refused_total").increment(1);
-        Err(Problem::unavailable(
-            "large requests or responses have used up this node's HTTP memory (memory.budget): retry, or use \
-             another node",
-        ))
+        Err(used_up())
     }
+}
+
+fn used_up() -> Problem {
+    metrics::counter!("rookery_admin_requests_refused_total").increment(1);
+    Problem::unavailable(
+        "large requests or responses have used up this node's HTTP memory (memory.budget): retry, or use another node",
+    )
 }
 
 /// Counts what is looked at until its last byte is written. The answer to a change is never refused: the change has been made.
@@ -104,6 +120,6 @@ mod tests {
         one.grow_to(usize::MAX).unwrap();
         one.grow_to(usize::MAX).unwrap();
         drop(one);
-        assert_eq!(memory.0.in_use(), 0);
+        assert_eq!(memory.bodies.in_use(), 0);
     }
 }

@@ -114,6 +114,7 @@ use memory::Memory;
 use rookery_raft::controller::VoterFeatures;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
+use rookery_raft::image::topic_configs::TopicConfigs;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore};
@@ -198,6 +199,7 @@ pub(crate) struct NodeServices {
     pub group_summaries: Arc<groups::rpc::GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
+    pub topic_configs: Arc<TopicConfigs>,
     pub history: history::History,
     pub live: live::LiveState,
 }
@@ -218,6 +220,7 @@ struct Api {
     bounds: Bounds,
     memory: Memory,
     unpackers: Unpackers,
+    topic_configs: Arc<TopicConfigs>,
 }
 
 /// Each may hold some records at a time.
@@ -261,6 +264,10 @@ fn router(
     services: Option<NodeServices>,
 ) -> Router {
     let memory = Memory::new(config.memory_bytes);
+    let topic_configs = match &services {
+        Some(services) => services.topic_configs.clone(),
+        None => Arc::new(TopicConfigs::new(config.node_id, [])),
+    };
     let callers = Arc::new(Callers::new(config.node_id, view, actions, services));
     let api = Api {
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
@@ -270,6 +277,7 @@ fn router(
         redrive: Arc::default(),
         memory: memory.clone(),
         unpackers: config.unpackers,
+        topic_configs,
         bounds,
     };
     let routes = Router::from(openapi::routes())

@@ -1,21 +1,29 @@
 //! Reads records from partition leaders, within the HTTP API's memory.
+//!
+//! A fetch returns its first batch whatever its size. So it first reserves memory for the topic's
+//! largest batch, and keeps what it needs of that until its records are counted as a response.
 
 use super::kafka::Kafka;
+use super::leaders::within;
 use super::memory::Held;
 use super::{Api, Problem};
 use crate::client::{
     BatchFilter, ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory,
     unpack_fetched,
 };
+use crate::memory;
 use crate::replica::Unpackers;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use rookery_protocol::batch::{BatchError, Record, RecordBatch, RecordBatches};
+use rookery_protocol::codec::Records;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::FetchRequest;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use rookery_raft::ids::TopicPartition;
+use rookery_raft::image::MetadataImage;
 use std::ops::Range;
+use std::time::Duration;
 
 /// Stored bytes per fetch. A larger batch is returned alone.
 pub const FETCH_BYTES: i32 = 1 << 20;
@@ -25,11 +33,52 @@ pub const RECORD_BYTES_MAX: usize = 16 << 20;
 pub const SHOWN_COST: usize = 4;
 /// Stored bytes per fetch of a [`RecordReader`], whose callers often want a single record.
 const READER_FETCH_BYTES: i32 = 128 << 10;
+/// How long a silent leader holds the memory of a fetch.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// [`PlainBatches`] end with the batch that exceeds this size.
 const PLAIN_BYTES_MAX: usize = 4 << 20;
 
-/// Fetches from `offset`, or from the log start, without waiting. Also returns that offset.
+/// A fetched batch is in memory as the leader has read it, and as its response.
+const FETCHED_COST: usize = 2;
+
+/// The response to a fetch.
+pub struct Fetched {
+    /// Where the fetch began.
+    pub offset: i64,
+    pub data: PartitionData,
+    /// Must be dropped before the next fetch, which may wait for it.
+    pub memory: memory::Held,
+}
+
+/// The `max.message.bytes` of a topic.
+pub fn batch_bytes_max(api: &Api, image: &MetadataImage, topic: &str) -> usize {
+    usize::try_from(api.topic_configs.number(image, topic, "max.message.bytes")).unwrap_or(0)
+}
+
+/// Fetches from `offset`, or from the log start, without waiting for records.
 pub async fn fetch(
+    api: &Api,
+    kafka: &Kafka,
+    id: &TopicPartition,
+    offset: Option<i64>,
+    max_bytes: i32,
+    isolation: IsolationLevel,
+) -> Result<Fetched, Problem> {
+    let mut expected = batch_bytes_max(api, &kafka.image(), &id.topic).max(max_bytes as usize);
+    loop {
+        let mut memory = api.memory.for_fetch(expected * FETCHED_COST).await?;
+        let (offset, data) = within(FETCH_TIMEOUT, ask_leader(kafka, id, offset, max_bytes, isolation)).await?;
+        let bytes = data.records.as_ref().map_or(0, Records::len);
+        if memory.try_grow_to(bytes * FETCHED_COST) {
+            memory.keep(bytes * FETCHED_COST);
+            return Ok(Fetched { offset, data, memory });
+        }
+        // The batch was written under a higher `max.message.bytes`.
+        expected = bytes;
+    }
+}
+
+async fn ask_leader(
     kafka: &Kafka,
     id: &TopicPartition,
     offset: Option<i64>,
@@ -136,27 +185,46 @@ pub struct RecordPage {
     /// Never empty.
     pub offsets: Range<i64>,
     pub records: Vec<Record>,
-    /// Covers the records and their JSON.
-    _memory: Held,
 }
 
 /// Reads records below the high watermark, as `read_uncommitted`.
+///
+/// The reader holds the memory for the records and their JSON, so it must outlive them. With one
+/// reservation, a request that needs more than the API's memory can still have all of it.
 pub struct RecordReader<'a> {
     api: &'a Api,
     kafka: &'a Kafka,
     cached: Option<(TopicPartition, RecordPage)>,
+    memory: Held,
+    /// The part of `memory` that is not for `cached`.
+    kept_bytes: usize,
 }
 
 impl<'a> RecordReader<'a> {
     pub fn new(api: &'a Api, kafka: &'a Kafka) -> Self {
-        Self { api, kafka, cached: None }
+        Self { api, kafka, cached: None, memory: api.memory.hold(), kept_bytes: 0 }
+    }
+
+    /// Reserves memory for what the caller copies from the records.
+    pub fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
+        self.kept_bytes += bytes;
+        self.memory.grow_to(self.kept_bytes)
     }
 
     /// The records from `offset` on that one fetch returns.
-    pub async fn page(&self, id: &TopicPartition, offset: i64) -> Result<RecordPage, Problem> {
-        let mut memory = self.api.memory.take(READER_FETCH_BYTES as usize)?;
-        let (_, fetched) =
-            fetch(self.kafka, id, Some(offset), READER_FETCH_BYTES, IsolationLevel::ReadUncommitted).await?;
+    pub async fn page(&mut self, id: &TopicPartition, offset: i64) -> Result<RecordPage, Problem> {
+        self.cached = None;
+        let (page, bytes) = self.read(id, offset).await?;
+        self.kept_bytes += bytes;
+        Ok(page)
+    }
+
+    /// Also returns the memory that the page takes.
+    async fn read(&mut self, id: &TopicPartition, offset: i64) -> Result<(RecordPage, usize), Problem> {
+        let Fetched { data: fetched, memory: _fetch_memory, .. } =
+            fetch(self.api, self.kafka, id, Some(offset), READER_FETCH_BYTES, IsolationLevel::ReadUncommitted).await?;
+        // A small record keeps its whole batch in memory.
+        let stored_bytes = fetched.records.as_ref().map_or(0, Records::len);
         let decompress =
             move |bytes: usize| unpack_fetched(fetched, offset, usize::MAX, RECORD_BYTES_MAX.min(bytes / SHOWN_COST));
         let decompressed = self.api.unpackers.run(decompress, BatchError::is_beyond_limit).await;
@@ -165,17 +233,18 @@ impl<'a> RecordReader<'a> {
             // The high watermark of a new leader lags, so this does not show that a record is gone.
             return Err(Problem::unavailable(format!("the leader of {id} does not serve offset {offset} yet: retry")));
         }
-        memory.grow_to(records.iter().map(size_in_memory).sum::<usize>() * SHOWN_COST)?;
-        Ok(RecordPage { offsets: offset..next_offset, records, _memory: memory })
+        let bytes = stored_bytes.max(records.iter().map(size_in_memory).sum::<usize>() * SHOWN_COST);
+        self.memory.grow_to(self.kept_bytes + bytes)?;
+        Ok((RecordPage { offsets: offset..next_offset, records }, bytes))
     }
 
     /// The record at `offset`, unless it was deleted. Neighbouring offsets share one fetch.
     pub async fn record(&mut self, id: &TopicPartition, offset: i64) -> Result<Option<&Record>, Problem> {
         self.cached.take_if(|(cached, page)| *cached != *id || !page.offsets.contains(&offset));
         if self.cached.is_none() {
-            match self.page(id, offset).await {
+            match self.read(id, offset).await {
                 Err(problem) if problem.is(ErrorCode::OffsetOutOfRange) => {}
-                page => self.cached = Some((id.clone(), page?)),
+                page => self.cached = Some((id.clone(), page?.0)),
             }
         }
         let records = self.cached.as_ref().map_or(&[][..], |(_, page)| &page.records);

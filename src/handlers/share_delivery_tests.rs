@@ -57,7 +57,16 @@ async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
 
 fn receive(topics: &[TopicId], wait: Duration) -> Receive {
     let topics = topics.to_vec();
-    Receive { group: "g".into(), topics, consumer: "c".into(), max_records: 1, max_bytes: 1000, wait, lock: None }
+    Receive {
+        group: "g".into(),
+        topics,
+        consumer: "c".into(),
+        max_records: 1,
+        max_bytes: 1000,
+        batch_bytes_max: 0,
+        wait,
+        lock: None,
+    }
 }
 
 fn produce_records(f: &Fixture, count: usize) {
@@ -216,6 +225,7 @@ async fn a_leader_with_old_metadata_does_not_make_a_topic_look_deleted() {
         consumer: "c".into(),
         max_records: 1,
         max_bytes: 1,
+        batch_bytes_max: 0,
         wait: Duration::ZERO,
         lock: None,
     };

@@ -5,7 +5,7 @@ mod download;
 mod partitions;
 mod search;
 
-use super::super::record_reader::{FETCH_BYTES, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch};
+use super::super::record_reader::{FETCH_BYTES, Fetched, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch};
 use super::super::time::rfc3339;
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
@@ -20,6 +20,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use rookery_protocol::batch::{BatchError, Record, RecordHeader};
 use rookery_raft::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -34,6 +35,8 @@ pub fn routes() -> OpenApiRouter<Api> {
 
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
+/// Text up to this size is always shown as text.
+const ESCAPED_BYTES_MAX: usize = 1 << 20;
 
 /// Selects the records to read.
 #[derive(Deserialize, IntoParams)]
@@ -94,10 +97,16 @@ pub struct Data {
 impl Data {
     pub fn of(bytes: &[u8]) -> Self {
         match std::str::from_utf8(bytes) {
-            Ok(text) => Self { r#type: "STRING", data: text.to_owned() },
-            Err(_) => Self { r#type: "BINARY", data: BASE64.encode(bytes) },
+            Ok(text) if !is_mostly_escapes(bytes) => Self { r#type: "STRING", data: text.to_owned() },
+            _ => Self { r#type: "BINARY", data: BASE64.encode(bytes) },
         }
     }
+}
+
+/// Whether a large text would more than double in JSON, where a control character takes six bytes.
+fn is_mostly_escapes(bytes: &[u8]) -> bool {
+    let is_control = |byte: &&u8| **byte < b' ' && !b"\t\n\r".contains(byte);
+    bytes.len() > ESCAPED_BYTES_MAX && bytes.iter().filter(is_control).count() > bytes.len() / 5
 }
 
 /// Read records from a partition (not part of Confluent's API)
@@ -125,12 +134,14 @@ async fn list_records(
     }
     let (topic, number, _) = scope.partition()?;
     let topic = topic.name.clone();
-    let _fetched = api.memory.take(FETCH_BYTES as usize)?;
     let id = TopicPartition { topic: topic.clone(), partition: number };
-    let (offset, fetched) =
-        fetch(scope.caller.kafka(), &id, offset, FETCH_BYTES, IsolationLevel::ReadCommitted).await?;
+    let Fetched { offset, data: fetched, memory } =
+        fetch(&api, scope.caller.kafka(), &id, offset, FETCH_BYTES, IsolationLevel::ReadCommitted).await?;
     let end = fetched.last_stable_offset;
+    let memory = Arc::new(memory);
     let show = move |plain_bytes: usize| {
+        // The work goes on if the client leaves.
+        let _memory = memory;
         let Unpacked { records, next_offset } =
             unpack_fetched(fetched, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST))?;
         let path = format!("topics/{topic}/partitions/{number}/records");

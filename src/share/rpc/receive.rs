@@ -35,6 +35,9 @@ const BYTES_MAX: usize = 4 << 20;
 /// for a slow leader make the others smaller instead of blocking them.
 const MEMORY_DIVISOR: usize = 16;
 const BYTES_MIN: usize = 4 << 10;
+/// It also reserves at least this fraction of the largest batch, which bounds the batches on their
+/// way to this multiple of the memory. Few batches are that large, and the memory is small.
+const BATCH_DIVISOR: usize = 8;
 /// The memory of a decoded header, which may take only two bytes in its batch.
 const HEADER_COST: usize = 96;
 /// Pauses before the next wait at a leader whose acquisition was empty, or failed.
@@ -49,6 +52,8 @@ pub(crate) struct Receive {
     pub consumer: Arc<str>,
     pub max_records: usize,
     pub max_bytes: usize,
+    /// The largest `max.message.bytes` of the topics. A first batch is returned whatever its size.
+    pub batch_bytes_max: usize,
     pub wait: Duration,
     /// Replaces the group's lock duration.
     pub lock: Option<Duration>,
@@ -181,7 +186,7 @@ impl ShareRouter {
     async fn acquire(&self, source: &Source, request: &Receive) -> Result<Vec<Received>, RpcError> {
         let free = self.receive_memory.total() - self.receive_memory.in_use();
         let max_bytes = request.max_bytes.min((free / MEMORY_DIVISOR).clamp(BYTES_MIN, BYTES_MAX));
-        let mut memory = self.receive_memory.take(max_bytes).await;
+        let mut memory = self.receive_memory.take(max_bytes.max(request.batch_bytes_max / BATCH_DIVISOR)).await;
         let call = Acquire {
             group: source.group.clone(),
             partitions: source.partitions.clone(),

@@ -2,7 +2,7 @@
 
 use super::super::scope::Scope;
 use crate::admin::named::in_range;
-use crate::admin::record_reader::{FETCH_BYTES, PlainBatches, decoded, fetch};
+use crate::admin::record_reader::{Fetched, PlainBatches, decoded, fetch};
 use crate::admin::{Api, Problem};
 use crate::client::IsolationLevel;
 use crate::storage::blocking;
@@ -54,15 +54,15 @@ async fn download_record(
     let part = if is_key { "key" } else { "value" };
     let missing = || Problem::not_found(format!("{id} has no record with a {part} at offset {offset}"));
 
-    let mut memory = api.memory.take(FETCH_BYTES as usize)?;
     // A fetch always returns its first batch.
-    let fetched = match fetch(scope.caller.kafka(), &id, Some(offset), 1, IsolationLevel::ReadUncommitted).await {
-        Ok((_, fetched)) if offset < fetched.high_watermark => fetched,
-        Err(error) if error.kafka() != Some(ErrorCode::OffsetOutOfRange) => return Err(error.into()),
+    let fetched = fetch(&api, scope.caller.kafka(), &id, Some(offset), 1, IsolationLevel::ReadUncommitted).await;
+    let Fetched { data: fetched, memory: _fetch_memory, .. } = match fetched {
+        Ok(fetched) if offset < fetched.data.high_watermark => fetched,
+        Err(problem) if !problem.is(ErrorCode::OffsetOutOfRange) => return Err(problem),
         _ => return Err(missing()),
     };
     let plain = PlainBatches::decompress(&api.unpackers, fetched, offset..offset + 1).await?;
-    memory.grow_to(plain.stored_bytes + 2 * plain.plain_bytes)?;
+    let _memory = api.memory.take(plain.stored_bytes + 2 * plain.plain_bytes)?;
     let bytes = decoded(blocking(move || copy_part(&plain, offset, is_key)).await, offset)?.ok_or_else(missing)?;
     // A browser must never render a record as a page of this origin.
     let disposition = format!("attachment; filename=\"{id}-{offset}.{part}\"");

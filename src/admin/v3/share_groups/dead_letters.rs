@@ -17,6 +17,7 @@ use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use crate::share::dead_letter::Origin;
 use axum::Json;
 use axum::extract::State;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use rookery_protocol::batch::Record;
 use rookery_raft::ids::TopicPartition;
@@ -142,11 +143,7 @@ impl FromStr for PageStart {
     params(Page),
     responses((status = 200, body = List<DeadLetterData>))
 )]
-pub async fn list_dead_letters(
-    State(api): State<Api>,
-    scope: Scope,
-    page: Page,
-) -> Result<Json<List<DeadLetterData>>, Problem> {
+pub async fn list_dead_letters(State(api): State<Api>, scope: Scope, page: Page) -> Result<Response, Problem> {
     let from: PageStart = page.after()?.unwrap_or_default();
     let group = existing_group(&scope).await?;
     let kafka = scope.caller.kafka();
@@ -162,11 +159,14 @@ pub async fn list_dead_letters(
     }
     let size = page.size().min(RECORDS_MAX);
     let mut data = Vec::new();
+    let mut reader = RecordReader::new(&api, kafka);
     for _ in 0..FETCHES_MAX {
         let Some(Pending { id, offsets }) = partitions.iter_mut().find(|pending| !pending.offsets.is_empty()) else {
             break;
         };
-        let read = RecordReader::new(&api, kafka).page(id, offsets.start).await?;
+        // Releases the previous page, which had no dead letter of this group.
+        reader = RecordReader::new(&api, kafka);
+        let read = reader.page(id, offsets.start).await?;
         let letters = read.records.into_iter().filter_map(|record| Letter::parse(record, group.id()));
         data.extend(letters.take(size).map(|letter| shown(id, letter)));
         offsets.start = data.get(size - 1).map_or(read.offsets.end, |last| last.offset + 1);
@@ -177,7 +177,9 @@ pub async fn list_dead_letters(
     let next = partitions.iter().find(|pending| !pending.offsets.is_empty());
     let next = next.map(|pending| PageStart { partition: pending.id.partition, offset: pending.offsets.start });
     let path = format!("{}/dead-letters", group_path(group.id()));
-    Ok(Json(page.with_token(&scope, ("RookeryDeadLetter", &path), data, next)))
+    let response = Json(page.with_token(&scope, ("RookeryDeadLetter", &path), data, next)).into_response();
+    drop(reader);
+    Ok(response)
 }
 
 fn shown(id: &TopicPartition, Letter { record, origin }: Letter) -> DeadLetterData {

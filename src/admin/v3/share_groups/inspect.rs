@@ -195,8 +195,8 @@ pub async fn list_unfinished_records(
     let report = queues::report(&scope.caller, group.id(), &id, query).await?;
     let report = report.ok_or_else(|| Problem::not_found(format!("group `{}` has not started in {id}", group.id())))?;
 
-    let _memory = api.memory.take(size * PREVIEW_BYTES * SHOWN_COST)?;
     let mut reader = RecordReader::new(&api, scope.caller.kafka());
+    reader.reserve(size * PREVIEW_BYTES * SHOWN_COST)?;
     let mut data = Vec::new();
     for summary in &report.records {
         let record = reader.record(&id, summary.offset).await?;

@@ -6,7 +6,7 @@
 use super::{
     LOCK_MS, RECORDS_MAX, Scope, authorize_read, authorize_topic_id, duration, existing_group, group_id, in_range,
 };
-use crate::admin::record_reader::SHOWN_COST;
+use crate::admin::record_reader::{SHOWN_COST, batch_bytes_max};
 use crate::admin::time::rfc3339;
 use crate::admin::v3::records::{Data, RecordHeaderData};
 use crate::admin::{Api, Problem, named, queues};
@@ -92,7 +92,7 @@ pub async fn receive(
     scope: Scope,
     body: Result<Json<ReceiveRequest>, JsonRejection>,
 ) -> Result<Response, Problem> {
-    let mut request = validate(&scope, body?.0).await?;
+    let mut request = validate(&api, &scope, body?.0).await?;
     scope.caller.await_quota().await?;
     // Refuse while nothing is locked, if slow clients hold the memory for responses.
     api.memory.take(BYTES_MAX / SHOWN_COST)?;
@@ -129,7 +129,7 @@ fn authorize_delivery(scope: &Scope, received: &[Received]) -> Result<(), Proble
     received.iter().try_for_each(|received| authorize_topic_id(scope, received.receipt.partition.topic_id))
 }
 
-async fn validate(scope: &Scope, request: ReceiveRequest) -> Result<Receive, Problem> {
+async fn validate(api: &Api, scope: &Scope, request: ReceiveRequest) -> Result<Receive, Problem> {
     let ReceiveRequest { topics, max_records, wait_ms, lock_ms, consumer } = request;
     let group = group_id(scope)?;
     if group.starts_with(CURSOR_PREFIX) {
@@ -138,7 +138,7 @@ async fn validate(scope: &Scope, request: ReceiveRequest) -> Result<Receive, Pro
     }
     let consumer = consumer.as_deref().unwrap_or("unnamed");
     in_range("the length of consumer", consumer.len(), 1..=CONSUMER_BYTES_MAX)?;
-    Ok(Receive {
+    let mut receive = Receive {
         group: group.into(),
         consumer: consumer.into(),
         max_records: in_range("max_records", max_records.unwrap_or(1), 1..=RECORDS_MAX)?,
@@ -146,7 +146,11 @@ async fn validate(scope: &Scope, request: ReceiveRequest) -> Result<Receive, Pro
         wait: duration("wait_ms", wait_ms, 0..=WAIT_MAX_MS)?.unwrap_or(Duration::from_secs(5)),
         lock: duration("lock_ms", lock_ms, LOCK_MS)?,
         topics: topic_ids(scope, group, topics).await?,
-    })
+        batch_bytes_max: 0,
+    };
+    let topics = receive.topics.iter().filter_map(|id| scope.image.topics.by_id(*id));
+    receive.batch_bytes_max = topics.map(|topic| batch_bytes_max(api, &scope.image, &topic.name)).max().unwrap_or(0);
+    Ok(receive)
 }
 
 async fn topic_ids(scope: &Scope, group: &str, names: Option<Vec<String>>) -> Result<Vec<TopicId>, Problem> {

@@ -168,7 +168,6 @@ impl Merger<'_> {
         let Unread { low, high, window, .. } = *scan.unread;
         let partition = scan.partition;
         let from = if is_backward { low.max(high - i64::from(window)) } else { low };
-        memory.add(fetch_bytes)?;
         let fetched = self.source.fetch(partition, from, fetch_bytes).await?;
         let plain = match PlainBatches::decompress(self.unpackers, fetched, from..high).await {
             // The records above a batch that cannot be decoded are still readable.
@@ -178,7 +177,7 @@ impl Merger<'_> {
             }
             plain => plain?,
         };
-        memory.add(plain.stored_bytes.saturating_sub(fetch_bytes) + plain.plain_bytes)?;
+        memory.add(plain.stored_bytes + plain.plain_bytes)?;
         let read_bytes = plain.stored_bytes.max(plain.plain_bytes);
         let offsets = low.max(plain.offsets.start)..high.min(plain.offsets.end);
         if is_backward {

@@ -200,7 +200,7 @@ async fn read_page(
         Some(true) => IsolationLevel::ReadUncommitted,
         _ => IsolationLevel::ReadCommitted,
     };
-    let reader = TopicReader { kafka: scope.caller.kafka(), topic, isolation };
+    let reader = TopicReader { api, kafka: scope.caller.kafka(), topic, isolation };
     let offsets = reader.offsets(&partitions, &cursor, seek(request, &cursor)?).await;
 
     let is_tail = order == RecordOrder::Tail;

@@ -2,11 +2,11 @@
 
 use super::cursor::{Cursor, RecordOrder, Unread};
 use super::merge::RecordSource;
-use crate::admin::Problem;
 use crate::admin::kafka::Kafka;
 use crate::admin::leaders::{ByLeader, PartitionResults, within};
 use crate::admin::positions::list_offsets;
-use crate::admin::record_reader::fetch;
+use crate::admin::record_reader::{Fetched, fetch};
+use crate::admin::{Api, Problem};
 use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST};
 use futures_util::future::BoxFuture;
 use rookery_protocol::messages::fetch::PartitionData;
@@ -17,7 +17,6 @@ use std::time::Duration;
 
 /// How long a silent leader delays a page. Longer than the wait for a quota.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(4);
-const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The first record of a search, inclusive in either direction.
 #[derive(Clone, Copy)]
@@ -45,6 +44,7 @@ impl LogOffsets {
 }
 
 pub struct TopicReader<'a> {
+    pub api: &'a Api,
     pub kafka: &'a Kafka,
     pub topic: &'a TopicImage,
     pub isolation: IsolationLevel,
@@ -104,8 +104,11 @@ impl RecordSource for TopicReader<'_> {
     fn fetch(&self, partition: i32, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<PartitionData, Problem>> {
         Box::pin(async move {
             let id = self.id(partition);
-            let fetched = fetch(self.kafka, &id, Some(offset), max_bytes as i32, self.isolation);
-            Ok(within(FETCH_TIMEOUT, fetched).await?.1)
+            let Fetched { mut data, memory, .. } =
+                fetch(self.api, self.kafka, &id, Some(offset), max_bytes as i32, self.isolation).await?;
+            // Released with the batches, once their matches are copied.
+            data.records = data.records.map(|records| memory.attach(records.into_bytes()).into());
+            Ok(data)
         })
     }
 }
