@@ -139,7 +139,8 @@ pub struct Timing {
 /// Bounds on what clients can make this node hold.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// `socket.request.max.bytes`.
+    /// The largest request that is held in memory: `socket.request.max.bytes`, or less with a small
+    /// `memory.budget`. Listeners read larger ones as a stream.
     pub request_bytes: usize,
     /// `memory.budget`, shared out.
     pub memory: MemoryShares,
@@ -407,8 +408,6 @@ fn timing(s: &Settings) -> Result<Timing, ConfigError> {
 }
 
 fn limits(s: &Settings, memory: MemoryShares) -> Result<Limits, ConfigError> {
-    // Where there is little memory, the largest request and what one replica asks another for are smaller than they could be; Kafka's own file of settings
-    // names the former.
     let request_bytes: usize = s.number("socket.request.max.bytes")?;
     let request_bytes = match s.source("queued.max.request.bytes") {
         Source::Default => memory.requests.div_ceil(2).min(request_bytes),

@@ -18,7 +18,7 @@ use super::context::{Order, RequestContext};
 use super::outcome::{Completion, Outcome};
 use super::{Handlers, api_versions, apis, authorization, memory, throttling};
 use crate::memory::Held;
-use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session};
+use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session, refuse};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -140,7 +140,7 @@ fn unsupported(context: &mut RequestContext, key: ApiKey) -> Completion {
 async fn run_in_order(handlers: &Handlers, context: &mut RequestContext, key: ApiKey, frame: Bytes) -> Outcome {
     let request = match decode(handlers, context, key, &frame).await {
         Ok(request) => request,
-        Err(reason) => return Outcome::Done(Completion::Close(reason)),
+        Err(refusal) => return Outcome::Done(*refusal),
     };
     drop(frame);
     let outcome = authorization::call(handlers, context, request).await;
@@ -168,7 +168,10 @@ async fn run_deferred(
     frame: &Bytes,
 ) -> Result<Completion, String> {
     loop {
-        let request = decode(handlers, context, key, frame).await?;
+        let request = match decode(handlers, context, key, frame).await {
+            Ok(request) => request,
+            Err(refusal) => return Ok(*refusal),
+        };
         let may_repeat = memory::may_repeat(&request);
         let body = match authorization::call(handlers, context, request).await {
             Outcome::Done(Completion::Response { body, .. }) => body,
@@ -189,18 +192,25 @@ async fn run_deferred(
 }
 
 /// Decodes the request, reserves memory for it, sets the context's client id and applies its
-/// quotas. An error is the reason to close the connection.
+/// quotas. An error ends the request without its handler.
 async fn decode(
     handlers: &Handlers,
     context: &mut RequestContext,
     key: ApiKey,
     frame: &Bytes,
-) -> Result<RequestKind, String> {
+) -> Result<RequestKind, Box<Completion>> {
     let version = context.version;
+    let connection = &context.connection;
     let malformed = |error: DecodeError| {
-        let is_too_large = matches!(error, DecodeError::TooManyElements { .. });
-        let advice = if is_too_large { ": send smaller requests, or raise memory.budget" } else { "" };
-        format!("{} version {version}: {error}{advice}", key.name())
+        let cause = match error {
+            DecodeError::TooManyElements { limit, .. } => format!("the request has more than {limit} entries"),
+            DecodeError::TooMuchMemory { .. } => "the request has too many entries for its size".to_owned(),
+            _ => return Box::new(Completion::Close(format!("{} version {version}: {error}", key.name()))),
+        };
+        Box::new(
+            refuse(handlers.replicas.stalls(), connection, frame.clone(), &cause)
+                .map_or_else(Completion::Close, Completion::response),
+        )
     };
     let limits = DecodeLimits { elements: handlers.memory.entries_max(key), ..DecodeLimits::default() };
     let frame_bytes = context.memory.count_frame(key, frame.len());

@@ -28,6 +28,10 @@ pub struct RequestBudget {
     small: Pool,
     first_steps: Pool,
     large: Pool,
+    /// The results of Produce requests that are written in parts. It overlaps the other pools, and
+    /// no reader waits for it.
+    part_results: Pool,
+    frame_max: usize,
 }
 
 impl RequestBudget {
@@ -40,7 +44,32 @@ impl RequestBudget {
 
     pub(super) fn of_parts(parts: [usize; 4]) -> Self {
         let [tiny, small, first_steps, large] = parts.map(|bytes| Pool::new("requests", bytes));
-        Self { tiny, small, first_steps, large }
+        let part_results = Pool::new("requests", large.total());
+        Self { tiny, small, first_steps, large, part_results, frame_max: usize::MAX }
+    }
+
+    /// Keeps frames of more than `bytes` from being held in memory (`oversized.rs`).
+    pub(crate) fn with_frame_max(self, bytes: usize) -> Self {
+        Self { frame_max: bytes, ..self }
+    }
+
+    pub(super) fn frame_max(&self) -> usize {
+        self.frame_max
+    }
+
+    /// The size of one part of a larger Produce request. With the default shares, it is less than
+    /// the backlog's bound.
+    pub(super) fn part_bytes(&self) -> usize {
+        self.large.total() / 4
+    }
+
+    pub(super) fn part_results(&self) -> &Pool {
+        &self.part_results
+    }
+
+    /// Like [`take`](Self::take), but never from the memory of small frames.
+    pub(super) async fn take_large(&self, bytes: usize) -> Held {
+        self.large.take(bytes).await
     }
 
     /// Waits until there is room for a whole frame of so many bytes, and takes it. First come, first served.

@@ -6,11 +6,13 @@ use super::backlog::{Backlog, Unanswered};
 use super::budget::{FRAME_STEP_BYTES, RequestBudget, TINY_BYTES};
 use super::login::Login;
 use super::outgoing::Outgoing;
+use super::oversized::{self, FrameStream};
 use super::pace::{Pace, TooSlow};
 use super::request_clock::{RequestClock, waited_for_room};
-use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session};
+use super::{ConnectionInfo, Handled, ReadPause, Reply, RequestHandler, Session, refusal};
 use crate::memory::{self, Held};
 use crate::scheduling::{Gated, pipeline};
+use crate::stalls::{Kind, Stalls, Work};
 use crate::telemetry::cached;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::{Either, OptionFuture, poll_immediate};
@@ -33,6 +35,8 @@ pub struct ConnectionLimits {
     pub idle_max: Duration,
     /// When it is muted, or waits.
     pub backlog: Arc<Backlog>,
+    /// Shows the requests that are refused again and again.
+    pub(super) stalls: Stalls,
 }
 
 /// Requests of one connection that are appended or parked and not yet answered. Clients keep 5 or fewer in flight.
@@ -91,6 +95,15 @@ pub(super) enum Ended {
     Refused(String),
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl Ended {
+    /// Whether the client will probably send the same request again.
+    fn refuses_valid_request(&self) -> bool {
+        /// The first bytes of TLS and of HTTP read as longer lengths.
+        const PLAUSIBLE_BYTES_MAX: i32 = 256 << 20;
+        matches!(self, Self::FrameLength(0..=PLAUSIBLE_BYTES_MAX, _) | Self::Crowded { .. })
+    }
 }
 
 /// Serves the connection until the client leaves or misbehaves, or `stop` is cancelled.
@@ -188,6 +201,16 @@ async fn serve(
         Err(Ended::Io(error)) => tracing::debug!(peer = %info.peer, %error, "connection lost"),
         Err(reason @ Ended::Idle(_)) => tracing::debug!(peer = %info.peer, %reason, "connection closed"),
         Err(reason) => {
+            if reason.refuses_valid_request() {
+                let work = Work::new(Kind::Client, format!("accept requests from {}", info.peer.ip()));
+                limits.stalls.failed(work, &reason);
+                if let Ended::FrameLength(..) = reason {
+                    metrics::counter!("rookery_net_requests_too_large_total", "api" => "unknown").increment(1);
+                    if !refusal::is_time_to_log() {
+                        return;
+                    }
+                }
+            }
             let client_software = client.session.client_software.as_deref();
             let ConnectionInfo { peer, listener, .. } = &**info;
             let principal = Some(&client.session.principal).filter(|principal| !principal.is_anonymous());
@@ -233,11 +256,25 @@ async fn read_requests<'a>(
     let mut idle_check = pin!(sleep(limits.idle_max));
     loop {
         let pause = &client.session.read_pause;
-        let Some((frame, held)) = read_frame(input, budget, limits, activity, pause, idle_check.as_mut()).await? else {
+        let Some((length, pace)) = read_length(input, limits, activity, pause, idle_check.as_mut()).await? else {
             return Ok(());
         };
-        let (due, clock, length) = (activity.due(), RequestClock::start(&frame), frame.len());
-        cached!(Counter, metrics::counter!("rookery_net_request_bytes_total")).increment(length as u64 + 4);
+        let count_bytes =
+            || cached!(Counter, metrics::counter!("rookery_net_request_bytes_total")).increment(length as u64 + 4);
+        if length > budget.frame_max() {
+            let due = activity.due();
+            let frame = FrameStream::new(&mut *input, length, pace);
+            let (handled, clock) = Box::pin(oversized::handle(frame, client, handler, budget, limits)).await?;
+            count_bytes();
+            clock.stop();
+            if queue.send((handled, clock, due, None)).await.is_err() {
+                return Ok(());
+            }
+            continue;
+        }
+        let (frame, held) = read_body(input, length, budget, pace).await?;
+        let (due, clock) = (activity.due(), RequestClock::start(&frame));
+        count_bytes();
         if let Some(authenticator) = &mut client.authenticator {
             match authenticator.route(&frame) {
                 Route::Handler => {}
@@ -282,17 +319,16 @@ async fn read_requests<'a>(
     }
 }
 
-/// The next frame and the part of the budget that it holds, or nothing if the client has left.
+/// The length and the pace of the next frame, or nothing if the client has left.
 ///
 /// Requests only postpone the idle deadline, so `idle_check` is reset only when it fires.
-async fn read_frame(
+async fn read_length(
     input: &mut (impl AsyncRead + Unpin),
-    budget: &RequestBudget,
     limits: &ConnectionLimits,
     activity: &Activity,
     pause: &ReadPause,
     mut idle_check: Pin<&mut Sleep>,
-) -> Result<Option<(Bytes, Held)>, Ended> {
+) -> Result<Option<(usize, Pace)>, Ended> {
     // A pause is not idle time.
     let idle_at = || {
         let at = activity.idle_at(limits.idle_max)?;
@@ -317,9 +353,7 @@ async fn read_frame(
     }
     // After the first byte, because an earlier request may begin a pause while the reader waits.
     pause.wait().await;
-    let mut pace = Pace::begin(limits.idle_max);
-    let too_slow =
-        |pace: &Pace, length, arrived, cause| Ended::SlowRequest { length, arrived, after: pace.elapsed(), cause };
+    let pace = Pace::begin(limits.idle_max);
     if arrived < prefix.len() {
         let rest = pace.transfer(0, input.read_exact(&mut prefix[arrived..])).await;
         rest.map_err(|cause| too_slow(&pace, 4, arrived, cause))??;
@@ -329,7 +363,20 @@ async fn read_frame(
         .ok()
         .filter(|length| *length <= limits.frame_bytes_max)
         .ok_or(Ended::FrameLength(announced, limits.frame_bytes_max))?;
+    Ok(Some((length, pace)))
+}
 
+fn too_slow(pace: &Pace, length: usize, arrived: usize, cause: TooSlow) -> Ended {
+    Ended::SlowRequest { length, arrived, after: pace.elapsed(), cause }
+}
+
+/// A frame of `length` bytes, and the part of the budget that it holds.
+async fn read_body(
+    input: &mut (impl AsyncRead + Unpin),
+    length: usize,
+    budget: &RequestBudget,
+    mut pace: Pace,
+) -> Result<(Bytes, Held), Ended> {
     let mut counted = length.min(FRAME_STEP_BYTES);
     let mut held = match length {
         0..=FRAME_STEP_BYTES => room(budget.take(length), length, &mut pace).await?,
@@ -349,11 +396,11 @@ async fn read_frame(
             return Err(Ended::Io(io::ErrorKind::UnexpectedEof.into()));
         }
     }
-    Ok(Some((frame.freeze(), held)))
+    Ok((frame.freeze(), held))
 }
 
 /// Waits for a part of the budget; the client is not to blame for how long.
-async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) -> Result<Held, Ended> {
+pub(super) async fn room(taken: impl Future<Output = Held>, bytes: usize, pace: &mut Pace) -> Result<Held, Ended> {
     let mut taken = pin!(taken);
     if let Some(held) = poll_immediate(&mut taken).await {
         waited_for_room(Duration::ZERO);

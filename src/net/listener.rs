@@ -165,6 +165,7 @@ async fn accept_all(
         frame_bytes_max: config.frame_bytes_max,
         idle_max: config.idle_max,
         backlog: config.backlog,
+        stalls: config.admission.stalls().clone(),
     };
     loop {
         // Before accept: at the bound, new clients wait in the backlog and nothing is spent on them.

@@ -2,7 +2,8 @@
 //!
 //! This module accepts connections (`listener.rs`), passes whole frames to a [`RequestHandler`] and
 //! writes its responses (`connection.rs`). It authenticates clients (`secured.rs`, `login.rs`,
-//! `authenticator.rs`). Of all requests but SASL's, it reads only the API key.
+//! `authenticator.rs`). It decodes only SASL's requests and those that are too large to be held in
+//! memory (`oversized.rs`).
 //!
 //! # A connection
 //!
@@ -53,8 +54,11 @@ mod connection;
 mod listener;
 mod login;
 mod outgoing;
+mod oversized;
 mod pace;
+mod produce_parts;
 mod read_pause;
+mod refusal;
 mod request_clock;
 mod secured;
 mod session;
@@ -65,6 +69,7 @@ pub use budget::RequestBudget;
 pub use listener::{BoundListener, ListenerError, NetConfig, listen};
 pub(crate) use outgoing::Outgoing;
 pub(crate) use read_pause::ReadPause;
+pub(crate) use refusal::refuse;
 pub(crate) use session::LoginKind;
 pub use session::Session;
 

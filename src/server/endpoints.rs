@@ -98,6 +98,7 @@ impl HttpApi {
             group_summaries: node.group_summaries.clone(),
             share_router: node.share_router.clone(),
             balancer: node.balancer.clone(),
+            topic_configs: config.topic_configs.clone(),
             history: node.history.clone(),
             live: LiveState::new(config.node_id, gossip),
         };
@@ -127,17 +128,18 @@ fn host_names(config: &ServerConfig) -> HostNames {
 pub fn serve_kafka(node: &NodeContext, listeners: Vec<BoundListener>, broker: &BrokerRole) -> Result<(), StartError> {
     let tasks = &node.tasks;
     let limits = &node.config.limits;
+    let request_bytes_max = node.config.settings.number("socket.request.max.bytes");
     let net = NetConfig {
         admission: broker.admission.clone(),
-        budget: RequestBudget::new(limits.memory.requests),
+        budget: RequestBudget::new(limits.memory.requests).with_frame_max(limits.request_bytes),
         backlog: Backlog::new(limits.memory.backlog()),
-        frame_bytes_max: limits.request_bytes,
+        frame_bytes_max: request_bytes_max.map_err(|error| StartError::Refused(error.to_string()))?,
         idle_max: limits.connection_idle,
     };
     node.envelopes.open(EnvelopeDispatcher {
         handlers: Arc::downgrade(&broker.handlers),
         budget: net.budget.clone(),
-        frame_bytes_max: net.frame_bytes_max,
+        frame_bytes_max: limits.request_bytes,
         tracker: tasks.group.tracker.clone(),
         stop: tasks.stop_token(),
     });

@@ -43,7 +43,7 @@ impl Dispatcher for EnvelopeDispatcher {
 impl EnvelopeDispatcher {
     async fn run(self, origin: Origin, frame: Bytes) -> Result<Dispatched, PeerError> {
         if frame.len() > self.frame_bytes_max {
-            return Err(message::invalid("the request is larger than socket.request.max.bytes"));
+            return Err(message::invalid("the request exceeds socket.request.max.bytes or memory.budget"));
         }
         let held = timeout(BUDGET_TIMEOUT, self.budget.take(frame.len())).await.map_err(|_| PeerError::Overloaded)?;
         let handlers = self.handlers.upgrade().filter(|_| !self.stop.is_cancelled()).ok_or(PeerError::ShuttingDown)?;

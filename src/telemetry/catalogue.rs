@@ -126,6 +126,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_net_queue_seconds", Histogram, "", "time that a request waited for memory before it was read (queued.max.request.bytes)"),
     metric("rookery_net_request_bytes_total", Counter, "", "request bytes received from clients"),
     metric("rookery_net_request_seconds", Histogram, "api", "time from receiving a complete request until its response is ready, including a fetch's wait for records"),
+    metric("rookery_net_requests_too_large_total", Counter, "api", "requests and batches refused as too large for memory.budget or socket.request.max.bytes"),
     metric("rookery_net_response_bytes_total", Counter, "", "response bytes sent to clients"),
     metric("rookery_net_sasl_logins_total", Counter, "mechanism,result", "SASL logins on the Kafka listeners: authenticated, reauthenticated or failed"),
     metric("rookery_net_send_seconds", Histogram, "api", "time to send a response; high for a slow client or network"),

@@ -27,6 +27,7 @@
 //! | `refusals` | starts that are refused in one line, and change nothing |
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
 //! | `confirmations`, `produce_input`, `client_text` | prompts, `produce` from files, escaping |
+//! | `containers` | large requests and records with little memory; low limits; the image's default config |
 //! | `disks` | disks that fill up, are full, also at a start, or hang, on small file systems of their own (root) |
 //! | `exactly_once_admin` | transactions and new group types in the CLI, the HTTP API and `why` |
 //! | `group_offsets` | offsets of recreated topics; readers of `__consumer_offsets` |
@@ -77,6 +78,8 @@ mod compaction;
 mod confirmations;
 #[cfg(feature = "rocksdb")]
 mod conflicts;
+#[cfg(feature = "rocksdb")]
+mod containers;
 #[cfg(feature = "rocksdb")]
 mod disks;
 #[cfg(feature = "rocksdb")]

@@ -309,7 +309,6 @@ fn what_was_named_many_times_was_answered_as_often() {
     assert_eq!(ask(port, 8, &offsets_of(3, None)).groups.len(), 1);
     assert_eq!(commit(port, &"g".repeat(30_000), std::iter::repeat_n(0, 100)), "INVALID_COMMIT_OFFSET_SIZE");
 
-    let mut too_many = connect(port);
-    too_many.write_all(&request_frame(&named(20_000), 9, 1, None).unwrap().into_bytes()).unwrap();
-    assert_eq!(too_many.read(&mut [0; 1]).unwrap(), 0, "it is closed");
+    let too_many = ask(port, 9, &named(20_000)).topics;
+    assert!(too_many.len() < 100 && too_many[0].error_code == ErrorCode::InvalidRequest.code(), "{too_many:?}");
 }

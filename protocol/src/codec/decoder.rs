@@ -41,6 +41,10 @@ pub struct Decoder {
     elements: usize,
     elements_max: usize,
     text_growth: usize,
+    /// Whether `frame` is only the start of a message.
+    is_prefix: bool,
+    /// Whether a read has gone beyond the end of a prefix.
+    is_cut: bool,
 }
 
 impl Decoder {
@@ -53,7 +57,38 @@ impl Decoder {
     pub fn with_limits(frame: Bytes, limits: DecodeLimits) -> Self {
         let end = frame.len();
         let array_bytes_left = limits.floor.saturating_add(limits.factor.saturating_mul(end));
-        Self { frame, position: 0, end, array_bytes_left, elements: 0, elements_max: limits.elements, text_growth: 0 }
+        Self {
+            frame,
+            position: 0,
+            end,
+            array_bytes_left,
+            elements: 0,
+            elements_max: limits.elements,
+            text_growth: 0,
+            is_prefix: false,
+            is_cut: false,
+        }
+    }
+
+    /// Reads as much of a message as its first bytes hold. Beyond them, numbers are zero and
+    /// strings, bytes and arrays are empty. An array keeps an incomplete element only if that is
+    /// its first. [`DecodeLimits`] do not apply, so the caller must keep `prefix` small.
+    pub fn of_prefix(prefix: Bytes) -> Self {
+        Self { is_prefix: true, ..Self::new(prefix) }
+    }
+
+    pub(super) fn is_cut(&self) -> bool {
+        self.is_cut
+    }
+
+    /// Whether the next `length` bytes are missing from a prefix. If so, all later ones are too.
+    fn cuts(&mut self, length: usize) -> bool {
+        if length <= self.remaining() || !self.is_prefix {
+            return false;
+        }
+        self.position = self.end;
+        self.is_cut = true;
+        true
     }
 
     /// How many bytes are left.
@@ -86,6 +121,9 @@ impl Decoder {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        if self.cuts(N) {
+            return Ok([0; N]);
+        }
         let start = self.advance(N)?;
         Ok(self.frame[start..start + N].try_into().expect("the slice has N bytes"))
     }
@@ -146,6 +184,9 @@ impl Decoder {
 
     /// `length` bytes as a slice of the frame: no copy, but the frame lives as long as the slice.
     pub fn slice(&mut self, length: usize) -> Result<Bytes, DecodeError> {
+        if self.cuts(length) {
+            return Ok(Bytes::new());
+        }
         let start = self.advance(length)?;
         Ok(self.frame.slice(start..start + length))
     }
@@ -155,6 +196,9 @@ impl Decoder {
     /// Fails with [`DecodeError::InvalidUtf8`] if such a string is longer than 32,767 bytes after
     /// the replacement, because a response could not repeat it.
     pub fn text(&mut self, length: usize) -> Result<SmolStr, DecodeError> {
+        if self.cuts(length) {
+            return Ok(SmolStr::default());
+        }
         let offset = self.advance(length)?;
         let bytes = &self.frame[offset..offset + length];
         if let Ok(text) = std::str::from_utf8(bytes) {
@@ -189,6 +233,7 @@ impl Decoder {
 
     fn length(&self, length: i64) -> Result<Option<usize>, DecodeError> {
         match length {
+            -1 if self.is_cut => Ok(Some(0)),
             -1 => Ok(None),
             0.. => Ok(Some(length as usize)),
             _ => Err(DecodeError::NegativeLength { offset: self.position, length }),
@@ -198,6 +243,9 @@ impl Decoder {
     /// Check the claim of an array of `count` elements, each of at least `least_wire` bytes and `in_memory` bytes once
     /// read.
     pub(super) fn charge(&mut self, count: usize, least_wire: usize, in_memory: usize) -> Result<(), DecodeError> {
+        if self.is_prefix {
+            return Ok(());
+        }
         let (offset, remaining) = (self.position, self.remaining());
         if count.saturating_mul(least_wire.max(1)) > remaining {
             return Err(DecodeError::ArrayTooLong { offset, claimed: count, remaining });
@@ -223,6 +271,9 @@ impl Decoder {
         for _ in 0..self.uvarint()? {
             let tag = self.uvarint()?;
             let declared = self.uvarint()? as usize;
+            if self.cuts(declared) || self.is_cut {
+                break;
+            }
             let start = self.advance(declared)?;
             let (behind, outer_end) = (self.position, self.end);
             (self.position, self.end) = (start, behind);

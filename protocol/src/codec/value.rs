@@ -207,6 +207,10 @@ impl<T: Value> Value for Vec<T> {
                 elements.reserve_exact(elements.len().max(1).min(count - elements.len()));
             }
             elements.push(T::read(input, layout)?);
+            if input.is_cut() {
+                elements.truncate((elements.len() - 1).max(1));
+                break;
+            }
         }
         Ok(Some(elements))
     }

@@ -432,7 +432,12 @@ fn serve_buffering_stream() -> (DuplexStream, JoinHandle<()>) {
     let task = tokio::spawn(async move {
         let (input, output) = tokio::io::split(BufWriter::with_capacity(16 * PIPE_BYTES, server));
         let info = Arc::new(ConnectionInfo { id: 1, peer: ([127, 0, 0, 1], 1).into(), listener: "T".into() });
-        let limits = ConnectionLimits { frame_bytes_max: LARGE, idle_max: LONG, backlog: Backlog::new(1 << 20) };
+        let limits = ConnectionLimits {
+            frame_bytes_max: LARGE,
+            idle_max: LONG,
+            backlog: Backlog::new(1 << 20),
+            stalls: Default::default(),
+        };
         let budget = RequestBudget::new(16 << 20);
         run(input, output, &info, &Echo::default(), &budget, &limits, CancellationToken::new()).await;
     });

@@ -68,7 +68,12 @@ fn connect(f: &Fixture) -> TestClient {
     let login = Login { pending, certificate, sasl: Some(f.server.clone()), audit: Audit::default() };
     let server = tokio::spawn(async move {
         let info = Arc::new(ConnectionInfo { id: 1, peer: (FROM, 1).into(), listener: "A".into() });
-        let limits = ConnectionLimits { frame_bytes_max: 1 << 20, idle_max: IDLE_MAX, backlog: Backlog::new(1 << 20) };
+        let limits = ConnectionLimits {
+            frame_bytes_max: 1 << 20,
+            idle_max: IDLE_MAX,
+            backlog: Backlog::new(1 << 20),
+            stalls: Default::default(),
+        };
         let (input, output) = tokio::io::split(far);
         run_secured(input, output, &info, &WhoAmI, &RequestBudget::new(1 << 20), &limits, Default::default(), login)
             .await;

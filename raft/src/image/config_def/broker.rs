@@ -340,7 +340,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("socket.connection.setup.timeout.ms", ANY_LONG, "10000", Nothing(PEERS)),
     fixed("socket.listen.backlog.size", Int(1, INT), "50", Nothing("the listen backlog is always 1024")),
     fixed("socket.receive.buffer.bytes", ANY_INT, "102400", Nothing(SOCKETS)),
-    fixed("socket.request.max.bytes", Int(1, INT), "104857600", Does("maximum size of a request, in bytes; capped at half of the memory for requests (`memory.budget`)")),
+    fixed("socket.request.max.bytes", Int(1, INT), "104857600", Does("maximum size of a request, in bytes")),
     fixed("socket.send.buffer.bytes", ANY_INT, "102400", Nothing(SOCKETS)),
     fixed("ssl.allow.dn.changes", Boolean, "false", Nothing(RELOADED)),
     fixed("ssl.allow.san.changes", Boolean, "false", Nothing(RELOADED)),
