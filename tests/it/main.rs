@@ -85,11 +85,11 @@ mod disks;
 #[cfg(feature = "rocksdb")]
 mod exactly_once_admin;
 #[cfg(feature = "rocksdb")]
+mod fetch_sessions;
+#[cfg(feature = "rocksdb")]
 mod group_offsets;
 #[cfg(feature = "rocksdb")]
 mod harness;
-#[cfg(feature = "rocksdb")]
-mod fetch_sessions;
 mod health;
 #[cfg(feature = "rocksdb")]
 mod history;

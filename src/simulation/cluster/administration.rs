@@ -176,6 +176,7 @@ fn applications(shared: &Rc<RefCell<Shared>>, is_unclean: bool) -> Vec<Applicati
     start("topic admin", Stage::StopWriters, &|client| topics::administer(client, is_unclean).boxed_local());
     start("record admin", Stage::StopWriters, &|client| topics::delete_records(client).boxed_local());
     start("group admin", Stage::StopWriters, &|client| groups::administer(client).boxed_local());
+    start("scratch job", Stage::StopWriters, &|client| groups::follow_recreated_topic(client).boxed_local());
     start("writer", Stage::StopWriters, &|client| writers::write_plain(client).boxed_local());
     start("second writer", Stage::StopWriters, &|client| match is_unclean {
         true => writers::write_plain(client).boxed_local(),

@@ -213,6 +213,7 @@ fn administration_under_faults_stalls_no_replica_and_no_consumer() {
         "reassignments",
         "deleted_groups",
         "reset_groups",
+        "offsets_of_recreated_topic",
         "outages",
         "rebootstraps",
         "validated_positions",

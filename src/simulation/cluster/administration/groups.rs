@@ -2,21 +2,25 @@
 //! whole group is deleted.
 //!
 //! Each operation is retried until it succeeds, so OffsetFetch has only one right result.
+//!
+//! A second group commits offsets of the topic that is recreated.
 
 use super::consumer::{Consumer, Library};
-use super::{Client, Stage, TOPIC, Violation};
+use super::{Client, REQUEST_TIMEOUT_MS, SCRATCH, Stage, TOPIC, Violation};
 use crate::simulation::cluster::transactions::consumer::{Member, to_group};
 use crate::simulation::cluster::workload::client::Stop;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::leave_group::MemberIdentity;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use rookery_protocol::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use rookery_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use rookery_protocol::messages::{
     DeleteGroupsRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
 };
 use std::collections::BTreeMap;
 
 const GROUP: &str = "job";
+const SCRATCH_GROUP: &str = "scratch-job";
 const PARTITIONS: [i32; 2] = [0, 1];
 
 struct GroupAdmin {
@@ -31,6 +35,34 @@ pub(super) async fn administer(client: Client) -> Result<(), Violation> {
         Err(Stop::Violation(violation)) => Err(violation),
         Err(Stop::Restart) => Err(Violation::new("stuck_client", "an empty group refuses a request".to_owned())),
     }
+}
+
+/// Stores the topic id with each offset, to see that the topic's successor does not inherit it.
+pub(super) async fn follow_recreated_topic(client: Client) -> Result<(), Violation> {
+    while client.stage() == Stage::Faults {
+        client.sleep(100..400).await;
+        client.refresh_metadata();
+        let Some(id) = client.metadata().topics.id_of(SCRATCH) else { continue };
+        let topic = OffsetFetchRequestTopics { topic_id: id.0, partition_indexes: vec![0], ..Default::default() };
+        let group =
+            OffsetFetchRequestGroup { group_id: SCRATCH_GROUP.into(), topics: Some(vec![topic]), ..Default::default() };
+        let fetch = to_group(SCRATCH_GROUP, 10, OffsetFetchRequest { groups: vec![group], ..Default::default() });
+        let Some(response) = client.attempt(&fetch, REQUEST_TIMEOUT_MS).await else { continue };
+        let topics = response.groups.iter().filter(|group| group.error_code == 0).flat_map(|group| &group.topics);
+        let Some(fetched) = topics.flat_map(|topic| &topic.partitions).find(|p| p.error_code == 0) else { continue };
+        let metadata = Some(id.to_string().into());
+        if fetched.committed_offset < 0 {
+            let partitions = vec![OffsetCommitRequestPartition { committed_metadata: metadata, ..Default::default() }];
+            let topics = vec![OffsetCommitRequestTopic { topic_id: id.0, partitions, ..Default::default() }];
+            let commit = OffsetCommitRequest { group_id: SCRATCH_GROUP.into(), topics, ..Default::default() };
+            client.attempt(&to_group(SCRATCH_GROUP, 10, commit), REQUEST_TIMEOUT_MS).await;
+        } else if fetched.metadata == metadata {
+            client.count("offsets_of_recreated_topic");
+        } else {
+            return Err(Violation::new("deleted_topic", format!("topic {id} has inherited {fetched:?}")));
+        }
+    }
+    Ok(())
 }
 
 /// A retry finds nothing left to remove.
