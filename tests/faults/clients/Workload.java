@@ -55,8 +55,8 @@ public final class Workload {
             case "producer" -> workload.produce();
             case "consumer" -> workload.consume();
             case "member" -> workload.join();
-            case "applications" -> runAll(
-                List.of(workload::consume, workload::join, new ExactlyOnce(workload)::run, () -> Share.run(workload)));
+            case "applications" -> runAll(List.of(workload::consume, workload::join, new ExactlyOnce(workload)::run,
+                () -> Share.run(workload), () -> Administration.run(workload)));
             default -> throw new IllegalArgumentException(arguments[0]);
         }
         workload.out.close();

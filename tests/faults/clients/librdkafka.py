@@ -5,6 +5,7 @@ It writes what it does to a file of JSON lines (see src/history.rs) and ends whe
                   [--writer W --rate R --bytes B] [--group G] [--slowdown N] [--rack R] [--properties FILE]
 The role exactly-once takes the topic of each workload: [--transactions T] [--output T] [--compacted T]
 The role share takes --queue T --share-groups G,H --lock-ms N
+The role administration takes --admin-prefix P --notices DIR
 """
 
 import argparse
@@ -14,6 +15,7 @@ import threading
 import time
 from pathlib import Path
 
+from administration import Administration
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from exactly_once import ExactlyOnce
@@ -223,11 +225,15 @@ def share(a: argparse.Namespace) -> None:
     Share(a, {**base(a), **NO_REBOOTSTRAP}, stopping()).run()
 
 
+def administration(a: argparse.Namespace) -> None:
+    Administration(a, {**base(a), **NO_REBOOTSTRAP}, stopping()).run()
+
+
 def main():
-    roles = {role.__name__.replace("_", "-"): role for role in (producer, consumer, tail, member, topics, exactly_once, share)}
+    roles = {role.__name__.replace("_", "-"): role for role in (producer, consumer, tail, member, topics, exactly_once, share, administration)}
     parser = argparse.ArgumentParser()
     parser.add_argument("role", choices=roles)
-    for text in "name", "bootstrap", "topic", "out", "group", "transactions", "output", "compacted", "queue", "share-groups":
+    for text in "name", "bootstrap", "topic", "out", "group", "transactions", "output", "compacted", "queue", "share-groups", "admin-prefix", "notices":
         parser.add_argument(f"--{text}")
     for number in "partitions", "writer", "bytes", "lock-ms":
         parser.add_argument(f"--{number}", type=int)

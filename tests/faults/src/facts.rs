@@ -150,6 +150,8 @@ pub struct Facts<'a> {
     pub ledger: Ledger<'a>,
     /// The events of the queue workload.
     pub queue: crate::queue::Ledger<'a>,
+    /// The events of the administration workload.
+    pub administration: crate::administration::Ledger<'a>,
 }
 
 /// Later than everything.
@@ -198,6 +200,7 @@ impl<'a> Facts<'a> {
                 Op::Trouble { error } | Op::Notice { error } => facts.troubles.push((t, by, error)),
                 Op::ExactlyOnce(event) => facts.ledger.add(t, by, event),
                 Op::Queue(event) => facts.queue.add(t, by, event),
+                Op::Administration(event) => facts.administration.add(t, event),
                 Op::Phase { name } => facts.phases.push((t, *name)),
                 Op::Awaited { what, reached, detail, .. } => {
                     facts.awaited.push(Awaited { t, what, reached: *reached, detail });

@@ -112,6 +112,8 @@ pub enum Op {
     ExactlyOnce(Event),
     /// An event of the queue workload.
     Queue(crate::queue::Event),
+    /// An event of the administration workload.
+    Administration(crate::administration::Event),
     /// A client told of an error that it goes on after.
     Trouble { error: String },
     /// A client's library told of something that it mends by itself.

@@ -28,6 +28,7 @@
 //! | the clients' command lines | [`workload`]; the programs are in `clients/` |
 //! | the transactional and compacted workloads | [`exactly_once`] |
 //! | the queue workload | [`queue`] |
+//! | the administration workload | [`administration`] |
 //! | what is kept of a run | [`history`], and put in order, [`facts`] |
 //! | one file per anomaly | [`checkers`] |
 //! | table, verdict | [`report`]; the picture: [`picture`] |
@@ -39,6 +40,7 @@
 //! are the machine's monotonic clock in nanoseconds, which every process shares. An operation without an answer has an
 //! unknown outcome. A fault counts only if it was seen to take effect.
 
+mod administration;
 mod bench;
 mod calm;
 mod checkers;
@@ -67,6 +69,7 @@ mod run;
 mod schedule;
 mod security;
 mod wire;
+mod worker;
 mod workload;
 
 use anyhow::Result;

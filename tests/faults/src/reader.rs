@@ -13,6 +13,7 @@ use rookery_protocol::messages::offset_fetch::OffsetFetchRequestTopic;
 use rookery_protocol::messages::{
     FetchRequest, FindCoordinatorRequest, ListOffsetsRequest, MetadataResponse, OffsetFetchRequest,
 };
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 const LIST_OFFSETS: i16 = 5;
@@ -149,6 +150,50 @@ impl Leader {
         }
         Ok(part)
     }
+
+    /// From the log start to the high watermark.
+    pub fn offsets(&mut self) -> Result<Range<Offset>> {
+        Ok(self.list_offset(EARLIEST, Isolation::Uncommitted)?..self.list_offset(LATEST, Isolation::Uncommitted)?)
+    }
+
+    /// Reads at least these offsets, and passes each record to `visitor`.
+    pub fn read(&mut self, offsets: Range<Offset>, mut visitor: impl FnMut(&Record)) -> Result<Whole> {
+        let p = self.p;
+        let Range { start: mut next, end } = offsets;
+        let (mut rows, mut batches) = (Vec::new(), Vec::new());
+        while next < end {
+            let before = next;
+            let part = self.fetch(next, Isolation::Uncommitted)?;
+            for batch in RecordBatches::new(part.records.unwrap_or_default().into_bytes()) {
+                // The last one may be cut; it comes whole with the next fetch.
+                let Ok(batch) = batch else { break };
+                batch.check().with_context(|| format!("partition {p} at {}", batch.base_offset()))?;
+                let h = batch.header();
+                batches.push((
+                    h.base_offset,
+                    h.records_count,
+                    h.partition_leader_epoch,
+                    h.producer_id,
+                    h.producer_epoch,
+                    h.base_sequence,
+                ));
+                if !h.is_control() {
+                    for record in batch.records(RECORD_BYTES_MAX)? {
+                        let record = record?;
+                        if record.offset >= next {
+                            visitor(&record);
+                            rows.push((record.offset, value(record.value.as_deref().unwrap_or_default())));
+                        }
+                    }
+                }
+                next = batch.next_offset();
+            }
+            if next == before {
+                bail!("partition {p} ends at {end}, but nothing comes from {next}");
+            }
+        }
+        Ok(Whole { leader: self.id, epoch: self.epoch, rows, batches })
+    }
 }
 
 /// Read one partition.
@@ -157,43 +202,10 @@ pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
 }
 
 /// Reads one partition, and passes each record to `visitor`.
-pub fn visit(nodes: &[i32], topic: &str, p: i32, mut visitor: impl FnMut(&Record)) -> Result<Whole> {
+pub fn visit(nodes: &[i32], topic: &str, p: i32, visitor: impl FnMut(&Record)) -> Result<Whole> {
     let mut leader = Leader::connect(nodes, topic, p)?;
-    let mut next = leader.list_offset(EARLIEST, Isolation::Uncommitted)?;
-    let end = leader.list_offset(LATEST, Isolation::Uncommitted)?;
-    let (mut rows, mut batches) = (Vec::new(), Vec::new());
-    while next < end {
-        let before = next;
-        let part = leader.fetch(next, Isolation::Uncommitted)?;
-        for batch in RecordBatches::new(part.records.unwrap_or_default().into_bytes()) {
-            // The last one may be cut; it comes whole with the next fetch.
-            let Ok(batch) = batch else { break };
-            batch.check().with_context(|| format!("partition {p} at {}", batch.base_offset()))?;
-            let h = batch.header();
-            batches.push((
-                h.base_offset,
-                h.records_count,
-                h.partition_leader_epoch,
-                h.producer_id,
-                h.producer_epoch,
-                h.base_sequence,
-            ));
-            if !h.is_control() {
-                for record in batch.records(RECORD_BYTES_MAX)? {
-                    let record = record?;
-                    if record.offset >= next {
-                        visitor(&record);
-                        rows.push((record.offset, value(record.value.as_deref().unwrap_or_default())));
-                    }
-                }
-            }
-            next = batch.next_offset();
-        }
-        if next == before {
-            bail!("partition {p} ends at {end}, but nothing comes from {next}");
-        }
-    }
-    Ok(Whole { leader: leader.id, epoch: leader.epoch, rows, batches })
+    let offsets = leader.offsets()?;
+    leader.read(offsets, visitor)
 }
 
 /// The number at the start of a record; -1 for what no client of this test has written.
@@ -204,8 +216,13 @@ pub fn value(bytes: &[u8]) -> Value {
 
 /// The node that coordinates a group.
 pub fn coordinator(nodes: &[i32], group: &str) -> Result<i32> {
+    any(nodes, |wire, deadline| find_coordinator(wire, group, deadline))
+}
+
+/// Sends one FindCoordinator request.
+pub fn find_coordinator(wire: &mut Wire, group: &str, deadline: Instant) -> Result<i32> {
     let find = FindCoordinatorRequest { key: SmolStr::new(group), ..Default::default() };
-    let found = any(nodes, |wire, deadline| wire.ask(&find, FIND_COORDINATOR, deadline))?;
+    let found = wire.ask(&find, FIND_COORDINATOR, deadline)?;
     if found.error_code != 0 {
         bail!("the coordinator of group {group}: {}", explain(found.error_code));
     }
@@ -214,10 +231,21 @@ pub fn coordinator(nodes: &[i32], group: &str) -> Result<i32> {
 
 /// What a group has committed, for each partition from 0.
 pub fn committed(nodes: &[i32], group: &str, topic: &str, partitions: i32) -> Result<Vec<Offset>> {
+    any(&[coordinator(nodes, group)?], |wire, deadline| fetch_offsets(wire, group, topic, partitions, deadline))
+}
+
+/// Sends one OffsetFetch request, to the group's coordinator.
+pub fn fetch_offsets(
+    wire: &mut Wire,
+    group: &str,
+    topic: &str,
+    partitions: i32,
+    deadline: Instant,
+) -> Result<Vec<Offset>> {
     let wanted = OffsetFetchRequestTopic { name: SmolStr::new(topic), partition_indexes: (0..partitions).collect() };
     let request =
         OffsetFetchRequest { group_id: SmolStr::new(group), topics: Some(vec![wanted]), ..Default::default() };
-    let answer = any(&[coordinator(nodes, group)?], |wire, deadline| wire.ask(&request, OFFSET_FETCH, deadline))?;
+    let answer = wire.ask(&request, OFFSET_FETCH, deadline)?;
     if answer.error_code != 0 {
         bail!("the offsets of group {group}: {}", explain(answer.error_code));
     }

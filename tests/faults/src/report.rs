@@ -7,7 +7,7 @@ use crate::faults::{LATER, catalogue};
 use crate::history::{History, Phase, Time};
 use crate::run::seconds;
 use crate::schedule::NONE;
-use crate::{picture, queue};
+use crate::{administration, picture, queue};
 use anyhow::Result;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -43,6 +43,7 @@ pub fn again(run: &Path) -> Result<ExitCode> {
     troubles(&facts);
     workloads(&facts);
     queues(&facts);
+    operations(&facts);
     details(&anomalies);
     let at = run.join("run.svg");
     std::fs::write(&at, picture::draw(&history.header, &facts))?;
@@ -91,7 +92,8 @@ pub fn judge(facts: &Facts<'_>, anomalies: &[Anomaly]) -> Verdict {
     if facts.reads.is_empty() {
         why.push("nothing was read back".to_owned());
     }
-    let counts = [coverage::counts(facts), queue::coverage::counts(facts)].concat();
+    let counts =
+        [coverage::counts(facts), queue::coverage::counts(facts), administration::coverage::counts(facts)].concat();
     why.extend(counts.iter().filter(|(_, count)| *count == 0).map(|(what, _)| format!("no {what}")));
     if facts.faults.is_empty() && !facts.is_control {
         why.push("nothing was broken".to_owned());
@@ -253,6 +255,16 @@ fn queues(facts: &Facts<'_>) {
     }
     let acks = facts.queue.deliveries.iter().filter_map(|(_, delivery)| delivery.ack);
     say(&format!("{:>8} acknowledgements with an unknown outcome", acks.filter(|ack| ack.confirmed.is_none()).count()));
+}
+
+fn operations(facts: &Facts<'_>) {
+    let counts = administration::coverage::counts(facts);
+    if !counts.is_empty() {
+        say("\nadministration:");
+    }
+    for (what, count) in counts {
+        say(&format!("{count:>8} {what}"));
+    }
 }
 
 fn details(anomalies: &[Anomaly]) {

@@ -14,6 +14,11 @@ const ALL: &str = "all";
 /// The name that, given alone, stands for a run without faults.
 pub const NONE: &str = "none";
 
+/// Long-lived clients lose their connections and their metadata together only when all nodes are
+/// down. A run may end long before its deck does, so this fault is among the first of each deck.
+const OUTAGE: &str = "kill-all";
+const OUTAGE_WITHIN: usize = 6;
+
 /// One turn: faults that come together.
 pub struct Turn<'a> {
     /// One, or two of a mixture.
@@ -86,6 +91,12 @@ impl<'a> Schedule<'a> {
         if self.deck.is_empty() {
             self.deck.extend(0..self.cards.len());
             self.deck.shuffle(random);
+            let is_outage =
+                |card: &usize| matches!(&self.cards[*card][..], [turn] if turn.iter().map(|k| k.name).eq([OUTAGE]));
+            if let Some(outage) = self.deck.iter().position(is_outage) {
+                let early = random.random_range(self.deck.len().saturating_sub(OUTAGE_WITHIN)..self.deck.len());
+                self.deck.swap(outage, early);
+            }
         }
         Turn {
             faults: self.deck.pop().and_then(|card| self.cards[card].choose(random)).cloned().unwrap_or_default(),
@@ -142,6 +153,13 @@ mod tests {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), 7, "{names:?}");
+    }
+
+    #[test]
+    fn even_a_short_run_has_an_outage_of_all_nodes() {
+        for seed in 0..20 {
+            assert!(dealt(seed, &["all"], OUTAGE_WITHIN).iter().any(|(names, _)| names == &[OUTAGE]), "seed {seed}");
+        }
     }
 
     #[test]

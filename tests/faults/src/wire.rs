@@ -22,8 +22,8 @@ const CLIENT_ID: &str = "rookery-faults";
 /// A broker answers with what it was asked for.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// Versions spoken: old enough for every broker that matters, and by topic name.
-const METADATA: i16 = 9;
+/// Request versions, which all name topics. The Metadata response also has their ids.
+const METADATA: i16 = 12;
 const PRODUCE: i16 = 9;
 const CREATE_TOPICS: i16 = 5;
 const DELETE_TOPICS: i16 = 5;

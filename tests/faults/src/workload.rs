@@ -51,6 +51,7 @@ impl Library {
                 (Role::Topics, "topics"),
                 (Role::ExactlyOnce, "exactly-once"),
                 (Role::Share, "share"),
+                (Role::Administration, "administration"),
             ],
             Library::Java => &[(Role::Producer, "producer"), (Role::Applications, "applications")],
         }
@@ -96,6 +97,8 @@ pub enum Role {
     ExactlyOnce,
     /// Runs the share consumers of the [queue workload](crate::queue). librdkafka only.
     Share,
+    /// Runs the consumers of the [administration workload](crate::administration). librdkafka only.
+    Administration,
     /// All roles that run until the end, in one process, since each JVM costs seconds. Java only.
     Applications,
 }
@@ -111,6 +114,7 @@ impl Role {
             Role::Topics => "topics",
             Role::ExactlyOnce => "exactly-once",
             Role::Share => "share",
+            Role::Administration => "administration",
             Role::Applications => "applications",
         }
     }
@@ -197,7 +201,8 @@ impl Plan {
 
 /// The Java programs, compiled into the library's `folder` once for each version of their sources.
 fn java_classes(runtimes: &Runtimes, folder: &Path) -> Result<PathBuf> {
-    let sources = ["Workload.java", "ExactlyOnce.java", "Share.java"].map(|file| runtimes.programs.join(file));
+    let sources = ["Workload.java", "ExactlyOnce.java", "Share.java", "Administration.java"]
+        .map(|file| runtimes.programs.join(file));
     let mut hasher = DefaultHasher::new();
     for source in &sources {
         hasher.write(&std::fs::read(source)?);

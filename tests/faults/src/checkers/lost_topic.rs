@@ -1,4 +1,4 @@
-//! lost-topic: an acknowledged creation of a topic is gone in the end. Nobody deletes topics in these runs.
+//! lost-topic: a topic whose creation was acknowledged, and which is never deleted, is gone.
 
 use crate::facts::Facts;
 use crate::history::{Outcome, Time};

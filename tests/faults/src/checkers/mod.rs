@@ -5,6 +5,7 @@
 //! happened at any time after it began, once, or never.
 
 mod aborted_read;
+mod administration;
 mod delayed_end_txn;
 mod dirty_read;
 mod duplicate;
@@ -68,6 +69,11 @@ const GENERAL: &[(&str, Checker)] = &[
     ("queue-early", queue::early),
     ("locked-twice", queue::locked_twice),
     ("key-order", queue::key_order),
+    ("admin-lost", administration::lost),
+    ("deleted-returned", administration::returned),
+    ("predecessor-record", administration::predecessor),
+    ("admin-misplaced", administration::misplaced),
+    ("wrong-group-offset", administration::group_offset),
 ];
 
 /// What a checker of transaction outcomes found.

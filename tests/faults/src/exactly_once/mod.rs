@@ -54,6 +54,8 @@ pub enum Workload {
     Compaction,
     /// Share consumers and HTTP receivers, with key ordering, delays and dead letters
     Queue,
+    /// Deletions, retention and other changes of topics and groups, under long-lived consumers
+    Administration,
 }
 
 /// The output topic and the group of a library's pipeline.
@@ -64,7 +66,7 @@ pub fn output_of(library: &str) -> String {
 /// The topics of the transactional and compacted workloads among these.
 pub fn topics(workloads: &[Workload], libraries: &[Library]) -> Vec<String> {
     let of = |workload: &Workload| match workload {
-        Workload::Plain | Workload::Queue => Vec::new(),
+        Workload::Plain | Workload::Queue | Workload::Administration => Vec::new(),
         Workload::Transactions => vec![TRANSACTIONS.to_owned()],
         Workload::Pipeline => libraries.iter().map(|library| output_of(library.name())).collect(),
         Workload::Compaction => vec![COMPACTED.to_owned()],
@@ -75,7 +77,7 @@ pub fn topics(workloads: &[Workload], libraries: &[Library]) -> Vec<String> {
 /// The options that start these workloads in a client program. Each names a topic.
 pub fn options(workloads: &[Workload], library: Library) -> Vec<String> {
     let of = |workload: &Workload| match workload {
-        Workload::Plain | Workload::Queue => None,
+        Workload::Plain | Workload::Queue | Workload::Administration => None,
         Workload::Transactions => Some(["--transactions".to_owned(), TRANSACTIONS.to_owned()]),
         Workload::Pipeline => Some(["--output".to_owned(), output_of(library.name())]),
         Workload::Compaction => Some(["--compacted".to_owned(), COMPACTED.to_owned()]),

@@ -2,7 +2,7 @@
 //! spreads them again. With two replicas per partition, it also repairs what a second fault breaks.
 //! Seen by: the node has replicas again.
 
-use super::reassign::move_to;
+use super::reassign::{movable_topics, move_to};
 use super::{Active, Kind, Need, Target, World, insist};
 use crate::cluster::address;
 use crate::nodes::operate;
@@ -46,7 +46,7 @@ fn inject(world: &mut World, _: &str) -> Result<Box<dyn Active>> {
     insist(&all, &world.stop, |ask| move_to(&others, ask))?;
     configure(world, "set", &CONFIGS.map(|(name, value)| format!("{name}={value}")))?;
     let seen = insist(&all, &world.stop, |ask| {
-        let topics = reader::any(&[ask], |wire, deadline| wire.metadata(None, deadline))?.topics;
+        let topics = reader::any(&[ask], movable_topics)?;
         // The topics that clients create meanwhile have one partition.
         let partitions = topics.iter().filter(|topic| topic.partitions.len() > 1).flat_map(|topic| &topic.partitions);
         let moved = partitions.filter(|partition| partition.replica_nodes.contains(&node)).count();

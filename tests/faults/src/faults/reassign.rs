@@ -3,10 +3,12 @@
 
 use super::operator::{Way, to_and_fro};
 use super::{Kind, Need, Target, World};
+use crate::administration::PREFIX;
 use crate::cluster::address;
 use crate::wire::{Wire, explain};
 use anyhow::{Result, bail};
 use rookery_protocol::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
+use rookery_protocol::messages::metadata::MetadataResponseTopic;
 use rookery_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use std::time::{Duration, Instant};
 
@@ -39,7 +41,15 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// Every partition of every topic is to have a replica on each of these nodes and nowhere else; they lead in turn. An error until it is so.
+/// All topics except those of the administration workload, which moves its own.
+pub(super) fn movable_topics(wire: &mut Wire, deadline: Instant) -> Result<Vec<MetadataResponseTopic>> {
+    let mut topics = wire.metadata(None, deadline)?.topics;
+    topics.retain(|topic| !topic.name.as_ref().is_some_and(|name| name.starts_with(PREFIX)));
+    Ok(topics)
+}
+
+/// Moves every partition of those topics to exactly these nodes, which lead in turn. An error until
+/// that is complete.
 pub(super) fn move_to(nodes: &[i32], ask: i32) -> Result<String> {
     let deadline = Instant::now() + ANSWER_MAX;
     let mut wire = Wire::open(address(ask), deadline)?;
@@ -48,8 +58,8 @@ pub(super) fn move_to(nodes: &[i32], ask: i32) -> Result<String> {
         replicas.rotate_left(p.unsigned_abs() as usize % nodes.len());
         replicas
     };
-    let metadata = wire.metadata(None, deadline)?;
-    let topics = metadata.topics.iter().map(|topic| {
+    let movable = movable_topics(&mut wire, deadline)?;
+    let topics = movable.iter().map(|topic| {
         let partition = |p: i32| ReassignablePartition { partition_index: p, replicas: Some(target(p)) };
         let partitions = topic.partitions.iter().map(|p| partition(p.partition_index)).collect();
         ReassignableTopic { name: topic.name.clone().unwrap_or_default(), partitions }
@@ -60,10 +70,11 @@ pub(super) fn move_to(nodes: &[i32], ask: i32) -> Result<String> {
     if let Some(code) = of_partitions.chain([response.error_code]).find(|code| *code != 0) {
         bail!("{}", explain(code));
     }
-    if let Some(topic) = wire.ask(&ListPartitionReassignmentsRequest::default(), LIST, deadline)?.topics.first() {
+    let moving = wire.ask(&ListPartitionReassignmentsRequest::default(), LIST, deadline)?.topics;
+    if let Some(topic) = moving.iter().find(|topic| !topic.name.starts_with(PREFIX)) {
         bail!("replicas of {} are still moving", topic.name);
     }
-    let partitions: Vec<_> = wire.metadata(None, deadline)?.topics.into_iter().flat_map(|t| t.partitions).collect();
+    let partitions: Vec<_> = movable_topics(&mut wire, deadline)?.into_iter().flat_map(|t| t.partitions).collect();
     if partitions.is_empty() || partitions.iter().any(|p| p.replica_nodes != target(p.partition_index)) {
         bail!("not all replicas are on {nodes:?}");
     }

@@ -17,11 +17,10 @@ mod event;
 mod ledger;
 mod producer;
 mod receiver;
-mod worker;
+pub mod workers;
 
 pub use event::{Acknowledgement, Action, Delivery, Event, Stored};
 pub use ledger::{Fate, Ledger};
-pub use worker::Worker;
 
 use crate::exactly_once::Workload;
 use crate::history::Time;

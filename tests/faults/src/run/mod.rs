@@ -1,8 +1,11 @@
 //! A run from start to verdict: cluster, clients, faults, healing, reading back, checking.
 
+mod administration;
 mod queue;
 mod transactions;
 
+use crate::administration::Mode;
+use crate::administration::progress::Progress;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::exactly_once::{self, OUTPUT_PREFIX, Workload};
@@ -10,8 +13,9 @@ use crate::faults::{Active, Kind, LATER, Need, Shim, World, catalogue};
 use crate::history::{Clock, FaultPhase, Header, History, Journal, Op, Phase, Time};
 use crate::lab::{Lab, Stop};
 use crate::nodes::{Nodes, Role as NodeRole, counter, rack};
-use crate::queue::{LOCK_SETTING, Worker};
+use crate::queue::LOCK_SETTING;
 use crate::schedule::{Schedule, Turn};
+use crate::worker::Worker;
 use crate::workload::{Client, Goal, Library, Plan, RECORD_BYTES, Role, Runtimes, slowdown};
 use crate::{reader, report, security};
 use anyhow::{Context, Result, bail};
@@ -55,7 +59,7 @@ pub struct RunArguments {
     clients: Vec<Library>,
     /// What the clients do
     #[arg(long, env = "WORKLOADS", value_delimiter = ',', value_enum)]
-    #[arg(default_value = "plain,transactions,pipeline,compaction,queue")]
+    #[arg(default_value = "plain,transactions,pipeline,compaction,queue,administration")]
     workloads: Vec<Workload>,
     /// Records a second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
@@ -130,6 +134,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     if arguments.workloads.contains(&Workload::Queue) {
         settings.insert(0, LOCK_SETTING.to_owned());
     }
+    if arguments.workloads.contains(&Workload::Administration) {
+        settings.splice(0..0, crate::administration::SETTINGS.map(str::to_owned));
+    }
     let nodes = Nodes::new(&arguments.place.rookery, &dir, &roles, &settings)?;
     let header = Header {
         seed,
@@ -168,10 +175,12 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         clients: Vec::new(),
         queue_producer: None,
         receivers: Vec::new(),
+        administration: None,
+        progress: Progress::default(),
         injected: 0,
     };
     let chosen: Vec<&Kind> = kinds.iter().filter(|kind| schedule.has(kind)).collect();
-    run.start(arguments, &chosen)?;
+    run.start(arguments, &chosen, seed)?;
     run.faults(arguments, &mut schedule, &chosen)?;
     run.settle()?;
     let (dir, data, images) = (run.dir.clone(), run.world.nodes.data(), run.world.disks.images());
@@ -197,11 +206,14 @@ struct Run {
     queue_producer: Option<Worker>,
     /// Empty without the queue workload.
     receivers: Vec<Worker>,
+    administration: Option<administration::Administration>,
+    /// Of the long-lived consumers of that workload.
+    progress: Progress,
     injected: u32,
 }
 
 impl Run {
-    fn start(&mut self, arguments: &RunArguments, chosen: &[&Kind]) -> Result<()> {
+    fn start(&mut self, arguments: &RunArguments, chosen: &[&Kind], seed: u64) -> Result<()> {
         let needs: Vec<Need> = chosen.iter().map(|k| k.need).collect();
         self.world.prepare(&needs);
         let World { lab, nodes, stop, .. } = &mut self.world;
@@ -214,11 +226,13 @@ impl Run {
         arguments.configs.iter().try_for_each(|config| nodes.configure(TOPIC, config))?;
         self.create_workload_topics(arguments, &replicas)?;
         self.start_queue(arguments)?;
+        self.start_administration(arguments, seed)?;
         let share = arguments.rate / arguments.clients.len() as f64;
         for (n, library) in (1..).zip(&arguments.clients) {
             for &(role, name) in library.roles() {
                 if (role == Role::ExactlyOnce && self.workload_topics.is_empty())
                     || (role == Role::Share && self.receivers.is_empty())
+                    || (role == Role::Administration && self.administration.is_none())
                 {
                     continue;
                 }
@@ -233,6 +247,7 @@ impl Run {
                     options: [
                         exactly_once::options(&arguments.workloads, *library),
                         crate::queue::options(&arguments.workloads),
+                        crate::administration::options(&arguments.workloads, &self.dir),
                         slowdown(share),
                         // The consumers of a second library read from leaders.
                         if n == 1 { vec!["--rack".to_owned(), rack(n)] } else { Vec::new() },
@@ -249,11 +264,14 @@ impl Run {
             let referrals = counter(NODES, "rookery_fetch_referrals_total")?;
             Ok(Vec::from_iter((referrals == 0).then(|| format!("none by node {NODES}"))))
         })?;
+        self.follow_consumers();
+        self.await_progress()?;
         self.all_acknowledge("the first acknowledgement of every partition")
     }
 
     fn faults(&mut self, arguments: &RunArguments, schedule: &mut Schedule<'_>, chosen: &[&Kind]) -> Result<()> {
         self.journal.write(Op::Phase { name: Phase::Faults })?;
+        self.set_administration(Mode::Administering);
         if chosen.is_empty() {
             return self.rest(Duration::from_secs(arguments.seconds), "the start");
         }
@@ -345,6 +363,7 @@ impl Run {
             fault.heal(&mut self.world)?;
         }
         let healed = tell(&self.journal, FaultPhase::Heal, String::new())?;
+        self.set_administration(Mode::Writing);
         let well = self.await_well()?;
         if well {
             let normal = tell(&self.journal, FaultPhase::Normal, String::new())?;
@@ -371,6 +390,8 @@ impl Run {
             })?;
             bail!("{detail}");
         }
+        self.await_progress()?;
+        self.set_administration(Mode::Administering);
         self.rest(turn.rest, &name)
     }
 
@@ -464,7 +485,9 @@ impl Run {
         self.journal.write(Op::Phase { name: Phase::Settle })?;
         report::say("all is healed; reading everything back");
         Worker::stop_all(self.queue_producer.take())?;
+        self.set_administration(Mode::Writing);
         self.await_well()?;
+        self.finish_administration()?;
         self.world.stop.sleep(Duration::from_secs(2))?;
         self.end_clients(&[Role::Producer, Role::Topics])?;
         self.all_acknowledge("after healing, an acknowledgement of every partition")?;
@@ -475,9 +498,17 @@ impl Run {
         let ends = self.read_all(0)?;
         self.groups_at_end(&ends)?;
         self.drain_queue()?;
-        self.end_clients(&[Role::Consumer, Role::Member, Role::ExactlyOnce, Role::Share, Role::Applications])?;
+        self.end_clients(&[
+            Role::Consumer,
+            Role::Member,
+            Role::ExactlyOnce,
+            Role::Share,
+            Role::Administration,
+            Role::Applications,
+        ])?;
         self.await_transactions()?;
         self.scan_all(0)?;
+        self.read_administered(0)?;
         // Every partition from another leader: each node is away once, so that what it led is led by another.
         for (pass, id) in (1..).zip(nodes) {
             let nodes = &mut self.world.nodes;
@@ -485,6 +516,7 @@ impl Run {
             nodes.wait(id)?;
             self.read_all(pass)?;
             self.scan_all(pass)?;
+            self.read_administered(pass)?;
             let World { lab, nodes, .. } = &mut self.world;
             nodes.start(lab, id)?;
             self.await_well()?;

@@ -3,7 +3,8 @@
 use super::{PATIENCE, Run, RunArguments};
 use crate::exactly_once::Workload;
 use crate::history::Op;
-use crate::queue::{GROUPS, Worker, admin};
+use crate::queue::{GROUPS, admin, workers};
+use crate::worker::Worker;
 use anyhow::Result;
 
 impl Run {
@@ -11,8 +12,8 @@ impl Run {
         if arguments.workloads.contains(&Workload::Queue) {
             let nodes = self.world.nodes.ids();
             admin::create(&self.world.nodes, &arguments.configs, &self.world.stop)?;
-            self.queue_producer = Some(Worker::producer(&self.dir, &nodes, arguments.rate)?);
-            self.receivers = Worker::receivers(&self.dir, &nodes, arguments.rate)?;
+            self.queue_producer = Some(workers::producer(&self.dir, &nodes, arguments.rate)?);
+            self.receivers = workers::receivers(&self.dir, &nodes, arguments.rate)?;
         }
         Ok(())
     }

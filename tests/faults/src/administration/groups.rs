@@ -1,0 +1,153 @@
+//! Resets and deletes groups without members, and reads their offsets back. It also tries to delete
+//! the groups of the long-lived consumers, which must go on whether or not that is refused.
+
+use super::session::succeeded;
+use super::{Consumer, Deck, Event, Mode, Operation, PARTITIONS, PREFIX, PURGED, Tools};
+use crate::history::Offset;
+use crate::reader;
+use anyhow::{Context, Result};
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rookery_protocol::error::ErrorCode;
+use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use rookery_protocol::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use rookery_protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest};
+
+const GROUPS: usize = 3;
+const NO_OFFSET: Offset = -1;
+
+// Request versions.
+const OFFSET_COMMIT: i16 = 8;
+const DELETE_GROUPS: i16 = 2;
+const OFFSET_DELETE: i16 = 0;
+
+#[derive(Debug, Clone, Copy)]
+enum Action {
+    Reset,
+    Delete,
+    DeleteOffset,
+    DeleteLive,
+}
+
+pub(super) struct Operator {
+    tools: Tools,
+    deck: Deck<Action>,
+    /// The groups without members. One whose state is unknown is replaced by a new one, since a
+    /// late request could explain almost any of its offsets.
+    idle: Vec<String>,
+    replaced: usize,
+    live: Vec<String>,
+    /// Each reset commits an offset of its own.
+    next_offset: Offset,
+}
+
+impl Operator {
+    pub fn new(tools: Tools, consumers: &[Consumer]) -> Self {
+        Self {
+            tools,
+            deck: Deck::new(&[Action::Reset, Action::Reset, Action::Delete, Action::DeleteOffset, Action::DeleteLive]),
+            idle: (0..GROUPS).map(|n| format!("{PREFIX}idle-{n}")).collect(),
+            replaced: 0,
+            live: consumers.iter().map(|consumer| format!("{PREFIX}{}", consumer.name)).collect(),
+            next_offset: 0,
+        }
+    }
+
+    /// Reads the offsets of one group, and draws an operation.
+    pub fn step(&mut self) -> Result<()> {
+        let slot = self.tools.random.random_range(0..GROUPS);
+        let read = self.read(slot);
+        let Some(before) = self.tools.tolerate("fetch offsets", read)? else { return Ok(()) };
+        if !self.tools.control.is(Mode::Administering) {
+            return Ok(());
+        }
+        let mut action = self.deck.deal(&mut self.tools.random);
+        if before.contains(&NO_OFFSET) && matches!(action, Action::Delete | Action::DeleteOffset) {
+            self.deck.retry(action, &mut self.tools.random);
+            action = Action::Reset;
+        }
+        let result = self.perform(action, slot);
+        if self.tools.tolerate(&format!("{action:?}"), result)?.is_none() {
+            self.deck.retry(action, &mut self.tools.random);
+        }
+        Ok(())
+    }
+
+    fn coordinator(&mut self, group: &str) -> Result<i32> {
+        self.tools.session.any(|wire, deadline| reader::find_coordinator(wire, group, deadline))
+    }
+
+    fn read(&mut self, slot: usize) -> Result<Vec<Offset>> {
+        let group = self.idle[slot].clone();
+        let coordinator = self.coordinator(&group)?;
+        let offsets = (self.tools.session)
+            .at(coordinator, |wire, deadline| reader::fetch_offsets(wire, &group, PURGED, PARTITIONS, deadline))?;
+        self.tools.record(Event::GroupOffsets { group, offsets: offsets.clone() })?;
+        Ok(offsets)
+    }
+
+    fn perform(&mut self, action: Action, slot: usize) -> Result<()> {
+        let group = match action {
+            Action::DeleteLive => self.live.choose(&mut self.tools.random).context("there is no consumer")?.clone(),
+            _ => self.idle[slot].clone(),
+        };
+        let coordinator = self.coordinator(&group)?;
+        let all = |o: Offset| (0..PARTITIONS).map(|p| (p, o)).collect::<Vec<_>>();
+        let (operation, offsets, result) = match action {
+            Action::DeleteLive => {
+                let refusals = [ErrorCode::NonEmptyGroup.code(), ErrorCode::GroupIdNotFound.code()];
+                return succeeded(Some(self.delete(coordinator, &group)?).filter(|code| !refusals.contains(code)));
+            }
+            Action::Reset => {
+                self.next_offset += 1;
+                (Operation::ResetGroup, all(self.next_offset), self.reset(coordinator, &group))
+            }
+            Action::Delete => {
+                let result = self.delete(coordinator, &group).and_then(|code| succeeded([code]));
+                (Operation::DeleteGroup, all(NO_OFFSET), result)
+            }
+            Action::DeleteOffset => {
+                let p = self.tools.random.random_range(0..PARTITIONS);
+                (Operation::DeleteOffset, vec![(p, NO_OFFSET)], self.delete_offset(coordinator, &group, p))
+            }
+        };
+        self.tools.record(Event::GroupChange { group, offsets, is_confirmed: result.is_ok() })?;
+        if result.is_err() {
+            self.idle[slot] = format!("{PREFIX}idle-{}", GROUPS + self.replaced);
+            self.replaced += 1;
+        }
+        result?;
+        // The checker compares this read with the change.
+        self.read(slot)?;
+        self.tools.took_effect(operation)
+    }
+
+    fn reset(&mut self, coordinator: i32, group: &str) -> Result<()> {
+        let partition = |partition_index| OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset: self.next_offset,
+            ..Default::default()
+        };
+        let partitions = (0..PARTITIONS).map(partition).collect();
+        let topics = vec![OffsetCommitRequestTopic { name: PURGED.into(), partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
+        let response = self.tools.session.ask(coordinator, &request, OFFSET_COMMIT)?;
+        succeeded(response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code))
+    }
+
+    /// Returns the error code.
+    fn delete(&mut self, coordinator: i32, group: &str) -> Result<i16> {
+        let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
+        let response = self.tools.session.ask(coordinator, &request, DELETE_GROUPS)?;
+        Ok(response.results.first().context("the response names no group")?.error_code)
+    }
+
+    fn delete_offset(&mut self, coordinator: i32, group: &str, p: i32) -> Result<()> {
+        let partitions = vec![OffsetDeleteRequestPartition { partition_index: p }];
+        let topics = vec![OffsetDeleteRequestTopic { name: PURGED.into(), partitions }];
+        let request = OffsetDeleteRequest { group_id: group.into(), topics };
+        let response = self.tools.session.ask(coordinator, &request, OFFSET_DELETE)?;
+        let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
+        succeeded(codes.chain([response.error_code]))
+    }
+}

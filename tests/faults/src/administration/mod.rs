@@ -1,0 +1,223 @@
+//! The administration workload: topics and groups change at random, during the faults, under
+//! consumers that live for the whole run.
+//!
+//! A thread of the harness administers each of three [`topics`] and writes its records, and another
+//! administers [`groups`]. The client programs run the [`Consumer`]s. All record [`Event`]s, which
+//! [`Ledger`] indexes for the checkers. [`progress`] judges the consumers after each fault, and
+//! [`coverage`] decides if the run tested enough.
+//!
+//! The checkers rely on these rules:
+//!
+//! 1. Every value is written once, to a topic id. A failed write is never repeated.
+//! 2. A request that fails, with whatever error, may take effect at any later time.
+//! 3. A topic is deleted by its id, so a late request cannot delete its successor.
+//! 4. Every partition keeps two replicas or more, and no election is unclean.
+
+pub mod coverage;
+mod event;
+mod groups;
+mod ledger;
+pub mod progress;
+pub mod session;
+mod topics;
+
+pub use event::{Batch, Confirmation, Deletion, Event, Log, Operation, Partition};
+pub use ledger::Ledger;
+
+use crate::exactly_once::Workload;
+use crate::history::{Journal, Value};
+use crate::worker::Worker;
+use crate::workload::Library;
+use anyhow::Result;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
+use std::time::Duration;
+
+/// The start of the names of this workload's topics and groups.
+pub const PREFIX: &str = "faults-admin-";
+/// Loses records only to DeleteRecords.
+pub const PURGED: &str = "faults-admin-purged";
+/// Is also emptied by retention.
+pub const EXPIRING: &str = "faults-admin-expiring";
+/// Is also deleted and created again.
+pub const RECREATED: &str = "faults-admin-recreated";
+/// All three.
+pub const TOPICS: [&str; 3] = [PURGED, EXPIRING, RECREATED];
+/// The partitions of a new topic.
+pub const PARTITIONS: i32 = 2;
+/// Node settings. Retention has to empty a log within one fault, and a consumer's metadata request
+/// must not create a topic that was just deleted.
+pub const SETTINGS: [&str; 2] = ["log.retention.check.interval.ms=1000", "auto.create.topics.enable=false"];
+
+/// A long-lived consumer in a client program.
+#[derive(Debug, Clone, Copy)]
+pub struct Consumer {
+    /// Its name in the history and, after [`PREFIX`], its group.
+    pub name: &'static str,
+    /// The topics on which it has to make progress.
+    pub topics: &'static [&'static str],
+}
+
+/// The consumers of a library. The client programs say why some are not judged on [`RECREATED`].
+pub fn consumers(library: Library) -> &'static [Consumer] {
+    match library {
+        Library::Librdkafka => &[
+            Consumer { name: "librdkafka-classic", topics: &[PURGED, EXPIRING] },
+            Consumer { name: "librdkafka-assigned", topics: &[RECREATED] },
+        ],
+        Library::Java => &[
+            Consumer { name: "java-classic", topics: &[PURGED, EXPIRING] },
+            Consumer { name: "java-consumer", topics: &[PURGED, EXPIRING] },
+            Consumer { name: "java-classic-uncommitted", topics: &TOPICS },
+            Consumer { name: "java-consumer-uncommitted", topics: &TOPICS },
+        ],
+    }
+}
+
+/// The options that start the consumers of a client program.
+pub fn options(workloads: &[Workload], run: &Path) -> Vec<String> {
+    if !workloads.contains(&Workload::Administration) {
+        return Vec::new();
+    }
+    ["--admin-prefix", PREFIX, "--notices", &notices(run).to_string_lossy()].map(str::to_owned).into()
+}
+
+/// A directory with a file for each topic: its id, then the leader epoch of each partition. With
+/// default settings, a client would need five minutes to notice a new partition by itself.
+fn notices(run: &Path) -> PathBuf {
+    run.join("notices")
+}
+
+/// What the threads do. A further operation could hide a stall, for example by removing the stuck
+/// replica, so none starts while progress is checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// They complete the operation that they have begun, and write to every partition.
+    Writing,
+    /// They write and draw operations.
+    Administering,
+    /// They do not write either.
+    Idle,
+}
+
+/// What the run shares with the threads.
+#[derive(Debug, Default)]
+pub struct Control {
+    mode: AtomicU8,
+    next_value: AtomicI64,
+}
+
+impl Control {
+    /// Takes effect with each thread's next step. The first mode is [`Mode::Writing`].
+    pub fn set(&self, mode: Mode) {
+        self.mode.store(mode as u8, Ordering::Relaxed);
+    }
+
+    fn is(&self, mode: Mode) -> bool {
+        self.mode.load(Ordering::Relaxed) == mode as u8
+    }
+
+    /// No value from this one on has been sent yet.
+    pub fn next_value(&self) -> Value {
+        self.next_value.load(Ordering::Relaxed)
+    }
+
+    fn take_values(&self, count: Value) -> std::ops::Range<Value> {
+        let first = self.next_value.fetch_add(count, Ordering::Relaxed);
+        first..first + count
+    }
+}
+
+/// Deals each operation once in random order, then all of them again, so that a short run has all.
+struct Deck<T: 'static> {
+    all: &'static [T],
+    left: Vec<T>,
+}
+
+impl<T: Copy> Deck<T> {
+    fn new(all: &'static [T]) -> Self {
+        Self { all, left: Vec::new() }
+    }
+
+    fn deal(&mut self, random: &mut StdRng) -> T {
+        loop {
+            if let Some(operation) = self.left.pop() {
+                return operation;
+            }
+            self.left.extend(self.all);
+            self.left.shuffle(random);
+        }
+    }
+
+    /// Usually deals a failed operation again. Not always, or it could block all others.
+    fn retry(&mut self, operation: T, random: &mut StdRng) {
+        self.left.extend(random.random_bool(0.7).then_some(operation));
+    }
+}
+
+/// What the threads need to start.
+pub struct Setup<'a> {
+    /// The run's directory.
+    pub run: &'a Path,
+    /// All nodes.
+    pub nodes: &'a [i32],
+    /// The consumers of all libraries in use.
+    pub consumers: &'a [Consumer],
+    /// Records per second of the plain workload.
+    pub rate: f64,
+    /// The run's seed.
+    pub seed: u64,
+}
+
+/// Starts the threads. The topics must exist.
+pub fn start(setup: &Setup<'_>, control: &Arc<Control>) -> Result<Vec<Worker>> {
+    std::fs::create_dir_all(notices(setup.run))?;
+    let interval = Duration::from_secs_f64((100.0 / setup.rate).clamp(0.3, 0.6));
+    let mut seeds = StdRng::seed_from_u64(setup.seed);
+    let mut tools = |name: &str| -> Result<Tools> {
+        Ok(Tools {
+            journal: Journal::create(setup.run, name)?,
+            session: session::Session::new(setup.nodes),
+            random: StdRng::seed_from_u64(seeds.random()),
+            control: Arc::clone(control),
+        })
+    };
+    let mut workers = Vec::new();
+    for topic in TOPICS {
+        let mut operator = topics::Operator::new(tools(topic)?, topic, notices(setup.run).join(topic));
+        workers.push(Worker::start(interval, move || operator.step()));
+    }
+    let mut operator = groups::Operator::new(tools("faults-admin-groups")?, setup.consumers);
+    workers.push(Worker::start(interval, move || operator.step()));
+    Ok(workers)
+}
+
+/// What each thread works with.
+struct Tools {
+    journal: Journal,
+    session: session::Session,
+    random: StdRng,
+    control: Arc<Control>,
+}
+
+impl Tools {
+    fn record(&self, event: Event) -> Result<()> {
+        self.journal.write(crate::history::Op::Administration(event)).map(drop)
+    }
+
+    fn took_effect(&self, operation: Operation) -> Result<()> {
+        self.record(Event::Effect { operation })
+    }
+
+    /// Notes a failed request, which is normal during a fault. Returns `None` then.
+    fn tolerate<T>(&self, what: &str, result: Result<T>) -> Result<Option<T>> {
+        if let Err(error) = &result {
+            self.journal.write(crate::history::Op::Trouble { error: format!("{what}: {error:#}") })?;
+        }
+        Ok(result.ok())
+    }
+}
