@@ -4,6 +4,7 @@
 //! |---|---|
 //! | this one | the middleware: authenticate, authorize, audit |
 //! | `table` | the operation of each route |
+//! | `freshness` | the metadata that each route needs |
 //! | `client` | the client's connection and address, also behind a proxy |
 //! | `login` | checks passwords, bearer tokens, certificates and cookies |
 //! | `cookie` | signs and revokes session cookies |
@@ -18,9 +19,11 @@
 //! 4. Until a node has caught up with the metadata, its ACLs and users may be outdated. It then
 //!    serves only diagnostics, which an operator needs when there is no quorum.
 //! 5. A change that runs as the node is recorded in the audit log under its caller, or refused.
+//! 6. Until a node has caught up, no route says that something does not exist.
 
 mod client;
 mod cookie;
+mod freshness;
 mod login;
 mod operations;
 pub mod session;
@@ -42,6 +45,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use freshness::Freshness;
 use std::sync::Arc;
 use std::time::Duration;
 use table::{Need, Rule};
@@ -88,6 +92,9 @@ async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Probl
     for need in needs {
         caller.authorize(action(*need, &parameters).ok_or_else(no_rule)?)?;
     }
+    if Freshness::of(route.as_str()).check(caller.view())? {
+        head.extensions.insert(OutdatedMetadata);
+    }
     if is_as_node && method != Method::GET {
         head.extensions.insert(AuditedChange);
     }
@@ -98,7 +105,12 @@ async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Probl
 #[derive(Clone)]
 struct AuditedChange;
 
+/// Marks a request whose route reads metadata from before this node's start.
+#[derive(Clone)]
+struct OutdatedMetadata;
+
 async fn run(caller: Caller, mut request: Request, next: Next) -> Result<Response, Problem> {
+    let is_outdated = request.extensions().get::<OutdatedMetadata>().is_some();
     let security = caller.security().ok().filter(|_| request.extensions().get::<AuditedChange>().is_some());
     let change = security
         .map(|security| security.audit.begin_change(caller.identity().actor(), caller.route(), request.uri().path()));
@@ -108,6 +120,9 @@ async fn run(caller: Caller, mut request: Request, next: Next) -> Result<Respons
     // After a server error, such as a timeout, the outcome stays unknown.
     if let Some(change) = change.filter(|_| !response.status().is_server_error()) {
         change.finish((!response.status().is_success()).then(|| response.status().to_string()).as_deref());
+    }
+    if is_outdated {
+        freshness::check_outdated_response(response.status())?;
     }
     Ok(response)
 }

@@ -21,7 +21,7 @@ use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS, is_listed_replica};
 use std::collections::BTreeMap;
 
-/// Bounds the work of one check; each replica that catches up makes room for another.
+/// Bounds the work of one check.
 const REPORTED_PER_BROKER_MAX: usize = 500;
 
 pub(in crate::replica) struct CatchUpWatch {
