@@ -4,6 +4,8 @@ use super::confirm::Confirm;
 use super::http::{HttpAddress, rows, text};
 use super::maintenance::{self, MaintenanceArguments};
 use super::output::{OutputArgument, progress, say, table};
+use super::reassign::moving;
+use super::reassign::waiting::{StallNotices, across_restarts, stalls};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
@@ -239,10 +241,12 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
     }
     let bar = progress(all, format!("replicas of broker {id} moved"));
     let mut left = all;
+    let mut notices = StallNotices::new();
     while left > 0 {
         sleep(POLL);
+        notices.show(&bar, || moving(http).map(|moving| stalls(&moving["moves"])).unwrap_or_default());
         // What was created a moment before it was cordoned moves, too.
-        answer = ask()?;
+        answer = across_restarts(ask)?;
         left = answer["replicas"].as_u64().unwrap_or_default();
         bar.set_position(all.saturating_sub(left));
     }

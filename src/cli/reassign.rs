@@ -5,9 +5,9 @@
 
 mod losses;
 pub(super) mod plan_file;
+pub(super) mod waiting;
 
 use super::confirm::Confirm;
-use super::exit::Failure;
 use super::http::{CHANGE_MAX, HttpAddress, rows, segment, text};
 use super::output::{OutputArgument, progress, say, table};
 use crate::config::size;
@@ -17,11 +17,10 @@ use indicatif::{BinaryBytes, DecimalBytes};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use waiting::{StallNotices, across_restarts, once_available};
 
 const POLL: Duration = Duration::from_millis(500);
-/// For so long no answer is no reason to stop waiting.
-const SILENT_MAX: Duration = Duration::from_secs(60);
 
 /// Balance or move replicas, change replication factors, and follow or cancel reassignments
 #[derive(Args)]
@@ -171,7 +170,7 @@ pub fn run(arguments: &ReassignArguments) -> Result<()> {
             output.tell(&asked)
         }
         ReassignCommand::Wait { output } => {
-            let all = rows(&moving(http)?["moves"]).count();
+            let all = rows(&once_available(|| moving(http))?["moves"]).count();
             wait(http, all, true)?;
             output.tell(&json!({ "waited_for": all }))
         }
@@ -296,13 +295,17 @@ fn turns(topic: &str, partitions: u64, to: &[i32]) -> Vec<Value> {
 }
 
 /// Everything that moves now, over all pages of the list, and the throttle.
-fn moving(http: &HttpAddress) -> Result<Value> {
+pub(super) fn moving(http: &HttpAddress) -> Result<Value> {
     let (moves, last) = http.pages(PATH, "moves")?;
     Ok(json!({ "moves": moves, "bytes_per_second": last["bytes_per_second"] }))
 }
 
 fn status(moving: &Value) -> String {
-    let moves = shown(&moving["moves"], "no reassignments in progress");
+    let mut moves = shown(&moving["moves"], "no reassignments in progress");
+    let stalls = waiting::stalls(&moving["moves"]);
+    if !stalls.is_empty() {
+        moves = format!("{moves}\n\n{}", stalls.join("\n"));
+    }
     let Some(rate) = moving["bytes_per_second"].as_u64() else { return moves };
     let rate = DecimalBytes(rate);
     match rows(&moving["moves"]).next() {
@@ -342,17 +345,10 @@ fn shown(moves: &Value, none: &str) -> String {
 /// Until nothing moves any more, whoever began it; `all` is how many partitions did at first.
 fn wait(http: &HttpAddress, all: usize, is_throttled: bool) -> Result<()> {
     let bar = progress(all as u64, "partitions moved".to_owned());
-    let mut heard = Instant::now();
+    let mut notices = StallNotices::new();
     loop {
-        let moving = match moving(http) {
-            // The node that is asked may be restarted meanwhile.
-            Err(error) if Failure::of(&error) == Failure::Unreached && heard.elapsed() < SILENT_MAX => {
-                sleep(POLL);
-                continue;
-            }
-            moving => moving?,
-        };
-        heard = Instant::now();
+        let moving = across_restarts(|| moving(http))?;
+        notices.show(&bar, || waiting::stalls(&moving["moves"]));
         let left = rows(&moving["moves"]).count();
         bar.set_position(all.saturating_sub(left) as u64);
         bar.set_message(format!("partitions moved, {} to copy", BinaryBytes(to_copy(&moving["moves"]))));
@@ -363,7 +359,7 @@ fn wait(http: &HttpAddress, all: usize, is_throttled: bool) -> Result<()> {
     }
     bar.finish_and_clear();
     say(format_args!("all reassignments have finished"));
-    if is_throttled { remove_throttle(http) } else { Ok(()) }
+    if is_throttled { across_restarts(|| remove_throttle(http)) } else { Ok(()) }
 }
 
 /// Bytes that are still to be copied, as far as they are known.

@@ -13,7 +13,7 @@ fn run(cluster: &Cluster, node: usize, args: &[&str]) -> (i32, String) {
 }
 
 /// Repeats a command until it exits with `code` and prints `part`: probes can time out under load.
-fn expect(cluster: &Cluster, node: usize, args: &[&str], code: i32, part: &str) -> String {
+pub fn expect(cluster: &Cluster, node: usize, args: &[&str], code: i32, part: &str) -> String {
     cluster.until(&format!("{args:?} on node {} exits with {code} and prints {part:?}", node + 1), || {
         let (exit, printed) = run(cluster, node, args);
         (exit == code && printed.contains(part)).then_some(printed)

@@ -23,6 +23,7 @@
 //! | `service` | systemd notifications, SIGHUP, readiness for rolling restarts |
 //! | `settings` | settings of nodes that are defaults of topics' configs, and changes of configs while the cluster runs |
 //! | `share_groups` | queues by raw requests: delivery, dead letters, bad input, failover |
+//! | `stalls` | work that keeps failing shows in health and `why`; 503 from a node without metadata |
 //! | `shutdown` | SIGTERM hands over what the node leads; a rolling restart |
 //! | `refusals` | starts that are refused in one line, and change nothing |
 //! | `command_line` | what commands say, and how they end, when nobody answers and when nobody reads |
@@ -158,6 +159,8 @@ mod shutdown;
 mod slow_clients;
 #[cfg(feature = "rocksdb")]
 mod small_disk;
+#[cfg(feature = "rocksdb")]
+mod stalls;
 #[cfg(feature = "rocksdb")]
 mod state_limits;
 #[cfg(feature = "rocksdb")]

@@ -7,12 +7,12 @@ use std::os::unix::fs::FileExt;
 const RECORDS: usize = 4000;
 
 /// Of a kilobyte: they lie in the journal, and are more than a start replays.
-fn lines() -> Vec<String> {
+pub fn lines() -> Vec<String> {
     (0..RECORDS).map(|n| format!("record-{n:06}-{}", "x".repeat(1000))).collect()
 }
 
 /// Flips one bit in the largest segment of a node that is down: in an early record of the only topic with data.
-fn flip(cluster: &Cluster, i: usize) {
+pub fn flip(cluster: &Cluster, i: usize) {
     let files = std::fs::read_dir(cluster.data_dir(i).join("log")).unwrap().map(|file| file.unwrap().path());
     let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "journal"));
     let path = segments.max_by_key(|path| path.metadata().unwrap().len()).expect("a segment");

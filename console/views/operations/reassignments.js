@@ -6,6 +6,7 @@ import { html, nothing } from "../../lib/html.js";
 import { reloadAll } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import {
+  badge,
   confirmDestructive,
   dialog,
   empty,
@@ -151,7 +152,11 @@ function summary({ moves, total, next, bytes_per_second }, samples) {
 }
 
 /** @param {Move} move */
-function progressCell({ topic, partition, copied_bytes, total_bytes }) {
+function progressCell({ topic, partition, copied_bytes, total_bytes, stalled }) {
+  if (stalled) {
+    return html`<div class="row">${badge("Stalled", "warn")} ${whyLink({ topic, partition })}</div>
+      <div class="muted small">${format.sentence(stalled)}</div>`;
+  }
   if (total_bytes) return byteMeter({ value: copied_bytes ?? 0, max: total_bytes, label: "Copied" });
   return html`<div class="row">Waiting ${whyLink({ topic, partition })}</div>`;
 }
