@@ -6,7 +6,7 @@ use super::authorization::in_handler;
 use super::context::RequestContext;
 use super::endpoints::{alive_endpoint, leader_of};
 use crate::broker::Advertising;
-use crate::replica::fetch_session::Asked;
+use crate::replica::fetch_session::{Asked, SessionClient};
 use crate::replica::{
     ClientLocation, ConsumerFetch, FetchBounds, FetchNews, IsolatedRead, IsolationLevel, NamedPartition, NamedTopic,
     PartitionResult,
@@ -56,11 +56,11 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         forgotten.extend(of.partitions.iter().map(|p| NamedPartition { topic: topic.clone(), partition: *p }));
     }
     let sessions = &handlers.fetch_sessions;
-    let owner = &context.session.principal;
-    let begun = sessions.cache.lock().begin_as(owner, turn, asked, &forgotten, sessions.began.elapsed(), rand::random);
+    let client = SessionClient { principal: &context.session.principal, uses_topic_ids: by_id };
+    let begun = sessions.cache.lock().begin_as(client, turn, asked, &forgotten, sessions.began.elapsed(), rand::random);
     let mut fetch = match begun {
         Ok(fetch) => fetch,
-        Err(error) => return refused(error.kafka_code()),
+        Err(error) => return refused(error.code()),
     };
 
     let withheld = in_handler::withhold_unreadable(handlers, context, &mut fetch);

@@ -10,6 +10,9 @@
 //! | full | any, 0 | a named session is closed, a new one opened if there is room |
 //! | incremental | id, next epoch | the session's partitions, after additions and removals |
 //!
+//! A session names its topics either by name or by id (KIP-516), as the request that opened it did.
+//! A client that switches must open a new one, because a response has only one of the two fields.
+//!
 //! A new session needs a free slot, or evicts one that was unused for `idle_min`, or a smaller one
 //! older than that. This is Kafka's rule without privileged sessions: followers have their own, in
 //! [`crate::replica::leader::replica_session`].
@@ -45,6 +48,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::named_topic::{NamedPartition, NamedTopic};
 use crate::replica::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
+use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::AclsRevision;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -337,9 +341,18 @@ impl FetchContext {
     }
 }
 
+/// The sender of a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SessionClient<'a> {
+    /// It can neither use nor close the session of another principal.
+    pub principal: &'a Principal,
+    pub uses_topic_ids: bool,
+}
+
 #[derive(Debug)]
 struct Slot {
     owner: Principal,
+    uses_topic_ids: bool,
     epoch: i32,
     last_used: Duration,
     /// Partitions in it.
@@ -382,19 +395,24 @@ impl FetchSessionCache {
         now: Duration,
         fresh_id: impl FnMut() -> i32,
     ) -> Result<FetchContext, ReplicaError> {
-        self.begin_as(&Principal::anonymous(), turn, fetches, forgotten, now, fresh_id)
+        let client = SessionClient { principal: &Principal::anonymous(), uses_topic_ids: false };
+        self.begin_as(client, turn, fetches, forgotten, now, fresh_id).map_err(|error| match error {
+            ErrorCode::InvalidFetchSessionEpoch => ReplicaError::InvalidFetchSessionEpoch,
+            _ => ReplicaError::FetchSessionNotFound,
+        })
     }
 
-    /// The same for a principal, which can neither use nor close the session of another.
+    /// The same for a given client. Each error makes it open a new session.
     pub(crate) fn begin_as(
         &mut self,
-        owner: &Principal,
+        client: SessionClient<'_>,
         (session_id, epoch): (i32, i32),
         fetches: Vec<(NamedPartition, ConsumerFetch)>,
         forgotten: &[NamedPartition],
         now: Duration,
         fresh_id: impl FnMut() -> i32,
-    ) -> Result<FetchContext, ReplicaError> {
+    ) -> Result<FetchContext, ErrorCode> {
+        let SessionClient { principal: owner, uses_topic_ids } = client;
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
             if self.sessions.get(&session_id).is_some_and(|slot| slot.owner == *owner) {
                 self.sessions.remove(&session_id);
@@ -403,14 +421,18 @@ impl FetchSessionCache {
             let session = Arc::<Session>::default();
             let (context, size) = session.turn((id.unwrap_or(0), false), fetches, &[]);
             if let Some(id) = id {
-                self.sessions.insert(id, Slot { owner: owner.clone(), epoch: 1, last_used: now, size, session });
+                let slot = Slot { owner: owner.clone(), uses_topic_ids, epoch: 1, last_used: now, size, session };
+                self.sessions.insert(id, slot);
             }
             return Ok(context);
         }
         let slot = self.sessions.get_mut(&session_id).filter(|slot| slot.owner == *owner);
-        let slot = slot.ok_or(ReplicaError::FetchSessionNotFound)?;
+        let slot = slot.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if slot.epoch != epoch {
-            return Err(ReplicaError::InvalidFetchSessionEpoch);
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if slot.uses_topic_ids != uses_topic_ids {
+            return Err(ErrorCode::FetchSessionTopicIdError);
         }
         slot.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         slot.last_used = now;
@@ -422,7 +444,7 @@ impl FetchSessionCache {
             (context.session_id, context.incremental) = (0, false);
         } else if has_grown && self.partitions() > self.partitions_max {
             self.sessions.remove(&session_id);
-            return Err(ReplicaError::FetchSessionNotFound);
+            return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(context)
     }
