@@ -26,8 +26,9 @@ pub struct EpochEndOffset {
     pub end_offset: i64,
 }
 
-/// Where a log ends, and the leader epoch of its last record (`NONE` if it holds none). Logs that end alike hold the same records: the record at
-/// an (epoch, offset) is the same in every log, and so is all that comes before it.
+/// Where a log ends, and the leader epoch of its last record, even if that is deleted (`NONE` if
+/// the log does not know it). The record at an (epoch, offset) is the same in every log, and so is
+/// all that comes before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OffsetAndEpoch {
     /// The log's end.
@@ -112,7 +113,7 @@ impl LeaderEpochCache {
         self.entries.len() != before
     }
 
-    /// The log now starts at `start`: drops entries wholly below it; the one that spans it begins there.
+    /// Forgets the offsets below `start`. The entry that spans it then begins there.
     pub fn truncate_from_start(&mut self, start: i64) -> bool {
         let spanning = self.entries.partition_point(|e| e.start_offset <= start).saturating_sub(1);
         let Some(entry) = self.entries.get(spanning).copied() else { return false };

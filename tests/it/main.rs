@@ -91,6 +91,7 @@ mod fetch_sessions;
 mod group_offsets;
 #[cfg(feature = "rocksdb")]
 mod harness;
+#[cfg(feature = "rocksdb")]
 mod health;
 #[cfg(feature = "rocksdb")]
 mod history;

@@ -73,7 +73,7 @@ pub struct FetchPosition {
     pub wanted: i64,
     /// The synced end.
     pub synced: i64,
-    /// The epoch of the last batch, `NONE` for an empty log.
+    /// The epoch of the last record, even if it is deleted. `NONE` if the log does not know it.
     pub last_epoch: LeaderEpoch,
     /// The log start.
     pub log_start: i64,

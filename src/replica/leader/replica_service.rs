@@ -346,7 +346,7 @@ impl ReplicaService {
         };
         let replica = self.replicas.replica(asked.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
         let mut read = replica.follower_read(slot.broker, slot.broker_epoch, asked)?;
-        let FollowerLog::Continues(before) = replica.check_follower_log(&asked, reported)? else {
+        let FollowerLog::Continues(before) = replica.check_follower_log(slot.broker, &asked, reported)? else {
             let response = read.confirm(&replica)?;
             slot.session.lock().set_read_in(asked.id, reported);
             let diverging = Some(DivergingEpoch::restart_at(response.log_start));

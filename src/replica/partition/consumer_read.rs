@@ -9,7 +9,7 @@
 //!
 //! No lock is held while records are read, so every read checks the leader epoch before and after.
 
-use super::leader_ops::diverges;
+use super::divergence::consumer_diverges;
 use super::{Partition, Role};
 use crate::planted::planted;
 use crate::replica::consumer::fetch_session::ConsumerFetch;
@@ -17,7 +17,7 @@ use crate::replica::consumer::read_ahead::{FromDisk, Place, ReadAheadJob};
 use crate::replica::consumer::readers::Seen;
 use crate::replica::error::ReplicaError;
 use crate::replica::message::DivergingEpoch;
-use crate::storage::{AbortedTransaction, LogRead, PartitionLog, ReadLimit};
+use crate::storage::{AbortedTransaction, LogRead, OffsetAndEpoch, PartitionLog, ReadLimit};
 use bytes::Bytes;
 use rookery_protocol::batch::HEADER_BYTES;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
@@ -262,12 +262,13 @@ impl Partition {
         let high_watermark = self.high_watermark();
         let high_watermark =
             if as_follower && planted!(FollowerServesLogEnd) { offsets.log_end } else { high_watermark };
+        let position = OffsetAndEpoch { offset: fetch.offset, epoch: LeaderEpoch(fetch.last_fetched_epoch) };
         let read = ConsumerRead {
             batches: Vec::new(),
             size: 0,
             high_watermark,
             log_start: offsets.log_start,
-            diverging: diverges(&log, fetch.offset, LeaderEpoch(fetch.last_fetched_epoch)),
+            diverging: consumer_diverges(&log, offsets.log_start, position),
             seen,
             from_disk: None,
         };
@@ -282,7 +283,12 @@ impl Partition {
         if as_follower && offset > offsets.log_end && offset <= self.replication.lock().told_high_watermark {
             return Err(ReplicaError::OffsetNotAvailable);
         }
-        if !(offsets.log_start..=offsets.log_end).contains(&offset) {
+        // The consumer read that epoch in an earlier topic of this name, unless this follower lags.
+        let is_later_epoch = position.epoch > leader_epoch;
+        if as_follower && is_later_epoch {
+            return Err(ReplicaError::NotLeaderOrFollower);
+        }
+        if is_later_epoch || !(offsets.log_start..=offsets.log_end).contains(&offset) {
             return Err(ReplicaError::OffsetOutOfRange { offset, log_start: offsets.log_start, end: high_watermark });
         }
         if let ReadFrom::Preferred(follower) = from {

@@ -109,7 +109,8 @@ impl Partition {
         let role = self.follows(leader_epoch)?;
         let asked = if planted!(CutMovedEnd) { role.log.end() } else { asked };
         let offsets = role.log.offsets();
-        let empty = offsets.log_start == offsets.log_end;
+        // A log without an epoch has no records either: it consists of a gap that compaction left.
+        let empty = offsets.log_start == offsets.log_end || asked.epoch == LeaderEpoch::NONE;
         if leader_log_start > offsets.log_end || (empty && leader_log_start != offsets.log_end) {
             let size = role.log.size_bytes();
             role.log.truncate_fully_and_start_at(leader_log_start, asked)?;

@@ -32,7 +32,7 @@
 //! `truncation` is taken before both, on blocking threads only. It keeps a pass from starting with
 //! the high watermark of a log that has been truncated since.
 
-use super::leader_ops::diverges;
+use super::divergence::{diverges, is_unverifiable};
 use super::{Partition, Role, RoleState, check_epoch, position};
 use crate::planted::planted;
 use crate::replica::error::ReplicaError;
@@ -73,6 +73,7 @@ impl Partition {
     /// Decides whether a follower can continue from its position, with the state that it reported.
     pub(crate) fn check_follower_log(
         &self,
+        from: NodeId,
         asked: &FetchPartition,
         follower: CompactionState,
     ) -> Result<FollowerLog, ReplicaError> {
@@ -82,7 +83,9 @@ impl Partition {
             check_epoch(&role, asked.leader_epoch)?;
         }
         let leader = compaction.state_as_leader(&role)?;
-        let restarts = must_restart(&role.log, leader, asked, follower);
+        let is_in_isr = || self.with_leader(|leading| leading.isr().in_maximal(from)) == Some(true);
+        let restarts =
+            must_restart(&role.log, leader, asked, follower) || (is_unverifiable(&role.log, asked) && !is_in_isr());
         Ok(if restarts { FollowerLog::Restarts } else { FollowerLog::Continues(leader) })
     }
 
@@ -94,7 +97,7 @@ impl Partition {
         asked: &FetchPartition,
         follower: CompactionState,
     ) -> Result<(), ReplicaError> {
-        let clean_offset = match self.check_follower_log(asked, follower)? {
+        let clean_offset = match self.check_follower_log(from, asked, follower)? {
             FollowerLog::Restarts if !planted!(CountRestartingFollower) => 0,
             _ => self.follower_fetch(from, broker_epoch, asked).map(|()| follower.clean_offset.max(asked.log_start))?,
         };
@@ -179,8 +182,12 @@ impl Partition {
             role.log.truncate_fully_and_start_at(log_start, asked)?;
             self.context.note_deleted(size);
             self.activate().high_watermark.follow(log_start, log_start, log_start);
-            metrics::counter!("rookery_cleaner_replica_restarts_total").increment(1);
-            tracing::warn!(partition = %self.id, "cannot complete this compacted log from the leader's; copying it again");
+            if asked.epoch == LeaderEpoch::NONE || asked.offset <= log_start {
+                tracing::info!(partition = %self.id, log_start, "restarting at the leader's log start offset");
+            } else {
+                metrics::counter!("rookery_cleaner_replica_restarts_total").increment(1);
+                tracing::warn!(partition = %self.id, "cannot complete this compacted log from the leader's; copying it again");
+            }
         }
         Ok(position(&role.log))
     }
@@ -234,11 +241,11 @@ fn must_restart(
         return false;
     }
     // A log that was copied from the middle of a gap does not know the epochs in that gap.
-    let is_unverifiable = asked.wanted < leader.basis_offset
+    let ends_in_gap = asked.wanted < leader.basis_offset
         && asked.wanted > log.offsets().log_start
         && log.epoch_of(asked.wanted - 1).is_none();
     let lost_its_basis = lacks_basis(log, follower).is_some() && !planted!(KeepLogWithoutBasis);
-    is_unverifiable || lost_its_basis || !can_continue(follower, asked.wanted, leader)
+    ends_in_gap || lost_its_basis || !can_continue(follower, asked.wanted, leader)
 }
 
 /// Whether a non-empty log has the leader's lineage, and would receive every tombstone and marker

@@ -1,12 +1,13 @@
 //! What a leader answers: appends, deletions, and the fetches and progress of its followers.
 
+use super::divergence::check_follower_position;
 use super::purgatory::DelayedProduce;
 use super::refused::ProducerBatch;
 use super::{Partition, Role, RoleState, check_epoch};
 use crate::planted::planted;
 use crate::replica::error::ReplicaError;
 use crate::replica::leader::state::LeaderState;
-use crate::replica::message::{DivergingEpoch, FetchPartition, FetchedPartition};
+use crate::replica::message::{FetchPartition, FetchedPartition};
 use crate::storage::{
     AppendError, AppendInfo, AppendOrigin, CheckedAppendError, LeaderAppend, LeaderRecords, PartitionLog, ReadLimit,
     StorageError, TimestampType, TransactionCheck,
@@ -293,11 +294,10 @@ impl Partition {
         let role = self.role.read();
         self.check_follower(&role, from, broker_epoch, asked.leader_epoch)?;
         let offsets = role.log.offsets();
-        let diverged = diverges(&role.log, asked.wanted, asked.last_fetched_epoch).is_some();
-        if (diverged && !planted!(SkipDivergenceCheck))
-            || !(offsets.log_start..=offsets.log_end).contains(&asked.wanted)
-        {
-            return Ok(());
+        match check_follower_position(&role.log, offsets, asked) {
+            Ok(None) => {}
+            Ok(Some(_)) if planted!(SkipDivergenceCheck) && asked.wanted <= offsets.log_end => {}
+            _ => return Ok(()),
         }
         if let Some(term) = self.activate().leading.as_mut() {
             match asked.has_room() {
@@ -342,14 +342,9 @@ impl Partition {
             leader_epoch: role.leader_epoch,
             high_watermark: self.high_watermark(),
             log_start: offsets.log_start,
-            diverging: diverges(&role.log, asked.wanted, asked.last_fetched_epoch),
+            diverging: check_follower_position(&role.log, offsets, &asked)?,
             batches: Vec::new(),
         };
-        let inside = (offsets.log_start..=offsets.log_end).contains(&asked.wanted);
-        if answer.diverging.is_none() && !inside {
-            let (log_start, end) = (offsets.log_start, offsets.log_end);
-            return Err(ReplicaError::OffsetOutOfRange { offset: asked.wanted, log_start, end });
-        }
         Ok(FollowerRead { log: Arc::clone(&role.log), asked, answer, upper_bound: offsets.log_end })
     }
 
@@ -394,16 +389,6 @@ impl Partition {
         }
         if term.accept_broker_epoch(from, broker_epoch) { Ok(()) } else { Err(ReplicaError::StaleBrokerEpoch) }
     }
-}
-
-/// Where a reader's log leaves this one (KIP-595): its last epoch is unknown here, or ends before the offset it wants.
-pub(super) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: LeaderEpoch) -> Option<DivergingEpoch> {
-    if last_fetched_epoch == LeaderEpoch::NONE {
-        return None;
-    }
-    let here = log.end_offset_for_epoch(last_fetched_epoch)?;
-    let diverged = here.epoch < last_fetched_epoch || here.end_offset < wanted;
-    diverged.then_some(DivergingEpoch { epoch: here.epoch, end_offset: here.end_offset })
 }
 
 impl FollowerRead {

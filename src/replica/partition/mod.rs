@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`leader_ops`] | appends, deletions and follower fetches on a leader |
 //! | `follower_ops` | appends and truncations on a follower |
+//! | `divergence` | compares a follower's or a consumer's position with the log |
 //! | `horizon`, `cleaning` | compacted logs: consistency between replicas; cleaning and repair |
 //! | [`consumer_read`] | a consumer's read, and its upper bound |
 //! | `follower_read` | when a follower may serve consumers |
@@ -57,6 +58,7 @@
 
 mod cleaning;
 pub mod consumer_read;
+mod divergence;
 mod follower_ops;
 mod follower_read;
 pub(super) mod horizon;

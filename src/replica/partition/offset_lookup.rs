@@ -9,6 +9,21 @@ use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::Arc;
 
+/// What a leader knows about the end of its committed records.
+#[derive(Clone, Copy)]
+struct Committed {
+    high_watermark: i64,
+    /// The log end at its election.
+    epoch_start: i64,
+}
+
+impl Committed {
+    /// Until then, an earlier leader may have reported a higher high watermark (KIP-207).
+    fn is_known(self) -> bool {
+        self.high_watermark >= self.epoch_start
+    }
+}
+
 impl Partition {
     /// ListOffsets: the log's start.
     pub fn earliest_offset(&self, current_leader_epoch: LeaderEpoch) -> Result<FoundOffset, ReplicaError> {
@@ -26,7 +41,10 @@ impl Partition {
         current_leader_epoch: LeaderEpoch,
         isolation: IsolationLevel,
     ) -> Result<FoundOffset, ReplicaError> {
-        self.find_offset(current_leader_epoch, |log, end| Ok(found_at(log, visible_end(log, end?, isolation))))
+        self.find_offset(current_leader_epoch, |log, committed| match committed.is_known() {
+            true => Ok(found_at(log, visible_end(log, committed.high_watermark, isolation))),
+            false => Err(ReplicaError::OffsetNotAvailable),
+        })
     }
 
     /// ListOffsets: nothing is in tiered storage, but only a leader says so.
@@ -58,16 +76,23 @@ impl Partition {
         isolation: IsolationLevel,
         limits: DecompressionLimits,
     ) -> Result<FoundOffset, ReplicaError> {
-        self.find_offset(current_leader_epoch, |log, end| {
-            time_search::search(log, spec, log.offsets().log_start..visible_end(log, end?, isolation), limits)
+        self.find_offset(current_leader_epoch, |log, committed| {
+            let log_start = log.offsets().log_start;
+            let visible = log_start..visible_end(log, committed.high_watermark, isolation);
+            if committed.is_known() {
+                return time_search::search(log, spec, visible, limits);
+            }
+            // A visible record is the right result, however many of the others were committed.
+            let found = time_search::search(log, spec, log_start..committed.epoch_start, limits)?;
+            if visible.contains(&found.offset) { Ok(found) } else { Err(ReplicaError::OffsetNotAvailable) }
         })
     }
 
-    /// What `find` makes of the log and of the high watermark (if that may be told), while this replica leads.
+    /// Runs `find` on the log, and returns its result if this replica led throughout.
     fn find_offset(
         &self,
         current_leader_epoch: LeaderEpoch,
-        find: impl FnOnce(&PartitionLog, Result<i64, ReplicaError>) -> Result<FoundOffset, ReplicaError>,
+        find: impl FnOnce(&PartitionLog, Committed) -> Result<FoundOffset, ReplicaError>,
     ) -> Result<FoundOffset, ReplicaError> {
         let now = self.context.clock.now();
         let (log, leader_epoch) = {
@@ -76,11 +101,8 @@ impl Partition {
             (Arc::clone(&role.log), role.leader_epoch)
         };
         let epoch_start = self.with_leader(|term| term.epoch_start_offset());
-        let (epoch_start, high_watermark) =
-            (epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?, self.high_watermark());
-        // A new leader cannot tell yet what is committed: an older answer may have been higher (KIP-207).
-        let end = if high_watermark < epoch_start { Err(ReplicaError::OffsetNotAvailable) } else { Ok(high_watermark) };
-        let found = find(log.as_ref(), end)?;
+        let epoch_start = epoch_start.ok_or(ReplicaError::NotLeaderOrFollower)?;
+        let found = find(log.as_ref(), Committed { high_watermark: self.high_watermark(), epoch_start })?;
         // The high watermark, or what was read, may have been a follower's by then, and less than was told before.
         match self.role() {
             (Role::Leader, epoch) if epoch == leader_epoch => Ok(found),
@@ -97,7 +119,9 @@ impl Partition {
         let now = self.context.clock.now();
         let role = self.role.read();
         self.check_leads(&role, current_leader_epoch, now)?;
-        Ok(role.log.end_offset_for_epoch(epoch))
+        let log_start = role.log.offsets().log_start;
+        let end = role.log.end_offset_for_epoch(epoch);
+        Ok(end.map(|end| EpochEndOffset { end_offset: end.end_offset.max(log_start), ..end }))
     }
 }
 
@@ -200,6 +224,7 @@ mod tests {
         store.commit();
         log.tell(&manager, &[change_of(1, ME)]);
         let find = |spec| manager.find_offset(P, ANY, spec);
+        // Its only record may be uncommitted.
         for spec in [OffsetSpec::Latest, OffsetSpec::Timestamp(0), OffsetSpec::MaxTimestamp] {
             assert_eq!(find(spec).await, Err(ReplicaError::OffsetNotAvailable), "{spec:?}");
         }

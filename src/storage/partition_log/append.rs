@@ -153,7 +153,8 @@ impl PartitionLog {
 
     /// Queues one or more whole batches fetched from the leader for a log that ends at `expected`; returns where it ends now. A partial
     /// last one is ignored. They must begin at the log's end or above it (a gap is what compaction left on the leader), and epochs must
-    /// not go back. The bytes are not copied: nobody reads them here, and what holds them lets go as soon as they are on disk.
+    /// not go back. The first batch of an empty log may begin below the log start, which stays.
+    /// The bytes are not copied, and are released as soon as they are on disk.
     pub fn append_as_follower(
         self: &Arc<Self>,
         records: Bytes,
@@ -169,7 +170,8 @@ impl PartitionLog {
         let mut last_epoch = state.epochs.latest().filter(|last| last.start_offset < log_end).map(|last| last.epoch);
         let mut producers = state.producers.begin();
         for (header, batch) in &fetched {
-            if header.base_offset < log_end {
+            let spans_log_start = log_end == state.log_start && header.last_offset() >= log_end;
+            if header.base_offset < log_end && !spans_log_start {
                 return Err(AppendError::NotAtLogEnd { base_offset: header.base_offset, log_end });
             }
             let epoch = LeaderEpoch(header.partition_leader_epoch);

@@ -28,6 +28,8 @@
 //!    shortened ([`LogDirectory::in_doubt`](super::log_directory::LogDirectory::in_doubt)).
 //! 7. What a follower does to the log's end names the end that it was decided for ([`OffsetAndEpoch`]), and is refused if the log ends
 //!    elsewhere by then. Both are compared under the lock that covers the change, so what comes late never meets another log than its own.
+//! 8. The log start may lie inside the first batch. The epoch cache also covers the record before
+//!    the log start, so that replicas can compare logs that a deletion has emptied.
 //!
 //! `transactions.rs` has the invariants of the last stable offset and of aborted transactions,
 //! and `compaction` those of the log cleaner.
@@ -244,8 +246,7 @@ impl LogState {
 
     fn end(&self) -> OffsetAndEpoch {
         // The newest epoch may have no record, and no other log need know it.
-        let last_record = Some(self.log_end - 1).filter(|last| *last >= self.log_start);
-        let epoch = last_record.and_then(|last| self.epochs.epoch_of(last)).unwrap_or(LeaderEpoch::NONE);
+        let epoch = self.epochs.epoch_of(self.log_end - 1).unwrap_or(LeaderEpoch::NONE);
         OffsetAndEpoch { offset: self.log_end, epoch }
     }
 

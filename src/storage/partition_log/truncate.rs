@@ -218,7 +218,7 @@ impl PartitionLog {
         meta.cleaner.forget_shifts(last_counted);
         meta.end_floor = meta.end_floor.max(offset);
         meta.high_watermark = meta.high_watermark.max(offset);
-        meta.epochs.truncate_from_start(offset);
+        meta.epochs.truncate_from_start(offset - 1);
         let spent = meta.extents.partition_point(|e| e.from_offset <= offset).saturating_sub(1);
         meta.extents.drain(..spent);
         ops.push(StoreOp::PutMeta(meta.encode()));
@@ -234,7 +234,7 @@ impl PartitionLog {
         state.start_position = meta.start_position;
         state.end_floor = meta.end_floor;
         state.high_watermark = meta.high_watermark;
-        state.epochs.truncate_from_start(offset);
+        state.epochs.truncate_from_start(offset - 1);
         state.extents = meta.extents;
         Ok(size_before.saturating_sub(state.size_bytes()))
     }

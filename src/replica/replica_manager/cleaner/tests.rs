@@ -330,7 +330,8 @@ async fn a_follower_that_ends_before_the_leaders_first_batch_restarts() {
     let source = CompactionState { basis_offset: 6, basis_epoch: 1, ..CompactionState::default() };
     partition.append_fetched(LeaderEpoch(1), partition.log().end(), &[keyed(b'a', 5, 1)], 6, source).unwrap();
     broker.apply(&[change_of(2, ME)]);
-    let check = |wanted| partition.check_follower_log(&position(LeaderEpoch(2), wanted), CompactionState::default());
+    let check =
+        |wanted| partition.check_follower_log(OTHER, &position(LeaderEpoch(2), wanted), CompactionState::default());
     assert!(matches!(check(3), Ok(FollowerLog::Restarts)), "epoch 1 may have begun below offset 3");
     assert!(matches!(check(0), Ok(FollowerLog::Continues(_))));
 }
@@ -350,7 +351,7 @@ async fn an_epoch_without_records_before_a_gap_does_not_restart_an_in_sync_follo
 
     let asked = FetchPartition { last_fetched_epoch: LeaderEpoch(2), ..position(LeaderEpoch(3), 6) };
     let follower = CompactionState { basis_offset: 5, basis_epoch: 0, ..CompactionState::default() };
-    assert!(matches!(partition.check_follower_log(&asked, follower), Ok(FollowerLog::Continues(_))));
+    assert!(matches!(partition.check_follower_log(OTHER, &asked, follower), Ok(FollowerLog::Continues(_))));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,66 @@
+//! Compares the position of a follower or a consumer with this replica's log (KIP-320, KIP-595).
+//!
+//! A position is an offset and the leader epoch of the record before it. Two logs that agree on one
+//! position agree on all earlier records, including deleted ones. That matters after a deletion
+//! too: the log start and the producer state of a log both depend on records that it has deleted.
+//!
+//! # Invariants
+//!
+//! 1. A log keeps the epoch of the last record that it deleted, so that a position at its log start
+//!    can be compared. A log lacks it if it restarted empty, or if an earlier release trimmed it.
+//! 2. A follower outside the ISR counts only at a position that was compared, or with an empty log
+//!    at the leader's log start. Otherwise it restarts there ([`is_unverifiable`]). It holds no
+//!    record at or above that offset, so it loses none.
+//! 3. A follower in the ISR needs no such comparison: only an unclean election changes committed
+//!    history, and it leaves the leader alone in the ISR.
+//! 4. A consumer is never sent back to an offset below the log start.
+
+use crate::replica::error::ReplicaError;
+use crate::replica::message::{DivergingEpoch, FetchPartition};
+use crate::storage::{LogOffsets, OffsetAndEpoch, PartitionLog};
+use rookery_raft::ids::LeaderEpoch;
+
+/// Where a reader's log leaves this one: its last epoch is missing here, or ends before `wanted`.
+pub(super) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: LeaderEpoch) -> Option<DivergingEpoch> {
+    if last_fetched_epoch == LeaderEpoch::NONE {
+        return None;
+    }
+    let here = log.end_offset_for_epoch(last_fetched_epoch)?;
+    let diverged = here.epoch < last_fetched_epoch || here.end_offset < wanted;
+    diverged.then_some(DivergingEpoch { epoch: here.epoch, end_offset: here.end_offset })
+}
+
+/// `None` if the follower can continue at its position; otherwise where it must truncate.
+pub(super) fn check_follower_position(
+    log: &PartitionLog,
+    offsets: LogOffsets,
+    asked: &FetchPartition,
+) -> Result<Option<DivergingEpoch>, ReplicaError> {
+    let LogOffsets { log_start, log_end, .. } = offsets;
+    let diverging = diverges(log, asked.wanted, asked.last_fetched_epoch);
+    if asked.wanted < log_start || (asked.wanted > log_end && diverging.is_none()) {
+        return Err(ReplicaError::OffsetOutOfRange { offset: asked.wanted, log_start, end: log_end });
+    }
+    Ok(diverging)
+}
+
+/// Where a consumer's position leaves the log, if it does. Deleted records are not compared.
+pub(super) fn consumer_diverges(
+    log: &PartitionLog,
+    log_start: i64,
+    position: OffsetAndEpoch,
+) -> Option<DivergingEpoch> {
+    let found = diverges(log, position.offset, position.epoch).filter(|_| position.offset >= log_start)?;
+    let found = DivergingEpoch { end_offset: found.end_offset.max(log_start), ..found };
+    (found.epoch < position.epoch || found.end_offset < position.offset).then_some(found)
+}
+
+/// Whether one of the two logs lacks the epoch with which to compare a follower's position.
+pub(super) fn is_unverifiable(log: &PartitionLog, asked: &FetchPartition) -> bool {
+    let log_start = log.offsets().log_start;
+    if asked.last_fetched_epoch == LeaderEpoch::NONE {
+        asked.wanted > log_start
+    } else {
+        asked.wanted == log_start && log_start > 0 && log.epoch_of(log_start - 1).is_none()
+    }
+}
