@@ -365,6 +365,10 @@ mod switch {
         ServeOutsideIsr,
         /// A follower does not report its consumers to the leader.
         DelayHighWatermarkOfFollower,
+        /// A fetch session continues although its client switches between topic names and ids.
+        SessionSwitchesToTopicIds,
+        /// An empty follower refuses the batch that contains its log start.
+        RefuseBatchAcrossLogStart,
         /// Metadata from before this life is acted on.
         ActOnEarlierLifesMetadata,
     }

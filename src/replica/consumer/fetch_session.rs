@@ -43,6 +43,7 @@
 //! its client fetches without.
 
 use super::readers::{News, Seen, Watch};
+use crate::planted::planted;
 use crate::principal::Principal;
 use crate::replica::error::ReplicaError;
 use crate::replica::named_topic::{NamedPartition, NamedTopic};
@@ -431,7 +432,7 @@ impl FetchSessionCache {
         if slot.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        if slot.uses_topic_ids != uses_topic_ids {
+        if slot.uses_topic_ids != uses_topic_ids && !planted!(SessionSwitchesToTopicIds) {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         slot.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };

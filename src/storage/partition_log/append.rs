@@ -171,7 +171,7 @@ impl PartitionLog {
         let mut producers = state.producers.begin();
         for (header, batch) in &fetched {
             let spans_log_start = log_end == state.log_start && header.last_offset() >= log_end;
-            if header.base_offset < log_end && !spans_log_start {
+            if header.base_offset < log_end && (!spans_log_start || planted!(RefuseBatchAcrossLogStart)) {
                 return Err(AppendError::NotAtLogEnd { base_offset: header.base_offset, log_end });
             }
             let epoch = LeaderEpoch(header.partition_leader_epoch);
