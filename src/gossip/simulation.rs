@@ -377,6 +377,22 @@ fn a_suspect_that_is_alive_refutes() {
 }
 
 #[test]
+fn a_suspect_that_refutes_in_time_keeps_its_identity() {
+    for seed in 0..5 {
+        let mut world = World::settled(seed, 5);
+        let identity = *world.nodes[&3].swim.identity();
+        world.pause(3);
+        let is_suspected = |world: &World| world.nodes.values().any(|node| node.swim.suspects(NodeId(3)));
+        assert!(world.run_until(LIMIT, is_suspected).is_some());
+        world.resume(3);
+        // Until every suspicion timer has fired.
+        world.run(Duration::from_secs(5));
+        assert_eq!(*world.nodes[&3].swim.identity(), identity, "seed {seed}");
+        assert!(world.everybody_is_alive());
+    }
+}
+
+#[test]
 fn a_restarted_node_is_the_old_one_down_and_the_new_one_alive() {
     // The clock went on; it was set back; the node came back before anybody had missed it.
     for (generation, wait) in [(2, 5000), (0, 5000), (2, 0), (0, 0)] {

@@ -12,7 +12,7 @@ use super::packet::{self, Dropped, Packet};
 use super::report::Reporter;
 use super::{GossipEvent, GossipIdentity, GossipProfile, Liveness, MembershipView};
 use bytes::{Buf, Bytes};
-use foca::{AccumulatingRuntime, Codec, Foca, Header, Member, Message, OwnedNotification, State, Timer};
+use foca::{AccumulatingRuntime, Codec, Foca, Header, Incarnation, Member, Message, OwnedNotification, State, Timer};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use rookery_raft::ids::{ClusterId, NodeId};
@@ -232,6 +232,11 @@ impl Swim {
         self.settle(now);
     }
 
+    #[cfg(test)]
+    pub(super) fn suspects(&self, node_id: NodeId) -> bool {
+        self.accused.contains_key(&node_id)
+    }
+
     fn node_id(&self) -> NodeId {
         self.foca.identity().node_id
     }
@@ -346,6 +351,9 @@ impl Swim {
 
     fn fire(&mut self, timer: SwimTimer, late: bool, now: Instant) {
         match timer {
+            // foca would leave such a member alive, but still notify it that it is down.
+            SwimTimer::Foca(Timer::ChangeSuspectToDown { member_id, incarnation, .. })
+                if self.has_refuted(&member_id, incarnation) => {}
             SwimTimer::Foca(timer) => {
                 if matches!(timer, Timer::ProbeRandomMember(_)) && !late {
                     self.health.on_time();
@@ -362,6 +370,11 @@ impl Swim {
             }
             SwimTimer::Accuse { node_id, round } => self.accuse(node_id, round, now),
         }
+    }
+
+    /// Whether `suspect` has refuted the suspicion of this incarnation, or has a new identity.
+    fn has_refuted(&self, suspect: &GossipIdentity, incarnation: Incarnation) -> bool {
+        !self.foca.iter_membership_state().any(|member| member.id() == suspect && member.incarnation() == incarnation)
     }
 
     fn greet_seeds(&mut self) {
