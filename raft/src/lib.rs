@@ -11,6 +11,7 @@
 //! | [`delta`] | `MetadataDelta`, the changes between two images; the loader and its publishers |
 //! | [`controller`] | the active controller, a state machine without I/O |
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
+//! | `limits` | the sizes of entries, messages and frames; not a supported API |
 //! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
 //!
@@ -26,6 +27,8 @@ pub mod controller;
 pub mod delta;
 pub mod ids;
 pub mod image;
+#[doc(hidden)]
+pub mod limits;
 pub mod planted;
 pub mod quorum;
 pub mod record;

@@ -149,7 +149,9 @@ impl ControllerChannel {
             };
         }
         let left = until.saturating_duration_since(Instant::now());
-        match self.pool.call(node, lane, C::KIND, vec![encode_request(request)], left).await {
+        let body = encode_request(request);
+        let request_bytes = body.len();
+        match self.pool.call(node, lane, C::KIND, vec![body], left).await {
             Ok(body) => match decode_answer(&body) {
                 Ok((_, Err(ControllerError::NotController))) => {
                     Tried::Again(format!("node {node} is not the controller"))
@@ -164,6 +166,10 @@ impl ControllerChannel {
                 Err(error) => Tried::Unknown(format!("cannot decode the response of node {node}: {error}")),
             },
             Err(error @ (PeerError::Closed(_) | PeerError::TimedOut { .. })) => Tried::Unknown(error.to_string()),
+            // The request fitted, so the controller has carried it out.
+            Err(PeerError::TooLarge { size, limit }) if request_bytes <= limit => Tried::Unknown(format!(
+                "node {node} handled the request, but its response of {size} bytes exceeds the limit of {limit}"
+            )),
             // Another try would be as large.
             Err(error @ PeerError::TooLarge { .. }) => {
                 let refusal = ControllerError::InvalidRequest(format!("the request is too large: {error}"));

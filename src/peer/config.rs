@@ -2,6 +2,7 @@
 
 use super::Lane;
 use rookery_raft::image::config_def::MESSAGE_BYTES_MAX;
+use rookery_raft::limits::{FORWARDED_FRAME_BYTES, QUORUM_FRAME_BYTES};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -98,9 +99,9 @@ impl Default for PeerConfig {
             shutdown_grace: Duration::from_secs(2),
             memory_bytes: 32 * MIB,
             lanes: [
-                lane(16 * MIB, 64),  // Control: appends and snapshot chunks
-                lane(16 * MIB, 256), // Controller: a large create-topics is a few MiB
-                lane(64 * KIB, 16),  // Heartbeat
+                lane(QUORUM_FRAME_BYTES, 64),     // Control: appends and snapshot chunks
+                lane(FORWARDED_FRAME_BYTES, 256), // Controller: a large create-topics is a few MiB
+                lane(64 * KIB, 16),               // Heartbeat
                 // Replication: each transaction that starts or ends has a call in flight.
                 lane(REPLICATION_FRAME_BYTES, 1024),
                 lane(4 * KIB, 4), // Probe

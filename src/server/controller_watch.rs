@@ -5,6 +5,7 @@
 //! controller holds its lease. The result is used for status output, and to tell when the
 //! metadata of a node that has just started is no older than that start.
 
+use super::metadata_stalls::MetadataStalls;
 use crate::broker::{ChannelError, ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterState};
 use parking_lot::Mutex;
 use rookery_raft::control_runtime::until_tick;
@@ -61,7 +62,9 @@ impl ControllerWatch {
         let mut last_response = Instant::now();
         let mut last_warning: Option<Instant> = None;
         let mut committed = MetadataOffset(-1);
+        let mut stalls = MetadataStalls::default();
         loop {
+            stalls.update(&metadata, channel.stalls());
             let response = channel.ask(ControllerRequest::DescribeQuorum, RESPONSE_TIMEOUT).await;
             if let Err(ChannelError::TimedOut(_)) = response {
                 *self.last.lock() = LastPoll::default();

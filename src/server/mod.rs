@@ -85,6 +85,7 @@ mod envelopes;
 mod first_admin;
 mod identity_check;
 mod isr_rejoin;
+mod metadata_stalls;
 mod node;
 mod node_metrics;
 mod quorum_keeper;

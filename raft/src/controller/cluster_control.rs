@@ -16,6 +16,8 @@
 //!
 //! # What follows in the same entry
 //!
+//! A decision that exceeds one entry is split with the same effect (`batch`).
+//!
 //! - **Fenced, shutting down, directory offline**: the replica leaves the ISR and stays eligible (ELR); leaders move.
 //! - **Registration**: as fenced, for every partition of the broker, whether it was fenced before or not. A partition
 //!   it led has a new leader or none, so the leader epoch of its earlier life is over. A replica whose recorded
@@ -73,7 +75,7 @@ const FEATURES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// One session check fences no further broker after this many replicas; the rest wait for the next
-/// check. An entry must fit into a peer frame, and be applied within an election timeout.
+/// check. An entry should be applied within an election timeout.
 const EXPIRED_REPLICAS_MAX: usize = 20_000;
 
 /// Who has been silent for so long follows the log no more, as far as people are told (Kafka's observers go by the same time).
@@ -283,7 +285,7 @@ impl ClusterControl {
                 }),
             );
         }
-        batch.push(Cause::Registration, records)?;
+        batch.push_required(Cause::Registration, records)?;
         batch.examined += image.topics.hosted_by(&[request.id]).len();
         self.sessions.insert(request.id, Session::new(epoch, now));
         tracing::info!(broker = request.id.0, epoch = epoch.0, incarnation = %request.incarnation, "broker registered");
@@ -356,7 +358,7 @@ impl ClusterControl {
             let mut records = vec![MetadataRecord::BrokerShuttingDown { id, epoch }];
             let after = batch.preview(&records)?;
             records.extend(self.change_replicas_of(&after, id, |_, builder| Some(builder.leave_isr(id))));
-            batch.push(Cause::ShutdownRequested, records)?;
+            batch.push_required(Cause::ShutdownRequested, records)?;
             tracing::info!(broker = id.0, "broker is in controlled shutdown; moving its partition leadership");
             return Ok(false);
         }
@@ -432,7 +434,7 @@ impl ClusterControl {
     pub(super) fn reelect(&self, batch: &mut Batch, id: NodeId, cause: Cause) -> Result<(), ControllerError> {
         let records =
             self.change_replicas_of(batch.image(), id, |partition, builder| partition.has_leader().then_some(builder));
-        batch.push(cause, records)
+        batch.push_required(cause, records)
     }
 
     /// Also looks at every partition of `changed`, whose disk may be in order again.
@@ -469,7 +471,19 @@ impl ClusterControl {
             }
             Some(builder)
         });
-        batch.push(cause, records)
+        batch.push_required(cause, records)
+    }
+
+    /// Elects a leader wherever one is missing and a replica is eligible. The previous controller
+    /// may have written only part of a split decision.
+    pub(super) fn elect_missing_leaders(&self, batch: &mut Batch) -> Result<(), ControllerError> {
+        let image = batch.image();
+        let leaderless = image.topics.partitions().filter(|(_, partition)| !partition.has_leader());
+        let hosts: BTreeSet<NodeId> = leaderless.flat_map(|(_, partition)| &partition.replicas).copied().collect();
+        let active: Vec<NodeId> = hosts.into_iter().filter(|id| image.cluster.is_active(*id)).collect();
+        let records = self
+            .change_partitions(image, &active, |_, partition, builder| (!partition.has_leader()).then_some(builder));
+        batch.push_required(Cause::CaughtUp, records)
     }
 
     // ---- fencing ----
@@ -478,7 +492,7 @@ impl ClusterControl {
         let mut records = vec![MetadataRecord::UnfenceBroker { id, epoch }];
         let after = batch.preview(&records)?;
         records.extend(self.elect_leaderless_of(&after, id));
-        batch.push(Cause::CaughtUp, records)?;
+        batch.push_required(Cause::CaughtUp, records)?;
         batch.examined += after.topics.hosted_by(&[id]).len();
         tracing::info!(broker = id.0, epoch = epoch.0, "broker unfenced");
         Ok(())
@@ -511,7 +525,7 @@ impl ClusterControl {
             Some(leaving.fold(builder, |builder, id| builder.leave_isr(*id)))
         }));
         let partitions = records.len() - brokers.len();
-        batch.push(cause, records)?;
+        batch.push_required(cause, records)?;
         for (id, epoch) in brokers {
             tracing::info!(broker = id.0, epoch = epoch.0, partitions, why = %cause, "broker fenced");
         }
@@ -576,7 +590,7 @@ impl ClusterControl {
         records.extend(end_of_maintenance(&image, id));
         let after = batch.preview(&records)?;
         records.extend(self.change_replicas_of(&after, id, |_, builder| Some(builder.leave_isr(id))));
-        batch.push(Cause::UnregistrationRequested, records)?;
+        batch.push_required(Cause::UnregistrationRequested, records)?;
         self.sessions.remove(&id);
         tracing::info!(broker = id.0, "broker unregistered");
         Ok(ControllerResponse::Done)
@@ -618,7 +632,10 @@ impl ClusterControl {
         records.extend(self.lose_replicas(&after, id, &request.lost));
         let after = batch.preview(&records)?;
         records.extend(self.renew_replicas(&after, id, &request.renewed, home));
-        batch.push(Cause::DirectoriesReported { broker: id, reopened: !request.reopened.is_empty() }, records)?;
+        batch.push_required(
+            Cause::DirectoriesReported { broker: id, reopened: !request.reopened.is_empty() },
+            records,
+        )?;
         Ok(ControllerResponse::Done)
     }
 

@@ -18,10 +18,11 @@
 //!
 //! # Batches
 //!
-//! While one Raft entry is on its way, requests queue; the next [`Batch`] answers them all and becomes one entry. Each
-//! request sees the applied image plus the records of the batch so far (`Batch::image`). The responses are given out
-//! only when the entry is committed and applied, and the entry is proposed under the term the batch was made in
-//! (`with_leader(term)`), so that a deposed controller's decision can never follow another's.
+//! While one [`Batch`] is being written, requests queue for the next. Each request sees the applied
+//! image plus the records of the batch so far (`Batch::image`). A batch becomes one Raft entry, or
+//! several if it is large (`batch`). Responses are sent only when all are committed and applied.
+//! Entries are proposed under the term of the batch (`with_leader(term)`), so that a deposed
+//! controller's decision can never follow another's.
 //!
 //! Every decision is replayed on the working image **before** it may be written ([`Batch::push`]): a record that could
 //! not be applied stops every node of the cluster for ever, so one that is impossible is refused here, while it still
@@ -40,6 +41,7 @@
 
 mod assignment;
 pub mod balancer_control;
+mod batch;
 mod cluster_control;
 mod command;
 mod config;
@@ -61,6 +63,7 @@ mod request;
 pub mod security_control;
 mod topic_control;
 
+pub use batch::{Author, Batch};
 pub use command::{CommandResponse, ControllerCommand};
 pub use config::ControllerConfig;
 pub use election::{Candidates, Election, Suitability, Winner};
@@ -72,10 +75,9 @@ pub use producer_id_control::PRODUCER_ID_BLOCK;
 pub use request::*;
 
 use crate::control_runtime::blocking;
-use crate::delta::MetadataDelta;
-use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
+use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
-use crate::record::{Cause, ConfigResource, MetadataRecord, Observation, Provenance};
+use crate::record::{Cause, ConfigResource, MetadataRecord, Observation};
 use cluster_control::ClusterControl;
 use config_control::ConfigControl;
 use feature_control::FeatureControl;
@@ -91,103 +93,8 @@ use topic_control::TopicControl;
 /// What a request came to: for the log, and for the caller once the log has it.
 pub type Answer = Result<ControllerResponse, ControllerError>;
 
-/// Who decides a batch, and when, for the event log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Author {
-    /// The active controller.
-    pub controller: NodeId,
-    /// Its term.
-    pub term: u64,
-    /// Its wall clock, in milliseconds since 1970. For events and deadlines.
-    pub unix_ms: i64,
-}
-
-/// Several decisions that become one Raft entry.
-pub struct Batch {
-    author: Author,
-    image: Arc<MetadataImage>,
-    records: Vec<MetadataRecord>,
-    /// Of the last records.
-    cause: Option<Cause>,
-    /// Partitions that registrations and unfencings examined. They take time without a record.
-    examined: usize,
-}
-
 /// How often it is looked for who could take over from brokers whose disk hangs or fills up.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A batch with this many records takes no more requests. One request may still bring more.
-const FULL_BATCH_RECORDS: usize = 10_000;
-
-impl Batch {
-    /// Begins with the applied image and no records.
-    pub fn new(author: Author, applied: Arc<MetadataImage>) -> Self {
-        Self { author, image: applied, records: Vec::new(), cause: None, examined: 0 }
-    }
-
-    /// The applied image plus the batch's records. Its offset stays the applied one until the entry has an index.
-    pub fn image(&self) -> &Arc<MetadataImage> {
-        &self.image
-    }
-    /// The records so far.
-    pub fn records(&self) -> &[MetadataRecord] {
-        &self.records
-    }
-    /// The records for the entry.
-    pub fn into_records(self) -> Vec<MetadataRecord> {
-        self.records
-    }
-    /// Puts observations before the decisions; they change nothing that any of these rests on.
-    fn preface(&mut self, observations: Vec<Observation>) {
-        let Author { controller, term, unix_ms } = self.author;
-        let provenance = Provenance { controller, term, unix_ms, cause: Cause::Observed };
-        let observations = observations.into_iter().map(MetadataRecord::Observation);
-        self.records.splice(0..0, std::iter::once(MetadataRecord::Provenance(provenance)).chain(observations));
-    }
-
-    /// Whether further requests should wait for the next batch.
-    pub fn is_full(&self) -> bool {
-        self.records.len().max(self.examined) >= FULL_BATCH_RECORDS
-    }
-
-    /// The epoch of a broker that registers in this batch.
-    fn next_broker_epoch(&self) -> BrokerEpoch {
-        BrokerEpoch(self.image.offset.0 + 1)
-    }
-
-    /// Takes in a decision, all of it or, if it is impossible, nothing. Decisions with one cause, one after the other, are told as one.
-    fn push(&mut self, cause: Cause, records: Vec<MetadataRecord>) -> Result<(), ControllerError> {
-        if records.is_empty() {
-            return Ok(());
-        }
-        self.image = self.preview(&records)?;
-        if self.cause.replace(cause) != Some(cause) {
-            let Author { controller, term, unix_ms } = self.author;
-            self.records.push(MetadataRecord::Provenance(Provenance { controller, term, unix_ms, cause }));
-        }
-        self.records.extend(records);
-        Ok(())
-    }
-
-    /// The image these records would make; the batch stays as it is.
-    fn preview(&self, records: &[MetadataRecord]) -> Result<Arc<MetadataImage>, ControllerError> {
-        let version = self.image.features.metadata_version();
-        if records.iter().any(|record| record.min_metadata_version() > version) {
-            return Err(ControllerError::UnsupportedVersion(format!(
-                "metadata.version {version} does not support this operation"
-            )));
-        }
-        let applied = self.image.offset;
-        let mut delta = MetadataDelta::new(self.image.clone());
-        for record in records {
-            delta.replay(MetadataOffset(applied.0 + 1), record).map_err(|why| {
-                tracing::error!(%why, ?record, "refused to write a record that cannot be applied");
-                ControllerError::Internal(why.to_string())
-            })?;
-        }
-        Ok(Arc::new(MetadataImage { offset: applied, ..delta.apply() }))
-    }
-}
 
 /// The decisions of one request on their own.
 #[derive(Debug)]
@@ -206,6 +113,8 @@ pub struct Controller {
     random: StdRng,
     last_rebalance: Duration,
     last_relief: Duration,
+    /// Whether the partitions without a leader were examined since the activation.
+    has_checked_leaders: bool,
 }
 
 impl Controller {
@@ -218,6 +127,7 @@ impl Controller {
             random: StdRng::from_seed(seed),
             last_rebalance: Duration::ZERO,
             last_relief: Duration::ZERO,
+            has_checked_leaders: false,
         }
     }
 
@@ -226,6 +136,7 @@ impl Controller {
         tracing::info!(term, offset = %image.offset, "this node is the active controller");
         self.active_term = Some(term);
         self.last_rebalance = now;
+        self.has_checked_leaders = false;
         self.cluster.restart(image, now);
     }
 
@@ -269,7 +180,7 @@ impl Controller {
         }
         let observations = &mut self.cluster.observations;
         let voters = observations.voters(batch.image.cluster.voters());
-        let mut due = observations.take(!batch.records.is_empty() || !voters.is_empty(), now);
+        let mut due = observations.take(!batch.records().is_empty() || !voters.is_empty(), now);
         due.extend(voters);
         if !due.is_empty() {
             batch.preface(due);
@@ -345,6 +256,9 @@ impl Controller {
     }
 
     fn rebalance(&mut self, batch: &mut Batch, now: Duration) -> Answer {
+        if !std::mem::replace(&mut self.has_checked_leaders, true) {
+            blocking(|| self.cluster.elect_missing_leaders(batch))?;
+        }
         self.cluster.expire_maintenance(batch)?;
         // A disk that cannot take records does not wait for an operator's idea of balance.
         if now.saturating_sub(self.last_relief) >= RELIEF_INTERVAL {

@@ -6,14 +6,16 @@ mod events;
 mod histories;
 mod internal_growth;
 mod large_clusters;
+mod large_decisions;
 mod moves;
 mod plans;
 mod stopped_broker;
 
 use super::*;
+use crate::delta::MetadataDelta;
 use crate::ids::{
-    ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionEpoch, QuorumNodeId, TopicIdPartition,
-    TopicPartition,
+    ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, NodeId, PartitionEpoch, QuorumNodeId,
+    TopicIdPartition, TopicPartition,
 };
 use crate::image::config_def::{DURABILITY, DURABILITY_OS, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE};
 use crate::image::events::{Happening, PartitionChangeKind};

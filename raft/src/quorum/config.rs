@@ -92,7 +92,7 @@ impl QuorumConfig {
             enable_heartbeat: false,
             election_timeout_min: ms(self.election_min),
             election_timeout_max: election_max,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_after),
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_after.max(1)),
             max_in_snapshot_log_to_keep: self.keep_entries,
             replication_lag_threshold: self.snapshot_after.saturating_add(self.keep_entries),
             install_snapshot_timeout: ms(self.timeouts().snapshot),
@@ -102,7 +102,7 @@ impl QuorumConfig {
             enable_leader_restore: Some(false),
             // Told of in `network`.
             allow_log_reversion: Some(true),
-            backoff: "50ms 100ms 200ms ...400ms".into(),
+            backoff: Some("50ms 100ms 200ms ...400ms".into()),
             ..openraft::Config::default()
         };
         config.validate().map_err(|e| QuorumError::Config(e.to_string()))

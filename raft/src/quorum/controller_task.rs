@@ -15,11 +15,13 @@
 //!
 //! # Why decisions are sound
 //!
-//! One batch is in flight. It is decided on the image that holds everything this task ever proposed, plus the batch's earlier records, and it becomes **one** Raft
-//! entry under the term in which it was decided (`with_leader`). So either all of it is in the log right where it was decided,
-//! or nothing is. (Several entries would not do: when a quorum comes back into reach between two proposals, openraft may
-//! refuse the first and take the second.) A request is answered after the entry was applied here. A batch without
-//! records is answered only while the leader's lease holds, so that a deposed controller does not tell a broker it is well.
+//! One batch is in flight. It is decided on the image that holds all that this task ever proposed,
+//! plus the batch's earlier records, and written under the term in which it was decided
+//! (`with_leader`). A large batch has several entries. Each is proposed only after the one before
+//! was applied: otherwise openraft could refuse the first and take the second, if a quorum comes
+//! back in between. So the log gets a prefix of the batch, right where it was decided. A request is
+//! answered after the last entry was applied here. A batch without records is answered only while
+//! the leader's lease holds, so that a deposed controller does not confirm a broker's session.
 //!
 //! # Heartbeats do not wait behind large decisions
 //!
@@ -381,19 +383,18 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             }
         }
         self.controller.tell_observations(&mut batch, now);
-        let records = batch.into_records();
-        match self.write(term, &records).await {
+        match self.write(term, &batch).await {
             Ok(()) => {
                 answers.into_iter().for_each(|respond| respond(Ok(())));
                 Ok(())
             }
             // Only the lease was missing, and nothing rests on what was not to be written.
-            Err(error) if records.is_empty() => {
+            Err(error) if batch.records().is_empty() => {
                 answers.into_iter().for_each(|respond| respond(Err(error.clone())));
                 Ok(())
             }
             Err(error) => {
-                // Also when the batch was merely too large: the controller's soft state may rest on it.
+                // The controller's soft state may depend on what was not written.
                 if matches!(error, QuorumError::NotController(_)) {
                     tracing::info!(
                         requests = answers.len(),
@@ -408,17 +409,24 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
         }
     }
 
-    async fn write(&mut self, term: u64, records: &[MetadataRecord]) -> Result<(), QuorumError> {
-        if records.is_empty() {
+    async fn write(&mut self, term: u64, batch: &Batch) -> Result<(), QuorumError> {
+        if batch.records().is_empty() {
             if planted!(AnswerWithoutLease) {
                 return Ok(());
             }
             let lease = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await;
             return lease.map(|_| ()).map_err(|_| self.not_controller());
         }
+        for records in batch.entries() {
+            self.write_entry(term, records).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_entry(&mut self, term: u64, records: &[MetadataRecord]) -> Result<(), QuorumError> {
         let bytes = blocking(|| encode_records(records));
         if bytes.len() > MAX_ENTRY_BYTES {
-            let what = format!("the metadata batch has {} bytes, but the limit is {MAX_ENTRY_BYTES}", bytes.len());
+            let what = format!("the metadata entry has {} bytes, but the limit is {MAX_ENTRY_BYTES}", bytes.len());
             return Err(QuorumError::Refused(ControllerError::Internal(what)));
         }
         let (responder, applied) = OneshotResponder::new_pair();

@@ -26,9 +26,9 @@
 //!
 //! # Who is elected
 //!
-//! Raft draws each voter's election time-out, but looks at the time once in about 50 ms: time-outs of 250 to 350 ms end at two or three moments, and two voters whose looks
-//! coincide split their votes again and again (one seed in twelve did, one of them five times, which took 2 s). So the first of the voters that are left
-//! stands 60 ms before those time-outs begin to end ([`leader_is_silent`](super::MetadataQuorum::leader_is_silent)); they are what remains if it is not elected.
+//! Each voter draws an election timeout of 250 to 350 ms, and two voters with similar ones split
+//! their votes. So the first of the remaining voters stands 60 ms before the shortest timeout ends
+//! ([`leader_is_silent`](super::MetadataQuorum::leader_is_silent)). The timeouts apply if it fails.
 //!
 //! # Why it comes back, or somebody else is elected
 //!
@@ -46,11 +46,12 @@
 //! limit of its own, so a proposal brought the lease back for a moment; but without a lease nobody may propose.) So openraft is told
 //! the time to answer, just below the shortest election time-out, and the heartbeats are asked for here.
 //!
-//! # When openraft ticks
+//! # When a follower may start an election
 //!
-//! Its tick only starts elections, so it is off while a leader holds its lease, and while a
-//! follower hears its leader. A follower turns it on after at most two checks without a message.
-//! They take four fifths of the shortest election timeout, so no election is delayed.
+//! openraft's election timer is switched off while a follower hears its leader, and on again after
+//! two checks in a row without a message. So when a stalled machine resumes, the leader has one
+//! heartbeat interval to be heard. The checks end long before the lease and the election timeout,
+//! so no election is delayed. A node that is no longer a voter leaves the timer off (`standby`).
 //!
 //! # Never two at once
 //!
@@ -69,6 +70,7 @@ use crate::control_runtime::until_tick;
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The times of a lease.
@@ -117,9 +119,14 @@ impl Lease {
         metrics.last_quorum_acked.map_or(Held::Not, |sent| Held::Since(sent.into_inner()))
     }
 
-    /// Sends the leader's heartbeats while this node leads, and switches openraft's tick on and
-    /// off. Ends with Raft.
-    pub(crate) async fn keep<Rt: AsyncRuntime>(self, raft: Raft<Rt>, peers: Arc<Peers>) -> Result<(), String> {
+    /// Sends the leader's heartbeats while this node leads, and is the only task that switches
+    /// openraft's election timer on and off. Ends with Raft.
+    pub(crate) async fn keep<Rt: AsyncRuntime>(
+        self,
+        raft: Raft<Rt>,
+        peers: Arc<Peers>,
+        may_stand: Arc<AtomicBool>,
+    ) -> Result<(), String> {
         let metrics = raft.metrics();
         let mut leads: Option<(u64, Rt::Instant)> = None;
         let mut follows = false;
@@ -128,18 +135,20 @@ impl Lease {
             let now = Rt::Instant::now();
             let answered = {
                 let metrics = metrics.borrow_watched();
-                if metrics.state != ServerState::Leader {
-                    leads = None;
-                    follows = peers.backoff.lock().heard().is_some_and(|(_, at)| at.elapsed() < self.follower_check);
-                    raft.runtime_config().tick(!follows);
-                    continue;
-                }
-                let (_, since) = leads.filter(|(term, _)| *term == metrics.current_term).unwrap_or((0, now));
-                leads = Some((metrics.current_term, since));
-                metrics.last_quorum_acked.map_or(since, |sent| sent.into_inner())
+                let since = leads.filter(|(term, _)| *term == metrics.current_term).map_or(now, |(_, since)| since);
+                leads = (metrics.state == ServerState::Leader).then_some((metrics.current_term, since));
+                leads.map(|_| metrics.last_quorum_acked.map_or(since, |sent| sent.into_inner()))
             };
-            follows = false;
-            raft.runtime_config().tick(now - answered > self.length);
+            let followed = follows;
+            let heard = peers.backoff.lock().heard();
+            follows = answered.is_none() && heard.is_some_and(|(_, at)| at.elapsed() < self.follower_check);
+            // A leader needs the timer too: it campaigns if its leadership transfer fails.
+            let elects = !follows && !followed && may_stand.load(Ordering::Relaxed);
+            // Each switch wakes openraft.
+            if raft.runtime_config().is_elect_enabled() != elects {
+                raft.runtime_config().elect(elects);
+            }
+            let Some(answered) = answered else { continue };
             // A Raft that has ended says why itself.
             if self.speaks(now - answered) && raft.trigger().heartbeat().await.is_err() {
                 return Ok(());

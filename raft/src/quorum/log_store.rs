@@ -14,14 +14,17 @@
 //!
 //! # What is synced
 //!
-//! Vote, append, truncation and purge: openraft's callback runs, or the call returns, only after the sync. `committed` is buffered: losing it costs a later
-//! start some waiting, nothing else.
+//! For votes, appends and truncations, openraft's callback runs, or the call returns, only after
+//! the sync. `committed` is buffered: losing it only delays the next start. A purge is synced but
+//! not awaited, because openraft handles no heartbeat meanwhile, and all voters purge at about the
+//! same time. Losing it is the same as a crash just before it: the entries are in the snapshot.
 
 use super::codec::{DecodeError, Encode};
 use super::disk_failure::DiskFailure;
 use super::storage::{Durability, LogWrite, MetaKey, QuorumStorage, QuorumStorageError, SavedState};
 use super::storage_thread::{StorageExecution, StorageThread};
 use super::types::{LogEntry, LogIndexId, TypeConfig, VoteValue};
+use crate::limits::REPLICATION_BATCH_BYTES;
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{AsyncRuntime, LogState, OptionalSend, RaftLogReader};
@@ -35,8 +38,6 @@ use std::sync::Arc;
 
 /// Bytes of entries kept in memory. Followers and observers that lag further read the disk.
 const CACHE_BYTES: usize = 4 << 20;
-/// Bytes of entries in one AppendEntries request; one entry may exceed it.
-const SEND_BYTES: usize = 1 << 20;
 /// Bytes of entries read from disk in one request to the storage.
 const READ_BYTES: usize = 4 << 20;
 
@@ -271,7 +272,7 @@ impl<Rt: AsyncRuntime> RaftLogReader<TypeConfig<Rt>> for LogStore<Rt> {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        self.entries(start, end, SEND_BYTES).await.map_err(io_error)
+        self.entries(start, end, REPLICATION_BATCH_BYTES).await.map_err(io_error)
     }
 }
 
@@ -338,10 +339,13 @@ impl<Rt: AsyncRuntime> RaftLogStorage<TypeConfig<Rt>> for LogStore<Rt> {
     }
 
     async fn purge(&mut self, log_id: LogIndexId) -> Result<(), io::Error> {
+        let place = self.storage.reserve().await.map_err(io_error)?;
         self.view.lock().purge(log_id);
         let put = LogWrite::Put { key: MetaKey::Purged, value: log_id.to_sealed() };
         let batch = vec![put, LogWrite::Purge { upto: log_id.index }];
-        self.storage.write(batch, Durability::Synced).await.map_err(io_error)
+        // A failure shows at the next synced write: the storage takes none after it.
+        place.write(batch, Durability::Synced, |_| ());
+        Ok(())
     }
 }
 
@@ -401,6 +405,8 @@ mod tests {
             assert_eq!(log.get_log_state().await.expect("state").last_log_id, Some(id(3, 6)));
 
             log.purge(id(3, 2)).await.expect("purge");
+            // A purge is only queued; a read of the disk runs after it.
+            log.storage.read(6, 7, 1).await.expect("read");
             disk.crash();
             let mut log = open(&disk, execution).await;
             let state = log.get_log_state().await.expect("state");

@@ -13,6 +13,7 @@
 //! | `controller_task` | the only writer of records, while this node is the active controller |
 //! | `state_machine`, `snapshot_store` | applies committed entries; builds and installs snapshots |
 //! | `lease`, `election_backoff` | heartbeats, the leader's lease, delays between elections |
+//! | `stall` | logs and reports entries and snapshots that cannot be replicated |
 //! | `formation`, `formation_task` | forms a new cluster exactly once |
 //! | `voters`, `joint_consensus`, `membership` | adds and removes voters; publishes the voter set |
 //! | `feature_poll` | collects the feature levels that the voters support |
@@ -25,12 +26,12 @@
 //! # Invariants
 //!
 //! 1. **A term has one leader**, and the term is the controller epoch (`leader_id_std`).
-//! 2. **Writes are synced before they are acknowledged** to openraft: votes, entries, truncations
-//!    and purges. After a failed write the storage accepts no more. The node recovers in the same
+//! 2. **Writes are synced before they are acknowledged** to openraft: votes, entries and
+//!    truncations. After a failed write the storage accepts no more. The node recovers in the same
 //!    process with [`MetadataQuorum::stop`] and [`MetadataQuorum::reopen`].
 //! 3. **A voter is identified by its disk.** Every Raft request names the target's directory id, so
 //!    a wiped node is a different node. It votes again only after [`MetadataQuorum::add_voter`].
-//! 4. **A batch of decisions is one entry, in the term that decided it.** A new controller decides
+//! 4. **Decisions are written in order, in the term that made them.** A new controller decides
 //!    nothing until it has applied the first entry of its own term (`controller_task`).
 //! 5. **At most one controller is active**, except during a leadership transfer, in which the old
 //!    one no longer responds to requests (`lease`).
@@ -77,6 +78,7 @@ mod run;
 pub mod seeded_runtime;
 mod service;
 pub mod snapshot_store;
+mod stall;
 mod standby;
 mod state_machine;
 mod status;
@@ -98,6 +100,7 @@ pub use memory_storage::{MemoryDisk, MemoryStorage};
 pub use observer::{MetadataObserver, ObserverConfig, ObserverStatus};
 pub use quorum::{MetadataQuorum, QuorumParts};
 pub use snapshot_store::{MemorySnapshots, SnapshotBlob, SnapshotFiles, SnapshotSink, SnapshotStore};
+pub use stall::ReplicationStall;
 pub use status::{Leadership, QuorumStatus};
 pub use storage::{Durability, LogWrite, MetaKey, QuorumStorage, QuorumStorageError, SavedState};
 pub use storage_thread::StorageExecution;

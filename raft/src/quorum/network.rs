@@ -7,19 +7,24 @@ use super::codec::DecodeError;
 use super::election_backoff::ElectionBackoff;
 use super::formation::Report;
 use super::snapshot_store::SnapshotBlob;
+use super::stall::{Stalls, Transfer};
+use super::state_machine::offset_of;
 use super::transport::{QuorumTransport, TransportError};
-use super::types::{QuorumNode, TypeConfig, VoteValue};
+use super::types::{CommittedLeader, MembershipConfig, QuorumNode, TypeConfig, VoteValue, records_len};
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
 use crate::control_runtime::blocking;
 use crate::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use openraft::async_runtime::Select2;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, OptionalSend, Snapshot};
 use parking_lot::{Mutex, RwLock};
+use std::fmt::Display;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::pin;
@@ -27,9 +32,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
-/// Bytes of a snapshot in one request.
-const PART: usize = 512 << 10;
+/// The extra time that an append gets for each MiB of entries, so that a large one is not sent
+/// again and again.
+const APPEND_TIME_PER_MIB: Duration = Duration::from_millis(250);
 
 /// How long a peer may take.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +60,7 @@ pub(crate) struct Peers {
     pub(crate) may_vote: AtomicBool,
     /// Which leader spoke last, and when. Held for a glance.
     pub(crate) backoff: Mutex<ElectionBackoff>,
+    pub(crate) stalls: Mutex<Stalls>,
 }
 
 /// Why a call to a peer brought no answer.
@@ -119,17 +127,19 @@ struct BackedOff;
 /// Makes clients.
 pub(crate) struct Network<Rt> {
     peers: Arc<Peers>,
+    stop: CancellationToken,
     runtime: PhantomData<fn() -> Rt>,
 }
 
 impl<Rt> Network<Rt> {
-    pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self { peers, runtime: PhantomData }
+    pub(crate) fn new(peers: Arc<Peers>, stop: CancellationToken) -> Self {
+        Self { peers, stop, runtime: PhantomData }
     }
 
     fn client(&self, target: QuorumNodeId, node: &QuorumNode, append: Duration) -> PeerClient<Rt> {
         PeerClient {
             peers: self.peers.clone(),
+            stop: self.stop.clone(),
             target,
             node: node.clone(),
             append,
@@ -154,6 +164,8 @@ impl<Rt: AsyncRuntime> RaftNetworkFactory<TypeConfig<Rt>> for Network<Rt> {
 /// Speaks to one peer, in one term.
 pub(crate) struct PeerClient<Rt> {
     peers: Arc<Peers>,
+    /// Cancelled when the run ends. openraft leaves requests in flight after its shutdown.
+    stop: CancellationToken,
     target: QuorumNodeId,
     node: QuorumNode,
     append: Duration,
@@ -174,7 +186,30 @@ fn rpc_error<Rt: AsyncRuntime>(error: CallError) -> RPCError<TypeConfig<Rt>> {
 
 impl<Rt: AsyncRuntime> PeerClient<Rt> {
     async fn call(&self, request: &Request, timeout: Duration) -> Result<Reply, RPCError<TypeConfig<Rt>>> {
-        self.peers.call::<Rt>(self.target, &self.node, request, timeout).await.map_err(rpc_error)
+        self.call_until_stopped(request, timeout).await.map_err(rpc_error)
+    }
+
+    async fn call_until_stopped(&self, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
+        let call = pin!(self.peers.call::<Rt>(self.target, &self.node, request, timeout));
+        match Rt::select2(pin!(self.stop.cancelled()), call).await {
+            Select2::First(()) => Err(TransportError::Lost("this voter is shutting down".into()).into()),
+            Select2::Second(reply) => reply,
+        }
+    }
+
+    /// [`Self::call`] for entries or a snapshot chunk; records a failure.
+    async fn replicate(
+        &self,
+        transfer: Transfer,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Reply, RPCError<TypeConfig<Rt>>> {
+        let reply = self.call_until_stopped(request, timeout).await;
+        reply.inspect_err(|error| self.failed(transfer, error)).map_err(rpc_error)
+    }
+
+    fn failed(&self, transfer: Transfer, cause: &dyn Display) {
+        self.peers.stalls.lock().failed(self.target.node_id, transfer, cause, Instant::now());
     }
 
     /// The peer does not hold the entry at this index. Told if it has held it.
@@ -194,10 +229,12 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         rpc: VoteRequest<TypeConfig<Rt>>,
         pre: bool,
     ) -> Result<VoteResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
-        if !self.peers.may_vote.load(Ordering::Acquire) && !rpc.leadership_transfer {
+        // The receiver derives the authorizing leader from the term (`transfer_authority`).
+        let transfer = rpc.leadership_transfer_from.is_some();
+        if !self.peers.may_vote.load(Ordering::Acquire) && !transfer {
             return Err(RPCError::Unreachable(Unreachable::new(&JustStarted)));
         }
-        let request = Request::Vote { vote: rpc.vote, last: rpc.last_log_id, transfer: rpc.leadership_transfer, pre };
+        let request = Request::Vote { vote: rpc.vote, last: rpc.last_log_id, transfer, pre };
         match self.call(&request, self.peers.timeouts.short).await? {
             Reply::Vote { vote, granted, last } => Ok(VoteResponse::new(vote, last, granted)),
             _ => Err(rpc_error(CallError::Unexpected)),
@@ -213,13 +250,17 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         let total = blob.size();
         let mut offset = 0;
         loop {
-            let n = usize::try_from(total - offset).unwrap_or(PART).min(PART);
-            let part = blocking(|| blob.read_at(offset, n)).map_err(|e| NetworkError::new(&e))?;
+            let n = usize::try_from(total - offset).unwrap_or(usize::MAX).min(SNAPSHOT_CHUNK_BYTES);
+            let part = blocking(|| blob.read_at(offset, n)).map_err(|error| {
+                self.failed(Transfer::Snapshot, &error);
+                NetworkError::new(&error)
+            })?;
             let request = Request::Snapshot { vote, session, offset, total, part };
-            let reply = self.call(&request, self.peers.timeouts.snapshot).await?;
+            let reply = self.replicate(Transfer::Snapshot, &request, self.peers.timeouts.snapshot).await?;
             let Reply::Snapshot { vote: theirs } = reply else { return Err(rpc_error(CallError::Unexpected).into()) };
             offset += n as u64;
             if offset == total || theirs > vote {
+                self.peers.stalls.lock().succeeded(self.target.node_id);
                 return Ok(SnapshotResponse::new(theirs));
             }
         }
@@ -233,22 +274,35 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig<Rt>>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
+    ) -> Result<AppendResult<TypeConfig<Rt>>, RPCError<TypeConfig<Rt>>> {
         let AppendEntriesRequest { vote, prev_log_id: previous, entries, leader_commit: commit } = rpc;
         let last = entries.last().map(|entry| entry.log_id).or(previous);
+        let transfer = entries.first().map(|entry| Transfer::Entries(offset_of(entry.log_id.index)));
+        let mebibytes = entries.iter().map(records_len).sum::<usize>() >> 20;
+        let timeout = self.append + APPEND_TIME_PER_MIB * u32::try_from(mebibytes).unwrap_or(u32::MAX);
         let request = Request::Append { vote, previous, entries, commit };
-        match self.call(&request, self.append).await? {
+        let reply = match transfer {
+            Some(transfer) => self.replicate(transfer, &request, timeout).await?,
+            None => self.call(&request, timeout).await?,
+        };
+        match reply {
             Reply::Append(AppendReply::Success) => {
                 self.matched = self.matched.max(last.map(|id| id.index));
-                Ok(AppendEntriesResponse::Success)
+                let mut stalls = self.peers.stalls.lock();
+                match transfer {
+                    Some(_) => stalls.succeeded(self.target.node_id),
+                    None => stalls.responded(self.target.node_id, last.map(|id| offset_of(id.index))),
+                }
+                Ok(Ok(last))
             }
-            Reply::Append(AppendReply::Partial(last)) => Ok(AppendEntriesResponse::PartialSuccess(last)),
-            Reply::Append(AppendReply::Conflict) if previous.is_some() => {
-                self.misses(previous.map(|id| id.index));
-                Ok(AppendEntriesResponse::Conflict)
+            Reply::Append(AppendReply::Partial(stored)) if (previous..=last).contains(&stored) => Ok(Ok(stored)),
+            Reply::Append(AppendReply::Conflict) => {
+                // A conflict with the beginning of the log is impossible.
+                let log_id = previous.ok_or_else(|| rpc_error(CallError::Unexpected))?;
+                self.misses(Some(log_id.index));
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            Reply::Append(AppendReply::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote)),
-            // A conflict with the beginning of the log is impossible, and openraft would panic on it.
+            Reply::Append(AppendReply::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote))),
             _ => Err(rpc_error(CallError::Unexpected)),
         }
     }
@@ -275,14 +329,14 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
     async fn full_snapshot(
         &mut self,
         vote: VoteValue,
-        snapshot: Snapshot<super::types::CommittedLeader, QuorumNodeId, QuorumNode, Self::SnapshotData>,
+        snapshot: Snapshot<CommittedLeader, MembershipConfig, Self::SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig<Rt>>, StreamingError<TypeConfig<Rt>>> {
         let send = pin!(self.send_snapshot(vote, &*snapshot.snapshot));
         match Rt::select2(pin!(cancel), send).await {
-            openraft::async_runtime::Select2::First(closed) => Err(StreamingError::Closed(closed)),
-            openraft::async_runtime::Select2::Second(result) => result,
+            Select2::First(closed) => Err(StreamingError::Closed(closed)),
+            Select2::Second(result) => result,
         }
     }
 

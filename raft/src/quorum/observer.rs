@@ -13,6 +13,7 @@ use super::feature_poll::poll_voters;
 use super::formation::{Report, Standing};
 use super::network::{CallError, Peers, RpcTimeouts, ask_one};
 use super::snapshot_store::{SnapshotStore, VerifiedSnapshot};
+use super::stall::{ReplicationStall, Transfer};
 use super::state_machine::{Snapshots, offset_of};
 use super::storage_thread::StorageExecution;
 use super::transport::QuorumTransport;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// An observer's settings.
@@ -137,6 +139,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
             sessions: AtomicU64::new(0),
             may_vote: AtomicBool::new(false),
             backoff: Mutex::default(),
+            stalls: Mutex::default(),
         });
         let mut loader = MetadataLoader::new(from.clone());
         publishers.into_iter().for_each(|publisher| loader.add_publisher(publisher));
@@ -200,6 +203,11 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         self.image.clone()
     }
 
+    /// Why this observer gets no metadata, if its fetches from all voters keep failing.
+    pub fn replication_stall(&self) -> Option<ReplicationStall> {
+        self.peers.stalls.lock().fetches.stall(Instant::now())
+    }
+
     /// How far it is, and whether it has failed.
     pub fn status(&self) -> watch::Receiver<ObserverStatus> {
         self.status.clone()
@@ -226,6 +234,7 @@ impl Task {
             let stands_still = self.another.swap(false, Ordering::Relaxed);
             match followed {
                 Ok(()) => {
+                    self.peers.stalls.lock().fetches.succeeded();
                     failed = 0;
                     asked += usize::from(stands_still);
                 }
@@ -236,6 +245,11 @@ impl Task {
                 }
                 Err(error) => {
                     tracing::debug!(node_id = node_id.0, %error, "metadata fetch from a voter failed");
+                    // Before the cluster is formed there is nothing to fetch.
+                    if *self.peers.cluster_id.read() != ClusterId::NONE {
+                        let transfer = Transfer::Fetch(offset_of(self.next()));
+                        self.peers.stalls.lock().fetches.failed(node_id, transfer, &error, Instant::now());
+                    }
                     (asked, failed) = (asked + 1, failed + 1);
                     if failed >= voters.len() {
                         failed = 0;

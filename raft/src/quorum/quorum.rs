@@ -28,6 +28,7 @@ use super::publication::Publication;
 use super::raft_handle::Raft;
 use super::run::{Run, StandIn, Surroundings, until};
 use super::snapshot_store::{MemorySnapshots, SnapshotStore};
+use super::stall::ReplicationStall;
 use super::status::{Leadership, QuorumStatus};
 use super::storage::{QuorumStorage, QuorumStorageError};
 use super::transport::QuorumTransport;
@@ -157,9 +158,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     pub async fn stop(&self) {
         let run = self.run();
         run.stop.cancel();
-        if let Err(error) = run.service.raft.shutdown().await {
-            tracing::warn!(%error, "Raft did not shut down cleanly");
-        }
+        // It fails only if Raft had failed before, which `failure` reports.
+        let _ = run.service.raft.try_shutdown().await;
         let tasks = std::mem::take(&mut *run.tasks.lock());
         let stand_in = run.stand_in.lock().take();
         for task in tasks.into_iter().chain(stand_in.map(|stand_in| stand_in.task)) {
@@ -340,6 +340,18 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             queued_for_controller: QUEUE - run.submissions.capacity(),
             queued_for_disk: service.log.storage().queued(),
         }
+    }
+
+    /// On the leader: the voters that respond to heartbeats, but to which entries or a snapshot
+    /// keep failing to replicate.
+    pub fn replication_stalls(&self) -> Vec<ReplicationStall> {
+        let run = self.run();
+        let mut stalls = run.service.peers.stalls.lock().of_voters(Instant::now());
+        let metrics = run.service.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        // Only a leader has replication targets.
+        stalls.retain(|stall| metrics.replication.iter().flatten().any(|(id, _)| id.node_id == stall.peer));
+        stalls
     }
 
     /// Has the active controller carry out `request`, if that is this node; answered after it was applied here.

@@ -113,12 +113,14 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             // Who never voted has promised nothing.
             may_vote: AtomicBool::new(!saved.meta.contains_key(&MetaKey::Vote)),
             backoff: Mutex::new(ElectionBackoff::new(lease.length)),
+            stalls: Mutex::default(),
         });
         let (image_tx, image) = watch::channel(MetadataImage::empty());
         let mut loader = MetadataLoader::new(MetadataImage::empty());
         loader.add_publisher(publication.clone());
         let machine = StateMachine::<Rt>::new(loader, held.clone(), image_tx);
-        let network = Network::<Rt>::new(peers.clone());
+        let stop = CancellationToken::new();
+        let network = Network::<Rt>::new(peers.clone(), stop.clone());
         let raft = Raft::<Rt>::new(config.me, raft_config, network, log.clone(), machine)
             .await
             .map_err(|e| QuorumError::Stopped(e.to_string()))?;
@@ -127,7 +129,6 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         let times = (config.formation_retry, config.formation_patience);
         let (forming, formation) =
             FormationTask::new(formation, voters, peers.clone(), log.clone(), raft.clone(), times);
-        let stop = CancellationToken::new();
         // Nobody else writes to it now: the tasks of the run before have ended.
         leadership.send_replace(Leadership::default());
         let published = publication.image();
@@ -143,7 +144,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             another: another.clone(),
             is_told: is_told(peers.clone(), raft.clone(), log.storage().clone()),
             log_end: log_end(&raft),
-            let_stand: let_stand(raft.clone(), may_stand.clone()),
+            let_stand: let_stand(may_stand.clone()),
         };
         let (submissions, queue) = mpsc::channel(QUEUE);
         let controller_task = ControllerTask::<Rt> {
@@ -172,7 +173,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             Rt::spawn(supervise("leadership", until::<Rt>(stop.clone(), watching), leadership.clone())),
             Rt::spawn(supervise(
                 "lease",
-                until::<Rt>(stop.clone(), lease.keep(raft.clone(), peers.clone())),
+                until::<Rt>(stop.clone(), lease.keep(raft.clone(), peers.clone(), may_stand.clone())),
                 leadership.clone(),
             )),
             Rt::spawn(supervise("voting", until::<Rt>(stop.clone(), voting), leadership.clone())),
@@ -215,12 +216,9 @@ fn log_end<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Box<dyn Fn() -> MetadataOffset 
     Box::new(move || offset_of(metrics.borrow_watched().last_log_index.unwrap_or_default()))
 }
 
-/// By Raft's own time-outs, and in the place of a dead leader.
-fn let_stand<Rt: AsyncRuntime>(raft: Raft<Rt>, may_stand: Arc<AtomicBool>) -> Box<dyn Fn(bool) + Send + Sync> {
-    Box::new(move |stands| {
-        may_stand.store(stands, Ordering::Relaxed);
-        raft.runtime_config().elect(stands);
-    })
+/// Applies to election timeouts (`lease`), and to standing in for a dead leader.
+fn let_stand(may_stand: Arc<AtomicBool>) -> Box<dyn Fn(bool) + Send + Sync> {
+    Box::new(move |stands| may_stand.store(stands, Ordering::Relaxed))
 }
 
 /// Lets this node take part in elections when whatever it promised before it started is over.

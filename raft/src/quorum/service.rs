@@ -12,14 +12,15 @@ use super::network::{JustStarted, Peers};
 use super::raft_handle::Raft;
 use super::snapshot_store::{SnapshotBlob, SnapshotSink, VerifiedSnapshot};
 use super::state_machine::Snapshots;
-use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue};
+use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue, records_len};
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId};
 use crate::image::{MetadataImage, supported_features};
+use crate::limits::{OBSERVED_ENTRY_BYTES_MAX, REPLICATION_BATCH_BYTES, SNAPSHOT_CHUNK_BYTES};
 use crate::planted::planted;
 use crate::record::encode_records;
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use openraft::{AsyncRuntime, EntryPayload, Snapshot, SnapshotMeta};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -31,10 +32,6 @@ use tokio::time::Instant;
 
 /// An observer waits this long at most, whatever it asks for.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Bytes of records in one answer to an observer; one entry may exceed it.
-const FETCH_BYTES: usize = 1 << 20;
-/// Bytes of a snapshot in one answer to an observer.
-const PART: usize = 512 << 10;
 /// A larger snapshot is a broken one: an image of a million partitions has a few hundred MB.
 const SNAPSHOT_BYTES_MAX: u64 = 16 << 30;
 /// Observers whose position is remembered.
@@ -158,12 +155,13 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             Request::Append { vote, previous, entries, commit } => {
                 check_vote(&vote, true)?;
                 check_entries(previous, &entries)?;
+                let last = entries.last().map(|entry| entry.log_id).or(previous);
                 let rpc = AppendEntriesRequest { vote, prev_log_id: previous, entries, leader_commit: commit };
                 let reply = match self.raft.append_entries(rpc).await.map_err(not_running)? {
-                    AppendEntriesResponse::Success => AppendReply::Success,
-                    AppendEntriesResponse::PartialSuccess(last) => AppendReply::Partial(last),
-                    AppendEntriesResponse::Conflict => AppendReply::Conflict,
-                    AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(vote),
+                    Ok(stored) if stored == last => AppendReply::Success,
+                    Ok(stored) => AppendReply::Partial(stored),
+                    Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
+                    Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(vote),
                 };
                 if !matches!(reply, AppendReply::HigherVote(_)) {
                     let leader = vote.leader_id;
@@ -177,7 +175,9 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                     return Err(not_running(JustStarted));
                 }
                 let mut rpc = VoteRequest::new(vote, last);
-                rpc.leadership_transfer = transfer;
+                if transfer {
+                    rpc.leadership_transfer_from = self.transfer_authority(&vote).await?;
+                }
                 let response = if pre { self.raft.pre_vote(rpc).await } else { self.raft.vote(rpc).await };
                 let response = response.map_err(not_running)?;
                 Ok(Reply::Vote { vote: response.vote, granted: response.vote_granted, last: response.last_log_id })
@@ -198,6 +198,17 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             | Request::Fetch { .. }
             | Request::FetchSnapshot { .. } => Err(Refused::Unreadable("not a Raft request".into())),
         }
+    }
+
+    /// The leader that authorized the leadership transfer to `candidate`, if this voter follows it.
+    ///
+    /// openraft wants that leader's vote, and the message has only a flag. But the target of a
+    /// transfer campaigns in the term after that leader's, and a term has one leader. A delayed
+    /// request from an older transfer therefore cannot override the lease of a newer leader.
+    async fn transfer_authority(&self, candidate: &VoteValue) -> Result<Option<VoteValue>, Refused> {
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(not_running)?;
+        let is_authority = own.committed && own.leader_id.term.checked_add(1) == Some(candidate.leader_id.term);
+        Ok(is_authority.then_some(own))
     }
 
     async fn receive_snapshot(
@@ -262,9 +273,12 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         if from >= end {
             return Ok(Reply::Fetched { entries: Vec::new(), end });
         }
-        let entries = self.log.entries(from, end, FETCH_BYTES).await.map_err(not_running)?;
+        let entries = self.log.entries(from, end, REPLICATION_BATCH_BYTES).await.map_err(not_running)?;
         if entries.first().map(|entry| entry.log_id.index) != Some(from) {
             return Ok(Reply::SnapshotNeeded);
+        }
+        if entries.first().is_some_and(|entry| records_len(entry) > OBSERVED_ENTRY_BYTES_MAX) {
+            return self.snapshot_instead_of(from).await;
         }
         let records = |entry: LogEntry| match entry.payload {
             EntryPayload::Normal(decision) => (entry.log_id.index, decision.0),
@@ -274,6 +288,17 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             EntryPayload::Blank => (entry.log_id.index, Bytes::new()),
         };
         Ok(Reply::Fetched { entries: entries.into_iter().map(records).collect(), end })
+    }
+
+    /// Responds to a fetch of an oversized entry, written by an earlier release. A snapshot travels
+    /// in chunks, so it reaches observers of every release.
+    async fn snapshot_instead_of(&self, index: u64) -> Result<Reply, Refused> {
+        let last = self.snapshots.current().and_then(|snapshot| snapshot.metadata.last);
+        if last.is_some_and(|last| last.index >= index) {
+            return Ok(Reply::SnapshotNeeded);
+        }
+        self.raft.trigger().snapshot().await.map_err(not_running)?;
+        Err(Refused::NotRunning(format!("it is writing a snapshot, because entry {index} is too large to fetch")))
     }
 
     async fn fetch_snapshot(&self, last: Option<LogIndexId>, offset: u64) -> Result<Reply, Refused> {
@@ -286,7 +311,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         let left = total
             .checked_sub(offset)
             .ok_or_else(|| Refused::Unreadable("the position is beyond the end of the snapshot".into()))?;
-        let n = usize::try_from(left).unwrap_or(PART).min(PART);
+        let n = usize::try_from(left).unwrap_or(usize::MAX).min(SNAPSHOT_CHUNK_BYTES);
         let blob: Arc<dyn SnapshotBlob> = current.blob;
         let part = self.snapshots.blocking::<Rt, _>(move |_| blob.read_at(offset, n)).await.map_err(not_running)?;
         Ok(Reply::SnapshotPart { last: current_last, total, part })

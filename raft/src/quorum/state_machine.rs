@@ -17,10 +17,10 @@ use super::disk_failure::DiskFailure;
 use super::membership;
 use super::snapshot_store::{SnapshotBlob, SnapshotMetadata, SnapshotStore, SnapshotWriter, VerifiedSnapshot};
 use super::storage_thread::StorageExecution;
-use super::types::{CommittedLeader, LogEntry, LogIndexId, QuorumNode, StoredMembershipConfig, TypeConfig};
+use super::types::{CommittedLeader, LogEntry, LogIndexId, MembershipConfig, StoredMembershipConfig, TypeConfig};
 use crate::control_runtime::blocking;
 use crate::delta::MetadataLoader;
-use crate::ids::{ClusterId, MetadataOffset, QuorumNodeId};
+use crate::ids::{ClusterId, MetadataOffset};
 use crate::image::{MetadataImage, SnapshotError, read_snapshot, write_snapshot};
 use crate::record::{MetadataRecord, decode_records};
 use futures_util::{Stream, StreamExt};
@@ -35,8 +35,8 @@ use tokio::sync::watch;
 /// Entries that become one delta at most.
 const BATCH: usize = 1024;
 
-type Meta = SnapshotMeta<CommittedLeader, QuorumNodeId, QuorumNode>;
-type SnapshotOf = Snapshot<CommittedLeader, QuorumNodeId, QuorumNode, Arc<dyn SnapshotBlob>>;
+type Meta = SnapshotMeta<CommittedLeader, MembershipConfig>;
+type SnapshotOf = Snapshot<CommittedLeader, MembershipConfig, Arc<dyn SnapshotBlob>>;
 
 /// The current snapshot, shared by the state machine, builders and those who send it.
 pub(crate) struct Snapshots {

@@ -5,7 +5,7 @@
 
 use super::disk_failure::DiskFailure;
 use super::log_store::LogStore;
-use super::snapshot_store::MemorySnapshots;
+use super::snapshot_store::{MemorySnapshots, SnapshotStore};
 use super::state_machine::{Snapshots, StateMachine};
 use super::storage::{Durability, LogWrite, MetaKey, QuorumStorage};
 use super::storage_thread::StorageExecution;
@@ -37,14 +37,14 @@ struct Builder<F> {
 impl<G, F> StoreBuilder<C, LogStore<TokioRuntime>, StateMachine<TokioRuntime>, G> for Builder<F>
 where
     G: Send + Sync,
-    F: Fn() -> (G, Box<dyn QuorumStorage>) + Send + Sync,
+    F: Fn() -> (G, Box<dyn QuorumStorage>, Arc<dyn SnapshotStore>) + Send + Sync,
 {
     async fn build(&self) -> Result<(G, LogStore<TokioRuntime>, StateMachine<TokioRuntime>), StorageError<C>> {
-        let (guard, storage) = (self.open)();
+        let (guard, storage, snapshots) = (self.open)();
         let (log, _) =
             LogStore::open(storage, self.execution, DiskFailure::default()).await.expect("an empty storage opens");
-        let snapshots = Snapshots::open(Arc::new(MemorySnapshots::default()), self.execution, DiskFailure::default())
-            .expect("memory opens");
+        let snapshots =
+            Snapshots::open(snapshots, self.execution, DiskFailure::default()).expect("an empty store opens");
         let image = watch::Sender::new(MetadataImage::empty());
         let loader = MetadataLoader::new(MetadataImage::empty());
         Ok((guard, log, StateMachine::new(loader, snapshots, image)))
@@ -56,6 +56,19 @@ pub fn conformance<G, F>(open: F)
 where
     G: Send + Sync,
     F: Fn() -> (G, Box<dyn QuorumStorage>) + Send + Sync + Clone,
+{
+    conformance_with_snapshots(move || {
+        let (guard, storage) = open();
+        (guard, storage, Arc::new(MemorySnapshots::default()) as Arc<dyn SnapshotStore>)
+    });
+}
+
+/// [`conformance`] with the empty snapshot store that `open` returns, instead of one in memory.
+#[doc(hidden)]
+pub fn conformance_with_snapshots<G, F>(open: F)
+where
+    G: Send + Sync,
+    F: Fn() -> (G, Box<dyn QuorumStorage>, Arc<dyn SnapshotStore>) + Send + Sync + Clone,
 {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
@@ -111,11 +124,20 @@ pub fn contract(open: impl Fn() -> Box<dyn QuorumStorage>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quorum::MemoryDisk;
+    use crate::quorum::{MemoryDisk, SnapshotFiles};
 
     #[test]
     fn the_memory_twin_passes_openrafts_suite() {
         conformance(|| ((), Box::new(MemoryDisk::new().open())));
+    }
+
+    #[test]
+    fn snapshot_files_pass_openrafts_suite() {
+        conformance_with_snapshots(|| {
+            let directory = tempfile::tempdir().expect("a directory");
+            let snapshots = SnapshotFiles::open(directory.path()).expect("opens");
+            (directory, Box::new(MemoryDisk::new().open()), Arc::new(snapshots))
+        });
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Whole quorums on one thread: virtual time, seeded randomness, a network and disks in memory, the shipped code.
 
 mod backlog;
+mod large_entries;
+mod released_bytes;
+mod slow_disks;
+mod transfers;
 mod upgrade;
 
 use super::codec::Encode as _;
@@ -15,6 +19,7 @@ use crate::controller::{
 use crate::delta::{MetadataDelta, MetadataPublisher};
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::{MetadataImage, supported_features};
+use crate::limits::QUORUM_FRAME_BYTES;
 use crate::record::{Address, ConfigResource, Directory, DirectoryState, Listener, SecurityProtocol};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -57,6 +62,15 @@ struct Hub {
     outdated: Mutex<BTreeSet<NodeId>>,
     /// How often each has asked another for its vote.
     asked_for_votes: Mutex<BTreeMap<NodeId, usize>>,
+    /// Nodes whose frames are smaller than [`QUORUM_FRAME_BYTES`].
+    frame_bytes: Mutex<BTreeMap<NodeId, usize>>,
+}
+
+impl Hub {
+    fn check_frame(&self, to: NodeId, frame: &Bytes) -> Result<(), TransportError> {
+        let limit = self.frame_bytes.lock().get(&to).copied().unwrap_or(QUORUM_FRAME_BYTES);
+        if frame.len() > limit { Err(TransportError::Lost("the frame is too large".into())) } else { Ok(()) }
+    }
 }
 
 /// How long a message is under way, and how late whoever it is for takes it up.
@@ -107,6 +121,7 @@ impl QuorumTransport for Wire {
             if lost(self.from, to) {
                 std::future::pending::<()>().await; // packets vanish; nobody says so
             }
+            self.hub.check_frame(to, &request)?;
             let voter = self.hub.running.lock().get(&to).cloned();
             let voter = voter.ok_or_else(|| TransportError::Unreachable("connection refused".into()))?;
             let reply = if asks == Ok(Request::Features) && self.hub.outdated.lock().contains(&to) {
@@ -118,6 +133,7 @@ impl QuorumTransport for Wire {
             if lost(to, self.from) {
                 std::future::pending::<()>().await;
             }
+            self.hub.check_frame(self.from, &reply)?;
             Ok(reply)
         }
         .boxed()
@@ -846,26 +862,36 @@ fn a_change_of_voters_whose_leader_died_stayed_half_done() {
     for delay in 0..24 {
         let was_half_done = Mutex::new(false);
         simulate_seed(delay, async {
-            let cluster = Cluster::formed_of(3, 4).await;
-            cluster.start(4).await;
-            cluster.until("it knows the cluster", || cluster.voter(4).status().cluster_id).await;
+            // Replacing a voter needs joint consensus; adding one does not.
+            let mut cluster = Cluster::formed(5).await;
+            cluster.write(2).await;
             let leader = cluster.active().await;
             let term = cluster.voter(leader).status().leadership.term;
-            let (leading, new) = (cluster.voter(leader), cluster.id(4));
-            let adding = Rt::spawn(async move { drop(leading.add_voter(new, Cluster::node(4)).await) });
+            let wiped = leader % 5 + 1;
+            cluster.kill(wiped).await;
+            cluster.wipe(wiped);
+            cluster.start(wiped).await;
+            cluster.until("it knows the cluster", || cluster.voter(wiped).status().cluster_id).await;
+            let (leading, new) = (cluster.voter(leader), cluster.id(wiped));
+            let mut metrics = leading.raft().metrics();
+            let adding = Rt::spawn(async move { drop(leading.add_voter(new, Cluster::node(wiped)).await) });
             let joint = |i: i32| {
                 let raft = cluster.voter(i).raft();
                 raft.metrics().borrow_watched().membership_config.get_joint_config().len() > 1
             };
-            let begun = Rt::timeout(Duration::from_secs(5), cluster.until("it begins", || joint(leader).then_some(())));
-            begun.await.expect("it begins");
+            let begun = async {
+                while !joint(leader) {
+                    metrics.changed().await.expect("it runs");
+                }
+            };
+            Rt::timeout(Duration::from_secs(5), begun).await.expect("it begins");
             Rt::sleep(Duration::from_micros(delay * 100)).await;
             cluster.kill(leader).await;
             let _ = adding.await;
             let next = cluster.next_active(leader, term).await;
             *was_half_done.lock() = joint(next);
             // Nobody asks again.
-            cluster.until("it is settled", || (2..=4).all(|i| i == leader || !joint(i)).then_some(())).await;
+            cluster.until("it is settled", || (1..=5).all(|i| i == leader || !joint(i)).then_some(())).await;
             cluster.write(1).await;
             cluster.start(leader).await;
             cluster.agree(1).await;

@@ -51,6 +51,14 @@ impl<'de> Deserialize<'de> for Decision {
     }
 }
 
+/// The bytes of records in `entry`; 0 for Raft's own entries.
+pub(crate) fn records_len(entry: &LogEntry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(decision) => decision.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
 /// openraft's type parameters over the runtime `Rt`.
 pub(crate) struct TypeConfig<Rt>(PhantomData<fn() -> Rt>);
 
@@ -96,7 +104,9 @@ impl<Rt: AsyncRuntime> RaftTypeConfig for TypeConfig<Rt> {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, QuorumNodeId>;
     type Vote = VoteValue;
-    type Payload = EntryPayload<Decision, QuorumNodeId, QuorumNode>;
+    type Membership = MembershipConfig;
+    type MembershipEdit = openraft::ChangeMembers<QuorumNodeId, QuorumNode>;
+    type Payload = EntryPayload<Decision, MembershipConfig>;
     type Entry = LogEntry;
     type AsyncRuntime = Rt;
     type Responder<T>
@@ -113,6 +123,6 @@ impl<Rt: AsyncRuntime> RaftTypeConfig for TypeConfig<Rt> {
 pub(crate) type CommittedLeader = leader_id_std::CommittedLeaderId<u64>;
 pub(crate) type LogIndexId = openraft::LogId<CommittedLeader>;
 pub(crate) type VoteValue = openraft::Vote<leader_id_std::LeaderId<u64, QuorumNodeId>>;
-pub(crate) type LogEntry = openraft::Entry<CommittedLeader, EntryPayload<Decision, QuorumNodeId, QuorumNode>>;
+pub(crate) type LogEntry = openraft::Entry<CommittedLeader, EntryPayload<Decision, MembershipConfig>>;
 pub(crate) type MembershipConfig = openraft::Membership<QuorumNodeId, QuorumNode>;
-pub(crate) type StoredMembershipConfig = openraft::StoredMembership<CommittedLeader, QuorumNodeId, QuorumNode>;
+pub(crate) type StoredMembershipConfig = openraft::StoredMembership<CommittedLeader, MembershipConfig>;

@@ -5,14 +5,14 @@
 //!
 //! # A change
 //!
-//! The active controller changes voters by joint consensus, one change at a time (`Changing`). A
-//! new voter first catches up as a learner, because one that cannot write would block later
-//! commits. One joint change then adds it and removes the identity of that node's lost disk, if
-//! any.
+//! The active controller makes one change at a time (`Changing`). A new voter first catches
+//! up as a learner, because one that cannot write would block later commits. One change then adds
+//! it and removes the identity of that node's lost disk, if any.
 //!
-//! A change takes two Raft entries, and a leader failure or a timeout can come between them. Until
-//! the second, every decision needs both voter sets, so the active controller completes any
-//! unfinished change that it finds (`joint_consensus`).
+//! If every majority of the old voters overlaps every majority of the new ones, as when one voter
+//! is added or removed, a change is one Raft entry. Otherwise it uses joint consensus: two entries,
+//! and a leader failure or a timeout can come between them. Until the second, every decision needs
+//! both voter sets, so the active controller completes any unfinished change (`joint_consensus`).
 //!
 //! Refused is what would leave the cluster without a majority that answers: the last voter's removal, and a set of which too many are silent.
 //! A leader that is to go hands over first; its successor removes it.

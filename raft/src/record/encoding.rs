@@ -7,14 +7,11 @@ use super::{
     UserScramCredential, Voter,
 };
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId, QuorumNodeId, TopicId};
+use crate::limits::MAX_ENTRY_BYTES;
 use bytes::Bytes;
 
 /// The first byte of every entry.
 const ENTRY_FORMAT: u8 = 1;
-
-/// The most bytes one entry may have: 64 MiB, about half a million partition changes. A larger decision is refused
-/// when it is made, a larger entry when it is read.
-pub const MAX_ENTRY_BYTES: usize = 64 << 20;
 
 mod kind {
     pub(super) const FORMATION: u64 = 1;
@@ -53,6 +50,18 @@ pub fn encode_records(records: &[MetadataRecord]) -> Bytes {
         out.bytes(frame.as_slice());
     }
     Bytes::from(out.into_inner())
+}
+
+/// The bytes that `records` add to an entry.
+pub(crate) fn encoded_len(records: &[MetadataRecord]) -> usize {
+    let mut frame = Encoder::new();
+    let len = |record| {
+        frame.clear();
+        encode_frame(record, &mut frame);
+        frame.count(frame.len());
+        frame.len()
+    };
+    records.iter().map(len).sum()
 }
 
 /// The records of one Raft entry. Any error means that this build must not go on replaying the log.

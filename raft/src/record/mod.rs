@@ -33,12 +33,14 @@ mod version;
 #[cfg(test)]
 pub(crate) mod arbitrary;
 
+pub use crate::limits::MAX_ENTRY_BYTES;
 pub(crate) use balancer_cause::BalancerCause;
 pub use balancer_cause::MoveReason;
 pub use broker::{Address, Directory, DirectoryState, FeatureRange, Listener, RegisterBroker, SecurityProtocol};
 pub use codec::RecordError;
 pub(crate) use codec::{Decoder, Encoder};
-pub use encoding::{MAX_ENTRY_BYTES, decode_records, encode_records};
+pub(crate) use encoding::encoded_len;
+pub use encoding::{decode_records, encode_records};
 pub use feature_level::{FeatureLevel, METADATA_VERSION_FEATURE};
 pub use observation::{Finding, Observation};
 pub use partition::{DirectoryList, LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};

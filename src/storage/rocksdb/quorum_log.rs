@@ -297,7 +297,8 @@ impl Drop for QuorumLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rookery_raft::quorum::testing::{conformance, contract};
+    use rookery_raft::quorum::SnapshotFiles;
+    use rookery_raft::quorum::testing::{conformance_with_snapshots, contract};
 
     const NO_MARK: Duration = Duration::from_secs(3600);
 
@@ -310,10 +311,12 @@ mod tests {
 
     #[test]
     fn openrafts_suite_passes() {
-        conformance(|| {
+        conformance_with_snapshots(|| {
             let temp = tempfile::tempdir().unwrap();
             let log = open(temp.path());
-            (temp, Box::new(log) as Box<dyn QuorumStorage>)
+            let snapshot_directory = tempfile::tempdir().unwrap();
+            let snapshots = SnapshotFiles::open(snapshot_directory.path()).unwrap();
+            ((temp, snapshot_directory), Box::new(log), Arc::new(snapshots))
         });
     }
 

@@ -29,7 +29,8 @@ pub use tokens::{DelegationToken, NewToken};
 use super::{Batch, Controller, ControllerError};
 use crate::ids::NodeId;
 use crate::image::{AclFilter, MetadataImage};
-use crate::record::{AccessControlEntry, Cause, MetadataRecord, UserScramCredential, encode_records};
+use crate::limits::COMMAND_BYTES_MAX;
+use crate::record::{AccessControlEntry, Cause, MetadataRecord, UserScramCredential, encoded_len};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -37,10 +38,6 @@ use std::time::Duration;
 pub const NAME_BYTES_MAX: usize = 4096;
 /// Items in one command, as in Kafka.
 const ITEMS_MAX: usize = 10_000;
-/// The size of one command's records, or of its response. A peer frame holds four times as much.
-const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// A command up to this size joins any batch.
-const SMALL_COMMAND_BYTES: usize = 4 << 10;
 
 /// A change to the cluster's security metadata.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -161,7 +158,7 @@ impl Controller {
                 .map_err(|error| ControllerError::InvalidRequest(error.to_string()))?,
         };
         let records = control.records;
-        check_size(batch, &records)?;
+        check_size(&records)?;
         batch.push(Cause::ConfigsRequested, records)?;
         Ok(response)
     }
@@ -174,16 +171,11 @@ fn bounded<T>(items: Vec<T>) -> Result<Vec<T>, ControllerError> {
     Ok(items)
 }
 
-/// Keeps the batch small enough to be replicated in one frame.
-fn check_size(batch: &Batch, records: &[MetadataRecord]) -> Result<(), ControllerError> {
-    let bytes = encode_records(records).len();
-    if bytes > COMMAND_BYTES_MAX {
+fn check_size(records: &[MetadataRecord]) -> Result<(), ControllerError> {
+    if encoded_len(records) > COMMAND_BYTES_MAX {
         return Err(ControllerError::PolicyViolation(format!(
             "a request may write at most {COMMAND_BYTES_MAX} bytes of metadata"
         )));
-    }
-    if bytes > SMALL_COMMAND_BYTES && encode_records(batch.records()).len() > COMMAND_BYTES_MAX {
-        return Err(ControllerError::NotReady("the controller is writing other large changes".to_owned()));
     }
     Ok(())
 }

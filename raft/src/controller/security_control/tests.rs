@@ -109,7 +109,7 @@ fn commands_and_their_responses_are_bounded() {
     assert!(cluster.batch.image.acls.is_empty());
     cluster.run(CreateAcls(long(600))).unwrap();
     cluster.run(CreateAcls(long(1200))).unwrap();
-    assert!(matches!(cluster.run(CreateAcls(long(1300))), Err(ControllerError::NotReady(_))));
+    assert!(cluster.batch.is_full() && cluster.batch.entries().count() == 2, "further commands wait");
     assert_eq!(cluster.deleted(vec![AclFilter::default()]), [None]);
     let no_match = AclFilter { resource_type: Some(ResourceType::Group), ..Default::default() };
     let results = cluster.deleted(vec![no_match; 2000]);

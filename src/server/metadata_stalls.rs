@@ -1,0 +1,31 @@
+//! Copies the quorum's replication stalls into the node's [`Stalls`], for health and `why`.
+
+use crate::broker::{LocalMetadata, MetadataCell};
+use crate::stalls::{Kind, StallGuard, Stalls, Work};
+use std::collections::BTreeMap;
+
+/// The stalls that are being reported. Dropping this ends them.
+#[derive(Default)]
+pub(super) struct MetadataStalls(BTreeMap<Work, StallGuard>);
+
+impl MetadataStalls {
+    /// Reports the current stalls, and ends the others.
+    pub(super) fn update(&mut self, metadata: &MetadataCell, stalls: &Stalls) {
+        let current: Vec<_> = match metadata.get() {
+            None => Vec::new(),
+            Some(LocalMetadata::Voter { quorum, .. }) => {
+                let work = |peer| Work::new(Kind::Metadata, "replicate the metadata log").with_peer(peer);
+                quorum.replication_stalls().into_iter().map(|stall| (work(stall.peer), stall)).collect()
+            }
+            // An observer tries one voter after the other, so its stall has no single peer.
+            Some(LocalMetadata::Observer { observer, .. }) => {
+                let work = || Work::new(Kind::Metadata, "fetch the metadata log");
+                observer.replication_stall().into_iter().map(|stall| (work(), stall)).collect()
+            }
+        };
+        self.0.retain(|reported, _| current.iter().any(|(work, _)| work == reported));
+        for (work, stall) in current {
+            self.0.entry(work).or_insert_with_key(|work| stalls.guard(work.clone())).failed(stall);
+        }
+    }
+}
