@@ -410,9 +410,9 @@ impl Consumer {
         data: PartitionData,
     ) -> Result<(), Violation> {
         for record in fetched_records(data).into_iter().filter(|record| record.offset >= wanted.offset) {
-            // Nothing is compacted, so offsets have no gaps. A record of an older epoch shows that
-            // the position belongs to another log, and the broker should have reported that.
-            if record.offset != position.offset || record.leader_epoch < wanted.last_fetched_epoch {
+            // Nothing is compacted, so offsets have no gaps. A position in an epoch that the leader
+            // has not reached belongs to a deleted topic, and must be out of range.
+            if record.offset != position.offset || wanted.last_fetched_epoch > wanted.current_leader_epoch {
                 return Err(self.violation("skipped_record", name, &format!("{record:?} follows {position:?}")));
             }
             position.offset = record.offset + 1;
