@@ -51,7 +51,7 @@ fn move_to(cluster: &Cluster, replicas: &str, more: &[&str]) {
 #[test]
 fn a_replica_that_cannot_copy_a_damaged_batch_is_shown_with_its_cause_on_every_node() {
     const HEALTH: [&str; 2] = ["health", "--cluster"];
-    const CAUSE: &str = "leader 2 responds with CORRUPT_MESSAGE";
+    const CAUSE: &str = "leader 2 responds with KAFKA_STORAGE_ERROR";
     let mut cluster = Cluster::start(3);
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
     cluster.until("node 1 knows the topic", || cluster.get(0, "/admin/v1/topics/t"));
@@ -69,7 +69,7 @@ fn a_replica_that_cannot_copy_a_damaged_batch_is_shown_with_its_cause_on_every_n
     assert!(printed.contains("the reassignment of t-0 is stalled: node 3 has failed to replicate t-0"), "{printed}");
     expect(&cluster, 0, &["why", "partition", "t", "0"], 0, CAUSE);
     expect(&cluster, 0, &["why", "partition", "t", "0"], 0, "node 2 has failed to bring broker 3 into the ISR of t-0");
-    expect(&cluster, 0, &["why", "broker", "2"], 0, "no replica has an intact copy");
+    expect(&cluster, 0, &["why", "broker", "2"], 0, "node 2 has failed to repair t-0");
     expect(&cluster, 0, &["why", "broker", "3"], 0, CAUSE);
     expect(&cluster, 0, &["reassign", "status"], 0, CAUSE);
     waiting.wait_for(&cluster, "t-0 is stalled: ");
