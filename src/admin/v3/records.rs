@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rookery_protocol::batch::{BatchError, Record, RecordHeader};
+use rookery_protocol::codec::Records;
 use rookery_raft::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -137,6 +138,8 @@ async fn list_records(
     let id = TopicPartition { topic: topic.clone(), partition: number };
     let Fetched { offset, data: fetched, memory } =
         fetch(&api, scope.caller.kafka(), &id, offset, FETCH_BYTES, IsolationLevel::ReadCommitted).await?;
+    // Refuse before the work, if slow clients hold the memory for responses.
+    api.memory.take(fetched.records.as_ref().map_or(0, Records::len).min(FETCH_BYTES as usize))?;
     let end = fetched.last_stable_offset;
     let memory = Arc::new(memory);
     let show = move |plain_bytes: usize| {

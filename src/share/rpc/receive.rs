@@ -27,7 +27,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The most bytes of records in one acquisition, unless its first batch is larger.
 const BYTES_MAX: usize = 4 << 20;
@@ -40,6 +40,8 @@ const BYTES_MIN: usize = 4 << 10;
 const BATCH_DIVISOR: usize = 8;
 /// The memory of a decoded header, which may take only two bytes in its batch.
 const HEADER_COST: usize = 96;
+/// How long a receive may wait for memory, if its own wait is shorter.
+const MEMORY_WAIT_MIN: Duration = Duration::from_secs(5);
 /// Pauses before the next wait at a leader whose acquisition was empty, or failed.
 const PAUSE_AFTER_MISS: Duration = Duration::from_millis(2);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(50);
@@ -121,10 +123,11 @@ impl ShareRouter {
     /// number of concurrent receives.
     pub async fn receive(self: &Arc<Self>, request: Receive) -> Result<Vec<Received>, RpcError> {
         let deadline = Instant::now() + request.wait;
+        let memory_deadline = Instant::now() + request.wait.max(MEMORY_WAIT_MIN);
         let mut images = self.metadata.images();
         let mut sources = find_sources(&images.borrow_and_update().clone(), &request)?;
         let mut empty = EmptyResult(Err(ErrorCode::LeaderNotAvailable.into()));
-        if let Some(result) = self.try_each(&sources, &request, &mut empty).await {
+        if let Some(result) = self.try_each(&sources, &request, memory_deadline, &mut empty).await {
             return result;
         }
         let turn = |source: Source, pause: Duration| async move {
@@ -147,7 +150,7 @@ impl ShareRouter {
                 }
                 Some(source) = turns.next() => source,
             };
-            let attempt = self.acquire(&source, &request).await;
+            let attempt = self.acquire(&source, &request, memory_deadline).await;
             turns.push(turn(source, if attempt.is_ok() { PAUSE_AFTER_MISS } else { PAUSE_AFTER_ERROR }));
             if let Some(result) = empty.note(attempt) {
                 return result;
@@ -161,12 +164,13 @@ impl ShareRouter {
         &self,
         sources: &[Source],
         request: &Receive,
+        memory_deadline: Instant,
         empty: &mut EmptyResult,
     ) -> Option<Result<Vec<Received>, RpcError>> {
         // Hashed, because groups that take turns would each meet the same leader every time.
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.receives.fetch_add(1, Ordering::Relaxed));
         let first = &sources[(hash as usize).checked_rem(sources.len())?];
-        if let Some(result) = empty.note(self.acquire(first, request).await) {
+        if let Some(result) = empty.note(self.acquire(first, request, memory_deadline).await) {
             return Some(result);
         }
         let mut checks = FuturesUnordered::new();
@@ -174,8 +178,11 @@ impl ShareRouter {
             checks.push(self.has_records(source, Duration::ZERO).map(move |result| (index, result)));
         }
         while let Some((index, has_records)) = checks.next().await {
-            let attempt =
-                if has_records == Ok(false) { Ok(Vec::new()) } else { self.acquire(&sources[index], request).await };
+            let attempt = if has_records == Ok(false) {
+                Ok(Vec::new())
+            } else {
+                self.acquire(&sources[index], request, memory_deadline).await
+            };
             if let Some(result) = empty.note(attempt) {
                 return Some(result);
             }
@@ -183,10 +190,19 @@ impl ShareRouter {
         None
     }
 
-    async fn acquire(&self, source: &Source, request: &Receive) -> Result<Vec<Received>, RpcError> {
+    async fn acquire(
+        &self,
+        source: &Source,
+        request: &Receive,
+        memory_deadline: Instant,
+    ) -> Result<Vec<Received>, RpcError> {
         let free = self.receive_memory.total() - self.receive_memory.in_use();
         let max_bytes = request.max_bytes.min((free / MEMORY_DIVISOR).clamp(BYTES_MIN, BYTES_MAX));
-        let mut memory = self.receive_memory.take(max_bytes.max(request.batch_bytes_max / BATCH_DIVISOR)).await;
+        let reserved = self.receive_memory.take(max_bytes.max(request.batch_bytes_max / BATCH_DIVISOR));
+        let mut memory = timeout_at(memory_deadline, reserved).await.map_err(|_| {
+            let message = "other receives have used up this node's memory (memory.budget): retry, or use another node";
+            RpcError::new(ErrorCode::RequestTimedOut, message)
+        })?;
         let call = Acquire {
             group: source.group.clone(),
             partitions: source.partitions.clone(),
