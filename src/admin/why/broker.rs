@@ -58,9 +58,8 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
             ),
         }
     } else if healthy {
-        let catching_up =
-            if out_of_sync > 0 { format!(", and is catching up on {out_of_sync}") } else { String::new() };
-        format!("broker {id} is in service: it leads {leads} of its {replicas} partitions{catching_up}")
+        let behind = if out_of_sync > 0 { format!(", and is out of sync on {out_of_sync}") } else { String::new() };
+        format!("broker {id} is in service: it leads {leads} of its {replicas} partitions{behind}")
     } else {
         troubles.join("; ")
     };
