@@ -212,8 +212,9 @@ fn an_acknowledgement_that_spans_the_log_start_applies_to_the_locks_that_remain(
     f.produce(2);
     f.partition.set_log_start(far);
     assert_eq!(f.fetch("a"), [far, far + 1]);
-    f.confirm("a", 0..=far + 1, AckKind::Accept);
-    assert_eq!(f.stored.keys().collect::<Vec<_>>(), [&0, &1], "the other member keeps its locks");
+    f.partition.acknowledge(Claim::Member("a"), &[ack(0..=far + 1, AckKind::Accept)], f.now).unwrap();
+    assert_eq!(f.partition.take_write().unwrap().changes, [StateRange { first: 2, last: far + 1, state: None }]);
+    assert_eq!(f.partition.counts().acquired, 2, "the other member keeps its locks");
 }
 
 #[test]
