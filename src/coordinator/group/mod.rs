@@ -56,7 +56,7 @@
 //!   for SyncGroup, and the runtime's write timeout for a write.
 //! - No session expires while the coordinator is unconfirmed, and all restart afterwards. A
 //!   rebalance waits for a member that stays silent only until its old session would have ended,
-//!   and at least 3 s from the confirmation.
+//!   and at least 3 s from the confirmation. Member ids that are issued but unused end with it.
 //! - After every event the shard's memory is counted against `group.state.max.bytes`. The limit
 //!   refuses requests only: a log of any size loads.
 //!

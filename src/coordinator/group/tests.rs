@@ -620,6 +620,8 @@ fn after_an_outage_a_rebalance_waits_only_briefly_for_a_member_whose_session_has
         let [_gone, returning] = <[_; 2]>::try_from(bench.stable("g", 2)).unwrap();
         let mut joining = None;
         suspend(&mut bench, seconds(60), |bench| {
+            let abandoned = bench.ask_join(JoinGroupRequest { requires_known_member_id: true, ..join("g") });
+            assert_eq!(abandoned.error, Some(MemberIdRequired));
             joining = joins_before_confirmation.then(|| bench.send(GroupRequest::Join(join("g"))));
         });
         let joining = joining.unwrap_or_else(|| bench.send(GroupRequest::Join(join("g"))));

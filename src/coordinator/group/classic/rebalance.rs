@@ -566,6 +566,13 @@ impl ClassicGroup {
         }
         if self.member(id).is_some_and(|member| !member.has_satisfied_heartbeat()) {
             tracing::info!(group = &*self.group_id, member = id, "member removed: session timed out");
+            if self.member(id).is_some_and(|member| member.awaited_until.is_some()) {
+                // JoinGroups that clients abandoned during the outage were issued ids too. A client
+                // that is still there gets UNKNOWN_MEMBER_ID and requests another.
+                for pending in self.pending_join().clone() {
+                    self.expel(cx, &pending);
+                }
+            }
             self.expel(cx, id);
             self.members_left(cx);
         }
