@@ -120,7 +120,7 @@ impl Partition {
         let role = self.role.read();
         self.check_leads(&role, current_leader_epoch, now)?;
         let log_start = role.log.offsets().log_start;
-        let end = role.log.end_offset_for_epoch(epoch);
+        let end = role.log.end_offset_for_epoch(epoch).filter(|_| epoch != LeaderEpoch::NONE);
         Ok(end.map(|end| EpochEndOffset { end_offset: end.end_offset.max(log_start), ..end }))
     }
 }
@@ -266,6 +266,7 @@ mod tests {
         partition.delete_records(7).unwrap();
         let end = partition.epoch_end(ANY, LeaderEpoch(0)).unwrap();
         assert_eq!(end, Some(EpochEndOffset { epoch: LeaderEpoch(0), end_offset: 7 }));
+        assert_eq!(partition.epoch_end(ANY, LeaderEpoch::NONE), Ok(None), "an undefined epoch has no end");
         let diverging_end = |offset| {
             let fetch = ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: 0, max_bytes: 1 };
             let read = partition.consumer_read(&fetch, ReadLimit { max_bytes: 1, at_least_one: true }, true);
