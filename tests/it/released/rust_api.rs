@@ -1,7 +1,7 @@
 //! Compiles code that uses every public item of the released crates. Nothing here runs.
 //!
-//! A compile error in `tests/fixtures/rust_api.rs` means that a change breaks users of the library.
-//! Re-export what moved, or add a new item beside the released one. Do not edit that file.
+//! A compile error in a `rust_api.rs` of `tests/fixtures` means that a change breaks users of the
+//! library. Re-export what moved, or add a new item beside the released one. Do not edit the file.
 //!
 //! Each macro takes generic parameters in brackets first. Not checked: which traits a type
 //! implements, the bounds of a returned `impl Trait`, and types that this crate cannot name.
@@ -76,6 +76,11 @@ macro_rules! implement {
             impl<$($generics)*> $name for Implementor<This> where Self: $($supertraits)* { $($items)* }
         };
     };
+}
+
+mod release_2dd6ccb2 {
+    use super::any;
+    include!("../../fixtures/2dd6ccb2/rust_api.rs");
 }
 
 include!("../../fixtures/rust_api.rs");
