@@ -137,6 +137,8 @@ impl<C, R> Output<C, R> {
     }
 
     /// Answers once everything this event wrote is committed; at once when it wrote nothing.
+    /// A removal needs [`answer_stable`](Self::answer_stable): its retry writes nothing, although
+    /// the first attempt may be uncommitted.
     pub fn answer_written(&mut self, request: RequestId, response: R) {
         let when = if self.changes.is_empty() { When::Now } else { When::Committed };
         self.answers.push((request, Ok(response), when));
@@ -145,6 +147,12 @@ impl<C, R> Output<C, R> {
     /// Answers once everything written so far, also by earlier events, is committed.
     pub fn answer_stable(&mut self, request: RequestId, response: R) {
         self.answers.push((request, Ok(response), When::Committed));
+    }
+
+    /// Refuses once everything written so far is committed: for an error that reports as absent
+    /// what an uncommitted record may have removed.
+    pub(crate) fn refuse_stable(&mut self, request: RequestId, error: CoordinatorError) {
+        self.answers.push((request, Err(error), When::Committed));
     }
 
     /// Whether everything that the log held when it was loaded is known to be committed. Before that, what seems not to be may have

@@ -92,7 +92,7 @@ impl GroupShard {
             self.with_group(now, &group_id, out, |group, cx| group.leave(cx, members))
         };
         match left {
-            Some(left) => out.answer_written(request, GroupResponse::Leave(left)),
+            Some(left) => out.answer_stable(request, GroupResponse::Leave(left)),
             None => out.refuse(request, CoordinatorError::UnknownMemberId),
         }
         self.forget_if_never_used(&group_id);

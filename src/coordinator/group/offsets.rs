@@ -214,7 +214,7 @@ impl GroupShard {
     pub(super) fn delete_offsets(&mut self, request: RequestId, delete: OffsetDeleteRequest, out: &mut Out) {
         let used = match self.topics_in_use(&delete) {
             Ok(used) => used,
-            Err(error) => return out.refuse(request, error),
+            Err(error) => return out.refuse_stable(request, error),
         };
         let mut result: PartitionErrors = Vec::with_capacity(delete.topics.len());
         for ((topic, partitions), used) in delete.topics.into_iter().zip(used) {
@@ -228,7 +228,7 @@ impl GroupShard {
             let error = used.then_some(CoordinatorError::GroupSubscribedToTopic);
             result.push((topic, partitions.into_iter().map(|partition| (partition, error)).collect()));
         }
-        out.answer_written(request, GroupResponse::DeleteOffsets(result));
+        out.answer_stable(request, GroupResponse::DeleteOffsets(result));
     }
 
     /// Tombstones for every offset of a group, pending ones included.

@@ -281,7 +281,7 @@ impl CoordinatorShard for GroupShard {
                     (id, error)
                 });
                 let result = result.collect();
-                out.answer_written(request_id, GroupResponse::DeleteGroups(result));
+                out.answer_stable(request_id, GroupResponse::DeleteGroups(result));
             }
             GroupRequest::TopicsDeleted(topics) => self.topics_deleted(request_id, &topics, out),
         }

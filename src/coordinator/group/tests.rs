@@ -482,6 +482,42 @@ fn offsets_of_topics_in_use_cannot_be_deleted() {
 }
 
 #[test]
+fn a_retried_deletion_waits_until_the_first_attempt_is_committed() {
+    let delete_offset = || {
+        GroupRequest::DeleteOffsets(OffsetDeleteRequest {
+            group_id: "g".into(),
+            topics: vec![("orders".into(), vec![0])],
+        })
+    };
+    let delete_group = || GroupRequest::DeleteGroups(vec!["g".into()]);
+    for requests in
+        [[delete_offset(), delete_offset()], [delete_group(), delete_group()], [delete_group(), delete_offset()]]
+    {
+        let mut bench = Bench::new();
+        bench.ask(GroupRequest::CommitOffsets(commit("g", -1, "", "orders", 7))).unwrap();
+        bench.held = true;
+        let ids = requests.map(|request| bench.send(request));
+        bench.settle();
+        assert!(ids.iter().all(|id| bench.take(*id).is_none()), "a failover could still undo the deletion");
+        bench.release();
+        assert!(ids.iter().all(|id| bench.take(*id).is_some()));
+        assert_eq!(bench.fetch("g", "orders", 0), -1);
+    }
+}
+
+#[test]
+fn a_retried_leave_waits_until_the_first_attempt_is_committed() {
+    let mut bench = Bench::new();
+    let member = bench.stable("g", 1).remove(0);
+    bench.held = true;
+    let ids = [(); 2].map(|()| bench.send(leave("g", &member.member_id, None)));
+    bench.settle();
+    assert!(ids.iter().all(|id| bench.take(*id).is_none()), "a failover could still restore the member");
+    bench.release();
+    assert!(ids.iter().all(|id| bench.take(*id).is_some()));
+}
+
+#[test]
 fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
     let week = seconds(7 * 24 * 60 * 60);
     let mut bench = Bench::new();
