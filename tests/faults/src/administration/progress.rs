@@ -11,8 +11,9 @@ use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::path::PathBuf;
 
 const SECOND: Time = 1_000_000_000;
-/// An idle consumer sends two fetches a second to each of three brokers (`fetch.max.wait.ms`).
-const IDLE_FETCHES_PER_SECOND_MAX: u64 = 15;
+/// An idle consumer sends two fetches a second to each of three brokers (`fetch.max.wait.ms`). On
+/// an overloaded machine, one that spins may send only twice as many.
+const IDLE_FETCHES_PER_SECOND_MAX: u64 = 8;
 
 /// What the consumers have recorded so far.
 #[derive(Default)]

@@ -39,6 +39,9 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 /// A producer may keep what it holds for two minutes.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(150);
 
+/// Up to this much of each progress check does not count toward the seconds of faults.
+const UNCOUNTED_CHECK_MAX: Duration = Duration::from_secs(10);
+
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunArguments {
@@ -285,7 +288,7 @@ impl Run {
         for (name, why) in &missing {
             self.note_missing(name, why)?;
         }
-        let end = Instant::now() + Duration::from_secs(arguments.seconds);
+        let mut end = Instant::now() + Duration::from_secs(arguments.seconds);
         let mut round = 0..schedule.round();
         while if arguments.once { round.next().is_some() } else { Instant::now() < end } {
             let turn = schedule.deal(&mut self.world.random);
@@ -297,7 +300,7 @@ impl Run {
                 self.world.stop.sleep(Duration::from_millis(10))?;
                 continue;
             }
-            self.turn(&turn)?;
+            end += self.turn(&turn)?.min(UNCOUNTED_CHECK_MAX);
         }
         Ok(())
     }
@@ -308,7 +311,8 @@ impl Run {
         Ok(())
     }
 
-    fn turn(&mut self, turn: &Turn<'_>) -> Result<()> {
+    /// Returns the time that the progress check took.
+    fn turn(&mut self, turn: &Turn<'_>) -> Result<Duration> {
         let name = turn.faults.iter().map(|k| k.name).collect::<Vec<_>>().join("+");
         self.injected += 1;
         let id = self.injected;
@@ -390,9 +394,11 @@ impl Run {
             })?;
             bail!("{detail}");
         }
+        let checking = Instant::now();
         self.await_progress()?;
+        let checked = checking.elapsed();
         self.set_administration(Mode::Administering);
-        self.rest(turn.rest, &name)
+        self.rest(turn.rest, &name).map(|()| checked)
     }
 
     /// For so long, and until records flow: a client may be slow to start, and TCP to try again after a cut. A fault that meets none would show nothing.
