@@ -132,7 +132,7 @@ impl Partition {
     pub(crate) fn append_fetched(
         &self,
         leader_epoch: LeaderEpoch,
-        asked: OffsetAndEpoch,
+        mut asked: OffsetAndEpoch,
         batches: &[Bytes],
         high_watermark: i64,
         leader: CompactionState,
@@ -152,6 +152,7 @@ impl Partition {
                 && !can_continue(role.log.compaction_state(), end.offset, leader)
             {
                 role.log.truncate_fully_and_start_at(end.offset, end)?;
+                asked.epoch = LeaderEpoch::NONE;
             }
             let mut is_adopted = false;
             role.log.update_compaction_state(|own, offsets| is_adopted = adopt(own, offsets, leader))?;
