@@ -13,7 +13,6 @@
 //! allocation that fails may use up the quota for a moment, so it is made only that rarely.
 
 use super::disk_space::FileSystemSpace;
-use super::fs::PIECE;
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
@@ -23,6 +22,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+/// The smallest allocation that is tried, and the size of one write.
+const PIECE: u64 = 1 << 20;
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The quota of one data directory. All methods block.
