@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     Metadata,
     /// Connections between nodes.
     Peer,
-    /// Work on the local logs.
+    /// Work on the local logs and on other files.
     Storage,
     /// A follower's fetches.
     Replication,
@@ -245,6 +245,29 @@ fn shorten(mut text: String) -> String {
         text.shrink_to_fit();
     }
     text
+}
+
+#[cfg(test)]
+impl Stalls {
+    /// Waits on a paused clock until exactly these stalls are listed. Each text is the start of
+    /// `action: cause`.
+    pub async fn until_listed(&self, expected: &[&str]) {
+        self.repeat_until_listed(expected, async || {}).await;
+    }
+
+    /// [`Self::until_listed`] for work that the test has to retry itself.
+    pub async fn repeat_until_listed(&self, expected: &[&str], mut attempt: impl AsyncFnMut()) {
+        let deadline = Instant::now() + 3 * EXPIRES_AFTER;
+        loop {
+            attempt().await;
+            let listed = Vec::from_iter(self.list().iter().map(|it| format!("{}: {}", it.work.action, it.cause)));
+            if listed.len() == expected.len() && listed.iter().zip(expected).all(|(it, start)| it.starts_with(start)) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "expected the stalls {expected:?}, found {listed:?}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
 }
 
 #[cfg(test)]

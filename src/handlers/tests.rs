@@ -199,6 +199,7 @@ struct Fixture {
     budget: RequestBudget,
     /// Limits the producers that markers add.
     producer_budget: StateBudget,
+    stalls: crate::stalls::Stalls,
     answered: Mutex<BTreeSet<(i16, i16)>>,
     _stop: DropGuard,
 }
@@ -265,6 +266,7 @@ impl Fixture {
             departures,
             budget: RequestBudget::new(8 << 20),
             producer_budget,
+            stalls: pool.stalls().clone(),
             answered: Mutex::default(),
             _stop: stop.drop_guard(),
         }

@@ -198,18 +198,21 @@ async fn an_operators_abort_releases_the_partition() {
     assert_eq!(stable(&f).await, (2, vec![0]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unreachable_partition_holds_a_transaction_until_its_topic_is_deleted() {
     let f = Fixture::with_transactions().await;
     let producer = init(&f, 5).await;
     assert_eq!(add(&f, 3, producer, &["t", "away"]).await, [OK, OK]);
     assert_eq!(f.ask_both(3, &end(producer, true)).await.error_code, OK);
     assert_eq!(add(&f, 3, producer, &["t"]).await, [ErrorCode::ConcurrentTransactions.code()]);
+    let cause = format!("the marker of producer {} fails on away-0 with LEADER_NOT_AVAILABLE", producer.id);
+    f.stalls.until_listed(&[&format!("end a transaction: {cause}")]).await;
     let mut log = Log(f.metadata.image());
     log.entry(&[MetadataRecord::RemoveTopic { topic_id: log.0.topics.id_of("away").unwrap() }]);
     f.metadata.0.send_replace(log.0);
     until(async || describe(&f).await.transaction_state == "CompleteCommit").await;
     assert_eq!(stable(&f).await.0, 1, "the reachable partition has one marker");
+    assert_eq!(f.stalls.list(), []);
 }
 
 #[tokio::test]

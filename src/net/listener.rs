@@ -251,3 +251,40 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     socket2::SockRef::from(stream).set_keepalive(true)
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use crate::memory::Held;
+    use crate::net::Handled;
+    use futures_util::future::BoxFuture;
+
+    struct Unused;
+
+    impl RequestHandler for Unused {
+        fn handle<'a>(&'a self, _: &'a Arc<ConnectionInfo>, _: bytes::Bytes, _: Held) -> BoxFuture<'a, Handled> {
+            unreachable!("no connection is accepted")
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn accept_errors_are_a_stall_while_they_recur() {
+        let listener = listen(("127.0.0.1", 0)).await.unwrap();
+        // On Linux, every accept now fails with EINVAL.
+        socket2::SockRef::from(&listener).shutdown(std::net::Shutdown::Read).unwrap();
+        let config = NetConfig {
+            admission: Admission::new(Default::default()),
+            budget: RequestBudget::new(8 << 20),
+            backlog: Backlog::new(1 << 20),
+            frame_bytes_max: 1,
+            idle_max: Duration::ZERO,
+        };
+        let stalls = config.admission.stalls().clone();
+        let stop = CancellationToken::new();
+        let task =
+            tokio::spawn(accept_all(listener, "L".into(), None, config, Arc::new(Unused), TaskTracker::new(), stop));
+        stalls.until_listed(&["accept connections on L: Invalid argument"]).await;
+        task.abort();
+        stalls.until_listed(&[]).await;
+    }
+}

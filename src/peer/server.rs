@@ -291,3 +291,25 @@ impl Handshake {
         shared.events.send(PeerEvent::Closed { peer, lane, direction, reason, at: Instant::now() });
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use crate::peer::tests::{identity, loopback};
+
+    #[tokio::test(start_paused = true)]
+    async fn accept_errors_are_a_stall_while_they_recur() {
+        let events = PeerEvents::new();
+        let stalls = events.stalls().clone();
+        let server =
+            PeerServer::bind(loopback(), identity(1, None), PeerServices::new(), PeerConfig::default(), events)
+                .unwrap();
+        let listener = socket::listen(loopback()).unwrap();
+        // On Linux, every accept now fails with EINVAL.
+        socket2::SockRef::from(&listener).shutdown(std::net::Shutdown::Read).unwrap();
+        let task = tokio::spawn(accept(listener, server.shared.clone()));
+        stalls.until_listed(&["accept connections from other nodes: Invalid argument"]).await;
+        task.abort();
+        stalls.until_listed(&[]).await;
+    }
+}

@@ -65,7 +65,7 @@ impl PeerService for Service {
     }
 }
 
-fn identity(node: i32, cluster_id: Option<ClusterId>) -> LocalIdentity {
+pub(super) fn identity(node: i32, cluster_id: Option<ClusterId>) -> LocalIdentity {
     LocalIdentity::new(PeerIdentity {
         cluster_id,
         node_id: NodeId(node),
@@ -75,7 +75,7 @@ fn identity(node: i32, cluster_id: Option<ClusterId>) -> LocalIdentity {
     })
 }
 
-fn loopback() -> SocketAddr {
+pub(super) fn loopback() -> SocketAddr {
     "127.0.0.1:0".parse().expect("an address")
 }
 

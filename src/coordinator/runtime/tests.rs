@@ -5,8 +5,9 @@ use super::super::group::{
     OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 use super::super::group::{GroupConfig, GroupRequest, GroupResponse, GroupShard};
-use super::super::{AppendError, MemoryLog, RewriteLimits};
+use super::super::{AppendError, CoordinatorRecord, MemoryLog, RewriteLimits};
 use super::*;
+use crate::coordinator::batch::encode_batch;
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -269,4 +270,32 @@ async fn the_log_is_kept_short_while_it_is_written() {
     log.lead(0, LeaderEpoch(2));
     runtime.elected(&log, 0, LeaderEpoch(2));
     assert_eq!(fetch(&runtime).await, Ok(last));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_writes_and_loads_are_reported_as_stalls() {
+    let (log, runtime) = runtime(|_| {});
+    let stalls = Stalls::default();
+    runtime.report_to(&stalls);
+    log.lead(0, LeaderEpoch(1));
+    runtime.elected(&log, 0, LeaderEpoch(1));
+    for (error, expected) in [
+        (AppendError::Refused("below min ISR".into()), "write the coordinator's state to: below min ISR"),
+        (AppendError::Failed("disk".into()), "run the coordinator of: append: disk"),
+    ] {
+        let write = async || {
+            log.fail_next_append(0, error.clone());
+            let _ = tokio::time::timeout(Duration::from_millis(1), runtime.request(0, commit(1))).await;
+        };
+        stalls.repeat_until_listed(&[expected], write).await;
+        stalls.repeat_until_listed(&[], async || drop(runtime.request(0, commit(2)).await)).await;
+    }
+
+    let truncated = CoordinatorRecord { key: Bytes::from_static(&[0]), value: None };
+    log.lead(0, LeaderEpoch(2));
+    log.append(0, LeaderEpoch(2), encode_batch([&truncated], 0)).await.unwrap();
+    runtime.elected(&log, 0, LeaderEpoch(2));
+    stalls.until_listed(&["load the coordinator of: record of type -1"]).await;
+    runtime.resigned(0);
+    stalls.until_listed(&[]).await;
 }
