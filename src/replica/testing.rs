@@ -94,7 +94,7 @@ pub(crate) fn start(store: &Arc<MemoryStore>) -> Arc<ReplicaManager> {
 }
 
 /// The same, in its own time.
-pub(crate) fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<TestClock>) -> Arc<ReplicaManager> {
+pub(crate) fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<impl Clock + 'static>) -> Arc<ReplicaManager> {
     let pool =
         PeerPool::new(identity(ME), AddressBook::new(), PeerConfig::default(), PeerEvents::new(), Arc::new(|| 0.5));
     start_as(ME, open(store), clock, pool)

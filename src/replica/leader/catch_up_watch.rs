@@ -5,6 +5,7 @@
 //!
 //! 1. A replica is watched while this broker leads its partition, its own broker is active, and it
 //!    is outside the ISR, not being removed and not throttled. A throttle may pause it for minutes.
+//!    A rate of 0 never lets it catch up, so such a replica is watched too.
 //! 2. It makes progress when it reports another synced offset.
 //! 3. The replicas of one broker take turns in one stream, so the progress of any of them counts
 //!    for all. A stuck one is reported once the others have caught up.
@@ -36,6 +37,7 @@ pub(in crate::replica) struct CatchUpWatch {
 struct Watched {
     /// The last synced offset that the replica has reported.
     synced: Option<i64>,
+    has_zero_rate: bool,
     stall: Option<StallGuard>,
 }
 
@@ -70,6 +72,7 @@ impl CatchUpWatch {
                 });
                 let log_end = partition.log().offsets().log_end;
                 match watched.synced {
+                    _ if watched.has_zero_rate => stall.failed(format_args!("its {FOLLOWER_THROTTLED_RATE} is 0")),
                     Some(synced) => stall.failed(format_args!("it stays at offset {synced} of {log_end}")),
                     None => stall.failed("no fetch of it has been accepted"),
                 }
@@ -81,20 +84,25 @@ impl CatchUpWatch {
         let mut before = std::mem::take(&mut self.brokers);
         for (id, state) in image.topics.partitions().filter(|(_, state)| state.leader == self.node) {
             for broker in state.replicas.iter().filter(|id| !state.isr.contains(id) && !state.removing.contains(id)) {
-                if image.cluster.is_active(*broker) && !is_throttled(image, id, *broker) {
+                if !image.cluster.is_active(*broker) || running_move(image, id).is_some() {
+                    continue;
+                }
+                let rate = throttled_rate(image, id, *broker);
+                if matches!(rate, 0 | UNLIMITED) {
                     let watched = before.get_mut(broker).and_then(|replicas| replicas.remove(&id));
-                    self.brokers.entry(*broker).or_default().insert(id, watched.unwrap_or_default());
+                    let watched = Watched { has_zero_rate: rate == 0, ..watched.unwrap_or_default() };
+                    self.brokers.entry(*broker).or_default().insert(id, watched);
                 }
             }
         }
     }
 }
 
-/// Whether the balancer or a dynamic config limits the rate at which `broker` copies the partition.
-fn is_throttled(image: &MetadataImage, id: TopicIdPartition, broker: NodeId) -> bool {
+/// The bytes per second at which the dynamic configs let `broker` copy the partition.
+fn throttled_rate(image: &MetadataImage, id: TopicIdPartition, broker: NodeId) -> u64 {
     let topic = image.topics.by_id(id.topic_id);
     let list = topic.and_then(|topic| image.configs.topic(&topic.name, FOLLOWER_THROTTLED_REPLICAS));
-    let has_rate = || BrokerConfigs::new(broker, []).number(image, FOLLOWER_THROTTLED_RATE) as u64 != UNLIMITED;
-    running_move(image, id).is_some()
-        || list.is_some_and(|list| has_rate() && is_listed_replica(list, id.partition, broker))
+    let Some(list) = list else { return UNLIMITED };
+    let rate = BrokerConfigs::new(broker, []).number(image, FOLLOWER_THROTTLED_RATE) as u64;
+    if rate != UNLIMITED && is_listed_replica(list, id.partition, broker) { rate } else { UNLIMITED }
 }

@@ -222,6 +222,7 @@ impl ReplicaManager {
             logs: logs.clone(),
             traffic: traffic.clone(),
             producers_expired_ms: Default::default(),
+            failed: Default::default(),
             topic_configs: config.topic_configs.clone(),
             broker_configs: config.broker_configs.clone(),
         };

@@ -368,6 +368,7 @@ impl Reconciler {
                 Err(error) => {
                     left = true;
                     tracing::debug!(partition = %id, %error, "failed to delete a stray log");
+                    self.report("delete the log of", id, &error);
                 }
             }
         }

@@ -8,10 +8,14 @@ use crate::replica::context::ReplicaContext;
 use crate::replica::partition::Role;
 use crate::replica::table::PartitionTable;
 use crate::replica::traffic::TopicTraffic;
+use crate::stalls::{Kind, StallGuard, Work};
+use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
+use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::broker_configs::BrokerConfigs;
 use rookery_raft::image::topic_configs::TopicConfigs;
 use rookery_raft::record::StateTable;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -28,6 +32,8 @@ pub(super) struct Retention {
     pub traffic: Arc<TopicTraffic>,
     /// When a pass last checked for expired producers, by the wall clock.
     pub producers_expired_ms: AtomicI64,
+    /// The partitions on which the last pass failed.
+    pub failed: Mutex<BTreeMap<TopicIdPartition, StallGuard>>,
     pub topic_configs: Arc<TopicConfigs>,
     pub broker_configs: Arc<BrokerConfigs>,
 }
@@ -51,6 +57,7 @@ impl Retention {
             let number = |name| self.topic_configs.number(&image, &topic.name, name);
             Some((number("retention.ms"), number("retention.bytes")))
         };
+        let mut failed_before = std::mem::take(&mut *self.failed.lock());
         // The table is in order of topics.
         let mut last = None;
         for (id, partition) in self.table.load().iter() {
@@ -66,6 +73,15 @@ impl Retention {
             };
             if let Err(error) = result {
                 tracing::warn!(partition = %id, %error, "failed to apply retention");
+                // Passes are minutes apart, so only the second failure in a row is a stall.
+                let stall = match failed_before.remove(id) {
+                    Some(mut stall) => {
+                        stall.failed(error);
+                        stall
+                    }
+                    None => self.context.stalls.guard(Work::new(Kind::Storage, "apply retention to").on(*id)),
+                };
+                self.failed.lock().insert(*id, stall);
             }
         }
         // This also counts deletions on followers and by DeleteRecords.

@@ -1,4 +1,4 @@
-//! Replication that keeps failing is reported with its cause, and replication that works is not.
+//! Work on replicas that keeps failing is reported with its cause, until it succeeds.
 
 use super::*;
 use crate::peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, ProbeOutcome};
@@ -11,6 +11,7 @@ use crate::stalls::SHOWN_AFTER;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_raft::controller::{AlterPartitionRequest, ControllerError};
 use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS};
 use rookery_raft::record::{ConfigResource, MetadataRecord};
 use tokio::time::sleep;
@@ -19,6 +20,38 @@ const TICK: Duration = Duration::from_millis(500);
 
 fn causes(manager: &ReplicaManager) -> Vec<String> {
     manager.stalls().list().into_iter().map(|stall| format!("{}: {}", stall.work.action, stall.cause)).collect()
+}
+
+fn config(resource: ConfigResource, name: &str, value: &str) -> MetadataRecord {
+    MetadataRecord::Config { resource, name: name.into(), value: Some(value.into()) }
+}
+
+/// The other broker's fetch at `offset`.
+fn fetch(manager: &ReplicaManager, offset: i64) {
+    let position = FetchPartition {
+        id: P,
+        leader_epoch: LeaderEpoch(0),
+        wanted: offset,
+        synced: offset,
+        last_fetched_epoch: LeaderEpoch(0),
+        log_start: 0,
+        max_bytes: 1,
+    };
+    manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &position).unwrap();
+}
+
+/// Leads 100 records. The other broker is running, and outside the ISR.
+fn lone_leader() -> (Arc<ReplicaManager>, Log) {
+    let (store, mut log) = (store(), Log::new());
+    let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
+    let manager = start_with_clock(&store, clock);
+    log.register(&manager, 1);
+    log.tell(&manager, &[registration(OTHER, 2)]);
+    log.tell(&manager, &[MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }]);
+    log.tell(&manager, &alone_of_two("t", TOPIC));
+    (0..100).for_each(|_| assert!(append(&manager, P, 0).is_ok()));
+    store.commit();
+    (manager, log)
 }
 
 /// A leader that gives the same response to every fetch; `None` is a failed connection.
@@ -90,29 +123,13 @@ async fn a_follower_reports_why_it_cannot_replicate_until_it_can() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_reports_a_replica_without_progress_unless_it_is_throttled() {
-    let (store, mut log) = (store(), Log::new());
-    let manager = start(&store);
-    log.register(&manager, 1);
-    log.tell(&manager, &[registration(OTHER, 2)]);
-    log.tell(&manager, &[MetadataRecord::UnfenceBroker { id: OTHER, epoch: BrokerEpoch(2) }]);
-    log.tell(&manager, &alone_of_two("t", TOPIC));
-    (0..100).for_each(|_| assert!(append(&manager, P, 0).is_ok()));
-    store.commit();
+    let (manager, mut log) = lone_leader();
     let mut watch = CatchUpWatch::new(ME, manager.stalls().clone());
     // Runs the check for longer than the threshold, while the follower fetches at these offsets.
     let mut observe = async |offset_at: fn(i64) -> Option<i64>| {
         for tick in 0..30 {
             if let Some(offset) = offset_at(tick) {
-                let position = FetchPartition {
-                    id: P,
-                    leader_epoch: LeaderEpoch(0),
-                    wanted: offset,
-                    synced: offset,
-                    last_fetched_epoch: LeaderEpoch(0),
-                    log_start: 0,
-                    max_bytes: 1,
-                };
-                manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &position).unwrap();
+                fetch(&manager, offset);
             }
             watch.check(&manager.table);
             sleep(TICK).await;
@@ -124,13 +141,64 @@ async fn a_leader_reports_a_replica_without_progress_unless_it_is_throttled() {
     assert_eq!(observe(|tick| Some(1 + tick / 10)).await, "");
     assert_eq!(observe(|_| Some(3)).await, stalled("it stays at offset 3 of 100"));
 
-    let config = |resource, name: &str, value: &str| MetadataRecord::Config {
-        resource,
-        name: name.into(),
-        value: Some(value.into()),
-    };
     log.tell(&manager, &[config(ConfigResource::topic("t"), FOLLOWER_THROTTLED_REPLICAS, "*")]);
     assert_eq!(observe(|_| Some(3)).await, stalled("it stays at offset 3 of 100"), "no rate is set");
+    log.tell(&manager, &[config(ConfigResource::broker(OTHER), FOLLOWER_THROTTLED_RATE, "0")]);
+    assert_eq!(observe(|_| Some(3)).await, stalled("its follower.replication.throttled.rate is 0"));
     log.tell(&manager, &[config(ConfigResource::broker(OTHER), FOLLOWER_THROTTLED_RATE, "1")]);
     assert_eq!(observe(|_| Some(3)).await, "");
+}
+
+/// A controller that gives the same result for every proposal; `None` is a timeout.
+#[derive(Default)]
+struct MockController(Mutex<Option<Result<(), ControllerError>>>);
+
+impl IsrChannel for MockController {
+    fn alter_partitions(
+        &self,
+        _: AlterPartitionRequest,
+    ) -> BoxFuture<'static, Option<Vec<Result<(), ControllerError>>>> {
+        Box::pin(std::future::ready(self.0.lock().clone().map(|result| vec![result])))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_isr_proposal_is_reported_until_the_controller_accepts_it() {
+    let (manager, _) = lone_leader();
+    let controller = Arc::new(MockController::default());
+    let Maintenance { isr, replicas, .. } = &manager.maintenance;
+    tokio::spawn(isr.clone().run(ME, || BrokerEpoch(1), replicas.clone(), controller.clone()));
+    let ineligible = ControllerError::IneligibleReplica(OTHER, "fenced".into());
+    for (result, expected) in [
+        (None, Some("change ISRs: no active controller responds")),
+        (Some(Err(ControllerError::NotReady("busy".into()))), Some("change ISRs: try again: busy")),
+        (Some(Err(ineligible)), Some("change the ISR of: replica 2 is not eligible for the ISR: fenced")),
+        (Some(Ok(())), None),
+    ] {
+        *controller.0.lock() = result;
+        manager.stalls().repeat_until_listed(expected.as_slice(), async || fetch(&manager, 100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_retention_and_log_deletion_are_reported_until_the_store_accepts_them() {
+    let (store, mut log) = (store(), Log::new());
+    let clock = Arc::new(TestClock::default());
+    let manager = start_with_clock(&store, clock.clone());
+    log.register(&manager, 1);
+    log.tell(&manager, &[alone("t", TOPIC), alone("deleted", OTHER_TOPIC)].concat());
+    log.tell(&manager, &[config(ConfigResource::topic("t"), "retention.ms", "1")]);
+    append(&manager, P, 0).unwrap();
+    store.commit();
+    store.set_queued_bytes_max(0);
+    log.tell(&manager, &[MetadataRecord::RemoveTopic { topic_id: OTHER_TOPIC }]);
+    let retry = async || {
+        clock.advance(TICK);
+        manager.maintenance.retention.retain();
+        manager.retry_unfinished();
+    };
+    let expected = ["apply retention to: the disk cannot keep up", "delete the log of: the disk cannot keep up"];
+    manager.stalls().repeat_until_listed(&expected, &retry).await;
+    store.set_queued_bytes_max(usize::MAX);
+    manager.stalls().repeat_until_listed(&[], &retry).await;
 }
