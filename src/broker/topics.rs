@@ -3,6 +3,7 @@
 use super::{ChannelError, ControllerChannel};
 use crate::config::server::{GroupSettings, TopicDefaults};
 use crate::config::{ConfigError, Settings};
+use crate::stalls::{Kind, Work};
 use parking_lot::Mutex;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
@@ -123,7 +124,13 @@ impl AskedTopics {
         });
         let channel = self.channel.clone();
         tokio::spawn(async move {
-            match channel.ask(request, TIMEOUT).await {
+            let response = channel.ask(request, TIMEOUT).await;
+            let work = Work::new(Kind::Metadata, format!("create or add replicas to {topic}"));
+            match &response {
+                Ok(_) => channel.stalls().clear(work),
+                Err(error) => channel.stalls().failed(work, error),
+            }
+            match response {
                 Ok(_) => tracing::info!(topic, "internal topic is ready"),
                 Err(ChannelError::Refused(ControllerError::NotReady(why))) => {
                     tracing::info!(topic, why, "cannot create the internal topic yet");

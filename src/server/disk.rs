@@ -56,7 +56,7 @@ impl Disk {
         let reserve_bytes = limits.reserve_bytes;
         let space = blocking(move || SpaceWatch::open(path, watermarks, reserve_bytes)).await?;
         let space = space.map_err(|e| StartError::Directory(format!("{}: {e}", config.data_dir.display())))?;
-        tasks.spawn_vital("the disk space monitor", space.clone().run(tasks.stop_token()));
+        tasks.spawn_vital("the disk space monitor", space.clone().run(node.pool.stalls().clone(), tasks.stop_token()));
         Ok(Self { space, obstacle: watch::Sender::new(None) })
     }
 

@@ -93,6 +93,8 @@ mod quorum_membership;
 mod security_tasks;
 mod sockets;
 mod space_watch;
+#[cfg(test)]
+mod stall_tests;
 mod view;
 
 pub use clock::NodeClock;

@@ -2,7 +2,7 @@
 //! whole procedure and why it is safe.
 
 use crate::broker::{ControllerChannel, QuorumAdmin, VoterChange};
-use crate::stalls::{Kind, Work};
+use crate::stalls::{Kind, Stalls, Work};
 use crate::storage::quorum_rebuild::record_voters;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
@@ -40,7 +40,8 @@ pub fn waiting_to_rejoin(node: NodeId) -> String {
 }
 
 /// Keeps the list of voters in the data directory up to date.
-pub async fn keep_voters_recorded(data_dir: PathBuf, mut images: watch::Receiver<Arc<MetadataImage>>) {
+pub async fn keep_voters_recorded(data_dir: PathBuf, mut images: watch::Receiver<Arc<MetadataImage>>, stalls: Stalls) {
+    let mut stall = stalls.guard(Work::new(Kind::Storage, "record the voters in the data directory"));
     let mut recorded = BTreeSet::new();
     loop {
         let voters: BTreeSet<NodeId> =
@@ -49,11 +50,13 @@ pub async fn keep_voters_recorded(data_dir: PathBuf, mut images: watch::Receiver
             let (path, written) = (data_dir.clone(), voters.clone());
             if let Some(Err(error)) = crate::storage::blocking(move || record_voters(&path, &written)).await {
                 tracing::warn!(%error, "cannot record the voters in the data directory; retrying");
+                stall.failed(error);
                 sleep(WRITE_RETRY).await;
                 continue;
             }
             recorded = voters;
         }
+        stall.succeeded();
         if images.changed().await.is_err() {
             return;
         }

@@ -6,6 +6,7 @@ use super::error::StartError;
 use crate::broker::{ChannelError, ControllerChannel, Metadata, MetadataCell};
 use crate::replica::Clock;
 use crate::security::audit::AuditLog;
+use crate::stalls::{Kind, Work};
 use rookery_raft::controller::security_control::{DelegationToken, SecurityCommand, SecurityResponse};
 use rookery_raft::controller::{CommandResponse, ControllerCommand, ControllerError};
 use rookery_raft::ids::NodeId;
@@ -21,8 +22,8 @@ const ANCHOR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Sends the node's own security commands to the controller.
 pub struct SecurityChannel {
-    metadata: MetadataCell,
-    channel: ControllerChannel,
+    pub(super) metadata: MetadataCell,
+    pub(super) channel: ControllerChannel,
 }
 
 impl SecurityChannel {
@@ -58,26 +59,37 @@ pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
     Ok(())
 }
 
-async fn anchor_audit(channel: SecurityChannel, node: NodeId, log: Arc<AuditLog>) {
+pub(super) async fn anchor_audit(channel: SecurityChannel, node: NodeId, log: Arc<AuditLog>) {
     let mut heads = log.heads();
     // The stored anchor, once this process has written it or compared it with the files.
     let mut expected = None;
+    let mut stall = channel.channel.stalls().guard(Work::new(Kind::Metadata, "anchor the audit log"));
     loop {
         let head = heads.wait_for(|head| head.is_some() && *head != expected).await.ok().and_then(|head| head.clone());
         let Some(head) = head else { return };
         let command = SecurityCommand::AnchorAudit { node, expected: expected.clone(), anchor: head.clone() };
         match channel.send(command).await {
-            Ok(SecurityResponse::Anchor(stored)) if stored == head => expected = Some(stored),
+            Ok(SecurityResponse::Anchor(stored)) if stored == head => {
+                stall.succeeded();
+                expected = Some(stored);
+            }
             Ok(SecurityResponse::Anchor(stored)) => match log.reconcile(&stored).await {
                 Ok(()) => {
+                    stall.succeeded();
                     let is_after_start = expected.replace(stored).is_none();
                     if is_after_start {
                         continue;
                     }
                 }
-                Err(error) => tracing::warn!(%error, "cannot compare the audit log with its anchor; retrying"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot compare the audit log with its anchor; retrying");
+                    stall.failed(error);
+                }
             },
-            response => tracing::debug!(?response, "cannot anchor the audit log; retrying"),
+            response => {
+                tracing::debug!(?response, "cannot anchor the audit log; retrying");
+                stall.failed(response.map_or_else(|error| error.to_string(), |_| "unexpected response".to_owned()));
+            }
         }
         sleep(ANCHOR_INTERVAL).await;
     }

@@ -9,6 +9,7 @@
 //! replaces a newer.
 
 use super::room::Room;
+use crate::stalls::{Kind, Stalls, Work};
 use crate::storage::disk_quota::DiskQuota;
 use crate::storage::disk_reserve::DiskReserve;
 use crate::storage::disk_space::{FileSystemSpace, SpaceGauge, SpacePressure, SpaceReading, Watermarks};
@@ -79,7 +80,7 @@ impl SpaceWatch {
     }
 
     /// Measure until told to stop.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn run(self: Arc<Self>, stalls: Stalls, stop: CancellationToken) {
         let mut next = Instant::now();
         // Beside the measurements: it may have to be written.
         let mut making: Option<tokio::task::JoinHandle<()>> = None;
@@ -97,7 +98,7 @@ impl SpaceWatch {
             next = Instant::now() + until_tick(self.interval());
             match measured {
                 Ok(true) if making.as_ref().is_none_or(tokio::task::JoinHandle::is_finished) => {
-                    making = Some(tokio::spawn(self.clone().make_reserve()));
+                    making = Some(tokio::spawn(self.clone().make_reserve(stalls.clone())));
                 }
                 Ok(_) => {}
                 // The runtime is shutting down.
@@ -113,7 +114,7 @@ impl SpaceWatch {
         if reading.level == DiskSpace::Ample && headroom > AMPLE_BYTES { AMPLE_INTERVAL } else { INTERVAL }
     }
 
-    async fn make_reserve(self: Arc<Self>) {
+    async fn make_reserve(self: Arc<Self>, stalls: Stalls) {
         let this = self.clone();
         let make = move || {
             let made = this.reserve.make();
@@ -124,10 +125,12 @@ impl SpaceWatch {
             }
             made
         };
+        let work = Work::new(Kind::Storage, "create the disk reserve file");
         match tokio::task::spawn_blocking(make).await {
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => stalls.clear(work),
             Ok(Err(error)) => {
                 tracing::warn!(%error, bytes = self.reserve.size(), "cannot create the disk reserve file; retrying");
+                stalls.failed(work, error);
                 tokio::time::sleep(MAKE_AGAIN).await;
             }
             Err(error) if error.is_cancelled() => {}

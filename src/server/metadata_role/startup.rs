@@ -88,7 +88,7 @@ async fn open_voter(
         space: disk.space.clone(),
     };
     tasks.control.spawn(tasks.vital.failure("the metadata quorum", keeper.run(tasks.stop_token())));
-    tasks.spawn(keep_voters_recorded(config.data_dir.clone(), quorum.images()));
+    tasks.spawn(keep_voters_recorded(config.data_dir.clone(), quorum.images(), node.pool.stalls().clone()));
     let rejoin = Rejoin {
         me: node.quorum_id(),
         former_ids: directory.former_ids().to_vec(),
