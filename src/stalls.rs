@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | has a task that retries it | [`Stalls::guard`], [`StallGuard::failed`] | on [`StallGuard::succeeded`], or when the guard is dropped |
 //! | is repeated by a client or a peer | [`Stalls::failed`] | on [`Stalls::clear`], or [`EXPIRES_AFTER`] after the last failure |
+//! | is repeated, and fails by a timeout | [`Stalls::timed_out`] | likewise, after [`TIMEOUT_EXPIRES_AFTER`] |
 //!
 //! Each node has one table. `PeerPool::stalls`, `PeerEvents::stalls` and `Admission::stalls` all
 //! return it. It holds at most [`ENTRIES_MAX`] entries of each [`Kind`], and [`TEXT_MAX`] bytes of
@@ -27,6 +28,8 @@ use tokio::time::Instant;
 pub(crate) const SHOWN_AFTER: Duration = Duration::from_secs(10);
 /// Longer than the retry backoff of the common Kafka clients.
 pub(crate) const EXPIRES_AFTER: Duration = Duration::from_secs(20);
+/// Longer than that backoff plus an attempt, which clients allow 30 to 60 s.
+const TIMEOUT_EXPIRES_AFTER: Duration = Duration::from_secs(90);
 const ENTRIES_MAX: usize = 1000;
 const TEXT_MAX: usize = 400;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -132,6 +135,8 @@ struct Table {
 struct Entry {
     first: Instant,
     last: Instant,
+    /// `None` if a guard ends the stall.
+    expires_after: Option<Duration>,
     cause: String,
 }
 
@@ -139,7 +144,12 @@ impl Stalls {
     /// Reports one failure of work that no task owns. It is shown once it has recurred for
     /// [`SHOWN_AFTER`].
     pub fn failed(&self, work: Work, cause: impl Display) {
-        self.record((work, UNGUARDED), Instant::now(), cause.to_string());
+        self.record((work, UNGUARDED), Instant::now(), Some(EXPIRES_AFTER), cause.to_string());
+    }
+
+    /// Like [`Self::failed`], for work whose attempts can take longer than [`EXPIRES_AFTER`].
+    pub fn timed_out(&self, work: Work, cause: impl Display) {
+        self.record((work, UNGUARDED), Instant::now(), Some(TIMEOUT_EXPIRES_AFTER), cause.to_string());
     }
 
     /// Ends a stall that was reported with [`Self::failed`]. Cheap enough to call on each success.
@@ -181,13 +191,14 @@ impl Stalls {
         }
     }
 
-    fn record(&self, key: (Work, u64), first: Instant, cause: String) {
+    fn record(&self, key: (Work, u64), first: Instant, expires_after: Option<Duration>, cause: String) {
         let kind = key.0.kind as usize;
         let mut table = self.table();
         let entries = &mut table.entries[kind];
         let known = entries.get(&key).map(|entry| entry.first);
         if known.is_some() || entries.len() < ENTRIES_MAX {
-            entries.insert(key, Entry { first: known.unwrap_or(first), last: Instant::now(), cause: shorten(cause) });
+            let first = known.unwrap_or(first);
+            entries.insert(key, Entry { first, last: Instant::now(), expires_after, cause: shorten(cause) });
             self.0.in_use[kind].store(true, Ordering::Relaxed);
         }
     }
@@ -199,8 +210,7 @@ impl Stalls {
         if table.swept.is_none_or(|at| now.duration_since(at) >= SWEEP_INTERVAL) {
             table.swept = Some(now);
             for (entries, in_use) in table.entries.iter_mut().zip(&self.0.in_use) {
-                entries
-                    .retain(|(_, owner), entry| *owner != UNGUARDED || now.duration_since(entry.last) < EXPIRES_AFTER);
+                entries.retain(|_, entry| entry.expires_after.is_none_or(|time| now < entry.last + time));
                 in_use.store(!entries.is_empty(), Ordering::Relaxed);
             }
         }
@@ -221,7 +231,7 @@ impl StallGuard {
     /// Starts the stall, or replaces its cause.
     pub fn failed(&mut self, cause: impl Display) {
         let since = *self.since.get_or_insert_with(Instant::now);
-        self.stalls.record(self.key.clone(), since, cause.to_string());
+        self.stalls.record(self.key.clone(), since, None, cause.to_string());
     }
 
     /// Ends the stall. Takes no lock unless there was a failure.

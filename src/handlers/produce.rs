@@ -21,9 +21,10 @@ use super::produce_verification::{Unverified, Verifications};
 use super::record_validation::{RecordRules, RecordValidator};
 use crate::broker::Broker;
 use crate::replica::{AppendOutcome, AppendRequest, NamedTopic, PLAIN_BYTES_MAX, ReplicaError, RequiredAcks};
-use crate::storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords};
+use crate::storage::{AppendInfo, AppendOrigin, CheckedAppendError, LeaderRecords, StorageError};
 use crate::telemetry::cached;
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use rookery_protocol::batch::{
     BatchError, InvalidRecords, ProduceRules, RECORD_ERRORS_MAX, RecordBatch, TimestampType,
 };
@@ -40,6 +41,7 @@ use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::TopicImage;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// Version 13 and above names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -137,6 +139,8 @@ struct Shared<'a> {
     version: i16,
     validator: RecordValidator<'a>,
     verifications: Verifications,
+    /// Only if the session awaits them.
+    local_writes: Option<Vec<oneshot::Receiver<Result<(), StorageError>>>>,
 }
 
 /// A histogram with the label `durability`.
@@ -163,7 +167,9 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     // That of the slowest topic.
     let mut fsync = false;
     let verifications = Verifications::of(handlers, &image, &request, version, by_id).await;
-    let mut shared = Shared { version, validator: RecordValidator::new(handlers.replicas.unpackers()), verifications };
+    let validator = RecordValidator::new(handlers.replicas.unpackers());
+    let local_writes = context.session.awaits_local_writes.then(Vec::new);
+    let mut shared = Shared { version, validator, verifications, local_writes };
     let mut record_errors_left = RECORD_ERRORS_MAX;
     for topic in request.topic_data {
         let named = NamedTopic::new(by_id, &topic.name, topic.topic_id);
@@ -198,6 +204,10 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, mut reque
     }
     let appended = tokio::time::Instant::now();
     by_durability!("rookery_produce_append_seconds", fsync).record((appended - began).as_secs_f64());
+    if let Some(writes) = shared.local_writes.take() {
+        // The acknowledgements report any failure.
+        let _ = tokio::time::timeout(LOCAL_TIMEOUT_MIN, join_all(writes)).boxed().await;
+    }
     if request.acks == 0 {
         let partitions = topics.into_iter().flat_map(|(.., partitions)| partitions);
         let errors = partitions.filter_map(|(.., appended)| appended.err()).map(|refusal| refusal.code);
@@ -307,6 +317,9 @@ async fn append(
     }
     let appended = partition.append_checked(LeaderRecords::Checked(batch), how, check)?;
     handlers.replicas.traffic().received(id.topic_id, &header);
+    if let Some(writes) = &mut shared.local_writes {
+        writes.push(partition.log().when_written());
+    }
     Ok(appended)
 }
 

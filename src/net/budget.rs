@@ -31,6 +31,8 @@ pub struct RequestBudget {
     /// The results of Produce requests that are written in parts. It overlaps the other pools, and
     /// no reader waits for it.
     part_results: Pool,
+    /// Their partitions that wait for followers. It also overlaps the other pools.
+    part_waits: Pool,
     frame_max: usize,
 }
 
@@ -45,7 +47,8 @@ impl RequestBudget {
     pub(super) fn of_parts(parts: [usize; 4]) -> Self {
         let [tiny, small, first_steps, large] = parts.map(|bytes| Pool::new("requests", bytes));
         let part_results = Pool::new("requests", large.total());
-        Self { tiny, small, first_steps, large, part_results, frame_max: usize::MAX }
+        let part_waits = Pool::new("requests", large.total());
+        Self { tiny, small, first_steps, large, part_results, part_waits, frame_max: usize::MAX }
     }
 
     /// Keeps frames of more than `bytes` from being held in memory (`oversized.rs`).
@@ -65,6 +68,10 @@ impl RequestBudget {
 
     pub(super) fn part_results(&self) -> &Pool {
         &self.part_results
+    }
+
+    pub(super) fn part_waits(&self) -> &Pool {
+        &self.part_waits
     }
 
     /// Like [`take`](Self::take), but never from the memory of small frames.

@@ -83,6 +83,11 @@ pub(super) enum Ended {
     SlowRequest { length: usize, arrived: usize, after: Duration, cause: TooSlow },
     #[error("{bytes} bytes of a request waited {} s for memory (queued.max.request.bytes)", MEMORY_WAIT_MAX.as_secs())]
     Crowded { bytes: usize },
+    #[error(
+        "the client left while its Produce request of {length} bytes was written in parts ({error}): send less at \
+         once, or raise the client's timeout or the broker's memory.budget"
+    )]
+    Abandoned { length: usize, error: io::Error },
     #[error("the client read less than 1 MiB of a response in {} s, and {cause}", .after.as_secs())]
     SlowResponse { after: Duration, cause: TooSlow },
     #[error("no request for {} s", .0.as_secs())]
@@ -102,7 +107,7 @@ impl Ended {
     fn refuses_valid_request(&self) -> bool {
         /// The first bytes of TLS and of HTTP read as longer lengths.
         const PLAUSIBLE_BYTES_MAX: i32 = 256 << 20;
-        matches!(self, Self::FrameLength(0..=PLAUSIBLE_BYTES_MAX, _) | Self::Crowded { .. })
+        matches!(self, Self::FrameLength(0..=PLAUSIBLE_BYTES_MAX, _) | Self::Crowded { .. } | Self::Abandoned { .. })
     }
 }
 
@@ -203,12 +208,14 @@ async fn serve(
         Err(reason) => {
             if reason.refuses_valid_request() {
                 let work = Work::new(Kind::Client, format!("accept requests from {}", info.peer.ip()));
-                limits.stalls.failed(work, &reason);
                 if let Ended::FrameLength(..) = reason {
+                    limits.stalls.failed(work, &reason);
                     metrics::counter!("rookery_net_requests_too_large_total", "api" => "unknown").increment(1);
                     if !refusal::is_time_to_log() {
                         return;
                     }
+                } else {
+                    limits.stalls.timed_out(work, &reason);
                 }
             }
             let client_software = client.session.client_software.as_deref();

@@ -47,7 +47,11 @@ pub(super) async fn handle(
     }
     if key == ApiKey::Produce {
         let writer = PartWriter::new(header, client, handler, budget, limits);
-        return Ok((writer.write(frame).await?, clock));
+        let length = frame.length;
+        return match writer.write(frame).await {
+            Err(Ended::Io(error)) => Err(Ended::Abandoned { length, error }),
+            handled => Ok((handled?, clock)),
+        };
     }
 
     let _prefix_memory = frame.reserve(budget.take(PREFIX_BYTES), PREFIX_BYTES).await?;

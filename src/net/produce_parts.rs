@@ -3,15 +3,17 @@
 //! A client such as franz-go puts one batch for each partition into a request, up to 100 MiB. No
 //! error makes it send smaller requests: it repeats a batch or fails it. So the reader collects
 //! batches into a **part**, passes that to the handler as a Produce request of its own, and reads
-//! on when it has the response. The client gets one response with the results of all parts.
+//! on when the local disk has it. The parts replicate meanwhile, and the client gets one response
+//! with the results of all of them.
 //!
 //! # Invariants
 //!
 //! 1. Batches are appended in the request's order, and before the connection's next request.
-//! 2. One part is in memory at a time, and none while the reader waits for memory. Waiting for each
-//!    response also keeps the parts from overflowing the disk's queue.
+//! 2. One part is in memory at a time, and none while the reader waits for memory. Waiting for the
+//!    local write keeps the parts from overflowing the disk's queue.
 //! 3. Each part passes authorization, quotas and validation like any other request.
-//! 4. The parts share the request's `timeout_ms`.
+//! 4. Each part has the whole `timeout_ms`, and its wait for followers delays no other part. The
+//!    connection's next request waits for all of them, which bounds how far followers fall behind.
 //! 5. A batch that is too large for memory by itself gets MESSAGE_TOO_LARGE. The Java client splits
 //!    it, and other clients fail it.
 //! 6. If there is no memory for more results, the remaining batches are neither written nor listed
@@ -22,7 +24,7 @@
 
 use super::connection::{Client, ConnectionLimits, Ended};
 use super::oversized::FrameStream;
-use super::{Handled, Reply, RequestBudget, RequestHandler, refusal};
+use super::{Handled, Reply, RequestBudget, RequestHandler, Session, refusal};
 use crate::memory::Held;
 use bytes::Buf;
 use rookery_protocol::batch::RECORD_ERRORS_MAX;
@@ -36,7 +38,9 @@ use rookery_protocol::messages::{
     ApiKey, ProduceRequest, ProduceResponse, RequestHeader, request_frame, response_frame,
 };
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::io::AsyncBufRead;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -44,6 +48,8 @@ use uuid::Uuid;
 const TOPIC_IDS_FROM: i16 = 13;
 /// The memory of one partition's entry or result, besides its records and its topic's name.
 const ENTRY_BYTES: usize = 256;
+/// At least what the handler keeps for a partition until that is acknowledged.
+const WAITING_BYTES: usize = 1 << 10;
 /// A part is in memory as batches and, for a moment, as a frame.
 const COPIES: usize = 2;
 
@@ -94,7 +100,9 @@ impl Results {
         self.throttle_time_ms = response.throttle_time_ms;
     }
 
-    fn into_response(self) -> ProduceResponse {
+    fn into_response(mut self) -> ProduceResponse {
+        // Parts complete in any order.
+        self.topics.values_mut().for_each(|results| results.sort_by_key(|result| result.index));
         let topic =
             |((name, topic_id), partition_responses)| TopicProduceResponse { name, topic_id, partition_responses };
         ProduceResponse {
@@ -108,13 +116,16 @@ impl Results {
 /// Writes one request.
 pub(super) struct PartWriter<'a, 'c> {
     header: RequestHeader,
-    client: &'a mut Client<'c>,
+    client: &'a Client<'c>,
+    session: Arc<Session>,
     handler: &'a dyn RequestHandler,
     budget: &'a RequestBudget,
     limits: &'a ConnectionLimits,
-    /// The request without its topics. `timeout_ms` is what earlier parts have left.
+    /// The request without its topics.
     request: ProduceRequest,
     part: Option<Part>,
+    /// Tasks, so that parts time out and release their memory while the reader waits.
+    replicating: JoinSet<Result<ProduceResponse, String>>,
     results: Results,
     result_bytes: usize,
     result_memory: Held,
@@ -123,7 +134,7 @@ pub(super) struct PartWriter<'a, 'c> {
 impl<'a, 'c> PartWriter<'a, 'c> {
     pub fn new(
         header: RequestHeader,
-        client: &'a mut Client<'c>,
+        client: &'a Client<'c>,
         handler: &'a dyn RequestHandler,
         budget: &'a RequestBudget,
         limits: &'a ConnectionLimits,
@@ -131,11 +142,13 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         Self {
             header,
             client,
+            session: Arc::new(Session { awaits_local_writes: true, ..Session::clone(&client.session) }),
             handler,
             budget,
             limits,
             request: ProduceRequest::default(),
             part: None,
+            replicating: JoinSet::new(),
             results: Results::default(),
             result_bytes: 0,
             result_memory: budget.part_results().nothing(),
@@ -154,6 +167,9 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         let is_complete = self.read_topics(&mut frame, is_flexible).await?;
         self.flush(&mut frame).await?;
         frame.skip(frame.remaining()).await?;
+        while let Some(response) = self.replicating.join_next().await {
+            self.collect(response)?;
+        }
         if !is_complete {
             self.budget.part_results().note_missed();
             self.report("the request has more partitions than fit into memory, so only the first are written");
@@ -255,12 +271,13 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         refusal::report(&self.limits.stalls, self.client.info, ApiKey::Produce, self.header.client_id.as_deref(), cause)
     }
 
-    /// Passes the current part to the handler, and waits for its response.
+    /// Passes the current part to the handler, and waits for its local write.
     async fn flush(&mut self, frame: &mut FrameStream<'_, impl AsyncBufRead + Unpin>) -> Result<(), Ended> {
         let Some(Part { topics, mut memory, .. }) = self.part.take() else { return Ok(()) };
         let began = Instant::now();
         let version = self.header.api_version;
-        // With acks=0 nothing would show when the disk has taken the part.
+        let partitions: usize = topics.iter().map(|topic| topic.partition_data.len()).sum();
+        // With acks=0 a failed write would go unnoticed.
         let acks = if self.request.acks == 0 { 1 } else { self.request.acks };
         let request = ProduceRequest { acks, topic_data: topics, ..self.request.clone() };
         let encoded = request_frame(&request, version, self.header.correlation_id, self.header.client_id.as_deref());
@@ -269,24 +286,36 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         encoded.advance(4);
         memory.keep(encoded.len());
 
-        let _unanswered = self.limits.backlog.admit(encoded.len()).await;
-        let Client { info, session, .. } = &mut *self.client;
-        let mut handled = self.handler.handle_in_session(info, session, encoded, memory).await;
-        let appended = Instant::now();
-        let response = loop {
-            match handled {
-                Handled::Later(later) => handled = later.await,
-                Handled::Reply(reply) => break reply.frame.into_bytes().slice(4..),
-                Handled::Close(reason) => return Err(Ended::Refused(reason)),
-                Handled::NoReply => return Err(frame.malformed("a part got no response")),
-            }
-        };
-        let (_, response) =
-            read_response::<ProduceRequest>(response, version).map_err(|error| frame.malformed(error))?;
-        self.results.add(response);
-        let waited_ms = i32::try_from(appended.elapsed().as_millis()).unwrap_or(i32::MAX);
-        self.request.timeout_ms = self.request.timeout_ms.saturating_sub(waited_ms).max(0);
+        // The handler keeps this instead of `memory`, all of whose pool the next part may need.
+        let held = self.budget.part_waits().take(encoded.len().min(partitions * WAITING_BYTES)).await;
+        let _unwritten = self.limits.backlog.admit(encoded.len()).await;
+        let handled = self.handler.handle_in_session(self.client.info, &mut self.session, encoded, held).await;
+        if let Handled::Close(reason) = handled {
+            return Err(Ended::Refused(reason));
+        }
+        self.replicating.spawn(response_of(handled, version));
+        while let Some(response) = self.replicating.try_join_next() {
+            self.collect(response)?;
+        }
         frame.exclude(began.elapsed());
         Ok(())
     }
+
+    fn collect(&mut self, joined: Result<Result<ProduceResponse, String>, JoinError>) -> Result<(), Ended> {
+        self.results.add(joined.unwrap_or_else(|error| Err(error.to_string())).map_err(Ended::Refused)?);
+        Ok(())
+    }
+}
+
+/// An error is the reason to close the connection.
+async fn response_of(mut handled: Handled, version: i16) -> Result<ProduceResponse, String> {
+    let frame = loop {
+        match handled {
+            Handled::Later(later) => handled = later.await,
+            Handled::Reply(reply) => break reply.frame.into_bytes().slice(4..),
+            Handled::Close(reason) => return Err(reason),
+            Handled::NoReply => return Err("a part of a Produce request got no response".to_owned()),
+        }
+    };
+    read_response::<ProduceRequest>(frame, version).map(|(_, response)| response).map_err(|error| error.to_string())
 }

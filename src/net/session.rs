@@ -40,6 +40,8 @@ pub struct Session {
     /// Cancelled when the connection reads no more requests: the client has left, or the listener
     /// stops. Requests that were already read still run for a moment.
     pub(crate) closing: CancellationToken,
+    /// Produce returns to the reader only when the local disk has its batches (`produce_parts.rs`).
+    pub(crate) awaits_local_writes: bool,
 }
 
 impl Session {
@@ -52,6 +54,7 @@ impl Session {
             quotas: Arc::default(),
             client_software: None,
             closing: CancellationToken::new(),
+            awaits_local_writes: false,
         }
     }
 }

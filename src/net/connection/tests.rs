@@ -464,3 +464,39 @@ async fn a_client_that_blocks_flush_and_shutdown_is_disconnected() {
     timeout(2 * LONG, task).await.expect("both waits are bounded").unwrap();
     assert!(began.elapsed() >= LONG, "a client that delays no other has until the idle limit");
 }
+
+/// The stalls after a client has sent the same `start` of a request twice, and left after 30 s.
+async fn stalls_after_two_attempts(budget: &RequestBudget, start: &[u8]) -> Vec<String> {
+    let info = Arc::new(ConnectionInfo { id: 1, peer: ([127, 0, 0, 1], 1).into(), listener: "T".into() });
+    let stalls = Stalls::default();
+    let limits = ConnectionLimits { frame_bytes_max: LARGE, idle_max: LONG, backlog: Backlog::new(1 << 20), stalls };
+    let echo = Echo::default();
+    for _ in 0..2 {
+        let (mut client, server) = tokio::io::duplex(PIPE_BYTES);
+        let attempt = async move {
+            client.write_u32(LARGE as u32).await.unwrap();
+            client.write_all(start).await.unwrap();
+            sleep(STEP_TIME).await;
+        };
+        tokio::join!(attempt, run(server, tokio::io::sink(), &info, &echo, budget, &limits, CancellationToken::new()));
+    }
+    // The stall must last until the next attempt fails.
+    sleep(STEP_TIME).await;
+    limits.stalls.list().into_iter().map(|stall| stall.cause).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_repeatedly_gets_no_memory_is_a_stall() {
+    let budget = RequestBudget::new(1 << 20);
+    let _held = budget.take_first_step().await;
+    let causes = stalls_after_two_attempts(&budget, b"a").await;
+    assert!(matches!(&causes[..], [cause] if cause.contains("for memory")), "{causes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_repeatedly_abandons_a_produce_in_parts_is_a_stall() {
+    let budget = RequestBudget::new(1 << 20).with_frame_max(LARGE - 1);
+    let produce_v9 = [0, 0, 0, 9, 0, 0, 0, 1];
+    let causes = stalls_after_two_attempts(&budget, &produce_v9).await;
+    assert!(matches!(&causes[..], [cause] if cause.contains("in parts")), "{causes:?}");
+}
