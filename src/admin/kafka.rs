@@ -7,6 +7,7 @@
 //! client connects to their first PLAINTEXT listener, where it is anonymous.
 
 use super::NodeView;
+use super::memory::FetchSource;
 use crate::client::group_description::{GroupDescription, GroupType};
 use crate::client::share_groups::{self, ShareOffsets};
 use crate::client::{ClientConfig, ClientError, Connections, address, ask_in_turn, check};
@@ -218,9 +219,9 @@ impl Kafka {
     ) -> Result<T, ClientError> {
         let began = Instant::now();
         loop {
-            let error = match leader(&self.image(), topic, partition).and_then(|id| self.route(id)) {
-                Ok(Route { connections, address }) => {
-                    match attempt(Leader { connections, address, topic, partition }).await {
+            let error = match leader(&self.image(), topic, partition).and_then(|id| Ok((id, self.route(id)?))) {
+                Ok((id, Route { connections, address })) => {
+                    match attempt(Leader { kafka: self, id, connections, address, topic, partition }).await {
                         Ok(answer) => return Ok(answer),
                         Err(error) => error,
                     }
@@ -238,6 +239,8 @@ impl Kafka {
 
 /// The leader of a partition, during one attempt of [`Kafka::ask_leader`].
 pub struct Leader<'a> {
+    kafka: &'a Kafka,
+    id: NodeId,
     connections: Arc<Connections>,
     address: String,
     topic: &'a str,
@@ -245,6 +248,16 @@ pub struct Leader<'a> {
 }
 
 impl Leader<'_> {
+    pub(super) fn fetch_source(&self) -> FetchSource {
+        FetchSource { leader: self.id, principal: self.kafka.origin.principal.clone() }
+    }
+
+    /// Waits while the leader throttles the caller, as a request would.
+    pub(super) async fn await_quota(&self) -> Result<(), ClientError> {
+        let Some(envelopes) = &self.kafka.brokers.envelopes else { return Ok(()) };
+        envelopes.await_quota(self.id, &self.kafka.origin.principal).await
+    }
+
     /// Sends a request in a version no higher than `version_max`.
     pub async fn ask<R: Request>(&self, request: &R, version_max: i16) -> Result<R::Response, ClientError> {
         self.connections.ask(&self.address, request, version_max).await

@@ -7,11 +7,16 @@
 
 use super::Problem;
 use crate::memory::{self, Pool};
+use crate::principal::Principal;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
+use parking_lot::Mutex;
+use rookery_raft::ids::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -28,6 +33,15 @@ pub struct Memory {
     /// Fetched batches, until their records count in `bodies`. Only work on the node holds it,
     /// never a slow client, so requests wait for it. It overlaps `bodies`.
     fetches: Pool,
+    /// Limits the fetches in flight of each source to half of `fetches`, or to one.
+    sources: Arc<Mutex<BTreeMap<FetchSource, Weak<Pool>>>>,
+}
+
+/// Fetches that are slow together: their leader is silent, or it throttles their principal.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FetchSource {
+    pub leader: NodeId,
+    pub principal: Principal,
 }
 
 /// Bytes taken; given back when dropped.
@@ -35,7 +49,7 @@ pub struct Held(memory::Held);
 
 impl Memory {
     pub fn new(total: usize) -> Self {
-        Self { bodies: Pool::above(SMALL, "http", total), fetches: Pool::new("http", total) }
+        Self { bodies: Pool::above(SMALL, "http", total), fetches: Pool::new("http", total), sources: Arc::default() }
     }
 
     /// Nothing yet.
@@ -55,8 +69,22 @@ impl Memory {
     }
 
     /// Waits for the memory of a fetch. The caller must not hold that of another.
-    pub async fn for_fetch(&self, bytes: usize) -> Result<memory::Held, Problem> {
-        timeout(FETCH_WAIT_MAX, self.fetches.take(bytes)).await.map_err(|_| used_up())
+    pub async fn for_fetch(&self, bytes: usize) -> Option<memory::Held> {
+        timeout(FETCH_WAIT_MAX, self.fetches.take(bytes)).await.ok()
+    }
+
+    /// Waits until `source` may have another fetch of `bytes` in flight, and returns its guard.
+    pub(super) async fn fetch_turn(&self, source: FetchSource, bytes: usize) -> Option<(memory::Held, Arc<Pool>)> {
+        let pool = {
+            let mut sources = self.sources.lock();
+            sources.retain(|_, pool| pool.strong_count() > 0);
+            let known = sources.entry(source).or_default();
+            let pool = known.upgrade().unwrap_or_else(|| Arc::new(Pool::new("http", self.fetches.total() / 2)));
+            *known = Arc::downgrade(&pool);
+            pool
+        };
+        let held = timeout(FETCH_WAIT_MAX, pool.take(bytes)).await.ok()?;
+        Some((held, pool))
     }
 }
 
@@ -82,7 +110,7 @@ impl Held {
     }
 }
 
-fn used_up() -> Problem {
+pub(super) fn used_up() -> Problem {
     metrics::counter!("rookery_admin_requests_refused_total").increment(1);
     Problem::unavailable(
         "large requests or responses have used up this node's HTTP memory (memory.budget): retry, or use another node",

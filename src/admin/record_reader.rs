@@ -2,10 +2,12 @@
 //!
 //! A fetch returns its first batch whatever its size. So it first reserves memory for the topic's
 //! largest batch, and keeps what it needs of that until its records are counted as a response.
+//! All users share that memory, so a fetch releases it while its leader is slow. Further fetches of
+//! the same user from that leader wait for their turn without it.
 
-use super::kafka::Kafka;
+use super::kafka::{Kafka, Leader};
 use super::leaders::within;
-use super::memory::Held;
+use super::memory::{Held, used_up};
 use super::{Api, Problem};
 use crate::client::{
     BatchFilter, ClientError, EARLIEST, IsolationLevel, NAMED_TOPICS_VERSION_MAX, Unpacked, check, size_in_memory,
@@ -23,7 +25,9 @@ use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic, PartitionDat
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::image::MetadataImage;
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// Stored bytes per fetch. A larger batch is returned alone.
 pub const FETCH_BYTES: i32 = 1 << 20;
@@ -34,6 +38,7 @@ pub const SHOWN_COST: usize = 4;
 /// Stored bytes per fetch of a [`RecordReader`], whose callers often want a single record.
 const READER_FETCH_BYTES: i32 = 128 << 10;
 /// How long a silent leader holds the memory of a fetch.
+const RESERVED_FOR: Duration = Duration::from_millis(500);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// [`PlainBatches`] end with the batch that exceeds this size.
 const PLAIN_BYTES_MAX: usize = 4 << 20;
@@ -64,27 +69,7 @@ pub async fn fetch(
     max_bytes: i32,
     isolation: IsolationLevel,
 ) -> Result<Fetched, Problem> {
-    let mut expected = batch_bytes_max(api, &kafka.image(), &id.topic).max(max_bytes as usize);
-    loop {
-        let mut memory = api.memory.for_fetch(expected * FETCHED_COST).await?;
-        let (offset, data) = within(FETCH_TIMEOUT, ask_leader(kafka, id, offset, max_bytes, isolation)).await?;
-        let bytes = data.records.as_ref().map_or(0, Records::len);
-        if memory.try_grow_to(bytes * FETCHED_COST) {
-            memory.keep(bytes * FETCHED_COST);
-            return Ok(Fetched { offset, data, memory });
-        }
-        // The batch was written under a higher `max.message.bytes`.
-        expected = bytes;
-    }
-}
-
-async fn ask_leader(
-    kafka: &Kafka,
-    id: &TopicPartition,
-    offset: Option<i64>,
-    max_bytes: i32,
-    isolation: IsolationLevel,
-) -> Result<(i64, PartitionData), ClientError> {
+    let expected = batch_bytes_max(api, &kafka.image(), &id.topic).max(max_bytes as usize);
     let partition = id.partition;
     let fetched = kafka.ask_leader(&id.topic, partition, |leader| async move {
         let fetch_offset = match offset {
@@ -98,14 +83,59 @@ async fn ask_leader(
             topics: vec![FetchTopic { topic: (*id.topic).into(), partitions: vec![wanted], ..Default::default() }],
             ..Default::default()
         };
-        let response = leader.ask(&request, NAMED_TOPICS_VERSION_MAX).await?;
-        check(response.error_code, None)?;
-        let found = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let found = found.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
-        check(found.error_code, None)?;
-        Ok((fetch_offset, found))
+        let fetched = fetch_within_memory(api, &leader, &request, expected * FETCHED_COST).await?;
+        Ok(fetched.map(|(data, memory)| Fetched { offset: fetch_offset, data, memory }))
     });
-    fetched.await
+    within(FETCH_TIMEOUT, fetched).await?.ok_or_else(used_up)
+}
+
+/// `expected` is the memory to reserve. `None` means that it did not become free in time.
+async fn fetch_within_memory(
+    api: &Api,
+    leader: &Leader<'_>,
+    request: &FetchRequest,
+    mut expected: usize,
+) -> Result<Option<(PartitionData, memory::Held)>, ClientError> {
+    loop {
+        let Some(_turn) = api.memory.fetch_turn(leader.fetch_source(), expected).await else { return Ok(None) };
+        leader.await_quota().await?;
+        let Some(mut memory) = api.memory.for_fetch(expected).await else { return Ok(None) };
+        let mut response = pin!(leader.ask(request, NAMED_TOPICS_VERSION_MAX));
+        let response = match timeout(RESERVED_FOR, &mut response).await {
+            Ok(response) => response?,
+            Err(_) => {
+                memory.keep(0);
+                response.await?
+            }
+        };
+        check(response.error_code, None)?;
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let data = data.ok_or_else(|| ClientError::nothing_said_of("the partition"))?;
+        check(data.error_code, None)?;
+        let needed = data.records.as_ref().map_or(0, Records::len) * FETCHED_COST;
+        if memory.try_grow_to(needed) {
+            memory.keep(needed);
+            return Ok(Some((data, memory)));
+        }
+        if needed <= expected {
+            // The response was late, and another one might be too. The turn bounds what waits here.
+            return Ok(api.memory.for_fetch(needed).await.map(|memory| (data, memory)));
+        }
+        // The batch was written under a higher `max.message.bytes`.
+        expected = needed;
+    }
+}
+
+/// The bytes that JSON adds to keys and values beyond [`SHOWN_COST`]: it writes a control character
+/// of a text as `\u00XX`.
+pub(super) fn escape_bytes<'a>(fields: impl IntoIterator<Item = &'a (impl AsRef<[u8]> + 'a)>) -> usize {
+    let texts = fields.into_iter().filter_map(|field| std::str::from_utf8(field.as_ref()).ok());
+    5 * texts.flat_map(str::bytes).filter(|byte| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')).count()
+}
+
+/// [`escape_bytes`] of whole records, whose header values are shown in base64.
+pub(super) fn record_escape_bytes(records: &[Record]) -> usize {
+    escape_bytes(records.iter().flat_map(|record| record.key.iter().chain(&record.value)))
 }
 
 /// The result of decompressing the batches from `offset` on.
@@ -215,7 +245,7 @@ impl<'a> RecordReader<'a> {
     pub async fn page(&mut self, id: &TopicPartition, offset: i64) -> Result<RecordPage, Problem> {
         self.cached = None;
         let (page, bytes) = self.read(id, offset).await?;
-        self.kept_bytes += bytes;
+        self.reserve(bytes + record_escape_bytes(&page.records))?;
         Ok(page)
     }
 

@@ -5,7 +5,9 @@ mod download;
 mod partitions;
 mod search;
 
-use super::super::record_reader::{FETCH_BYTES, Fetched, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch};
+use super::super::record_reader::{
+    FETCH_BYTES, Fetched, RECORD_BYTES_MAX, SHOWN_COST, decoded, fetch, record_escape_bytes,
+};
 use super::super::time::rfc3339;
 use super::super::{Api, Problem};
 use super::resource::{List, ListMetadata, Metadata};
@@ -36,8 +38,6 @@ pub fn routes() -> OpenApiRouter<Api> {
 
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
-/// Text up to this size is always shown as text.
-const ESCAPED_BYTES_MAX: usize = 1 << 20;
 
 /// Selects the records to read.
 #[derive(Deserialize, IntoParams)]
@@ -98,16 +98,10 @@ pub struct Data {
 impl Data {
     pub fn of(bytes: &[u8]) -> Self {
         match std::str::from_utf8(bytes) {
-            Ok(text) if !is_mostly_escapes(bytes) => Self { r#type: "STRING", data: text.to_owned() },
-            _ => Self { r#type: "BINARY", data: BASE64.encode(bytes) },
+            Ok(text) => Self { r#type: "STRING", data: text.to_owned() },
+            Err(_) => Self { r#type: "BINARY", data: BASE64.encode(bytes) },
         }
     }
-}
-
-/// Whether a large text would more than double in JSON, where a control character takes six bytes.
-fn is_mostly_escapes(bytes: &[u8]) -> bool {
-    let is_control = |byte: &&u8| **byte < b' ' && !b"\t\n\r".contains(byte);
-    bytes.len() > ESCAPED_BYTES_MAX && bytes.iter().filter(is_control).count() > bytes.len() / 5
 }
 
 /// Read records from a partition (not part of Confluent's API)
@@ -142,11 +136,16 @@ async fn list_records(
     api.memory.take(fetched.records.as_ref().map_or(0, Records::len).min(FETCH_BYTES as usize))?;
     let end = fetched.last_stable_offset;
     let memory = Arc::new(memory);
+    let responses = api.memory.clone();
     let show = move |plain_bytes: usize| {
         // The work goes on if the client leaves.
         let _memory = memory;
         let Unpacked { records, next_offset } =
             unpack_fetched(fetched, offset, limit, RECORD_BYTES_MAX.min(plain_bytes / SHOWN_COST))?;
+        let _escapes = match responses.take(record_escape_bytes(&records)) {
+            Ok(held) => held,
+            Err(problem) => return Ok(problem.into_response()),
+        };
         let path = format!("topics/{topic}/partitions/{number}/records");
         let this = scope.url(&path);
         let is_more = next_offset > offset && next_offset < end;

@@ -6,7 +6,7 @@
 use super::{
     LOCK_MS, RECORDS_MAX, Scope, authorize_read, authorize_topic_id, duration, existing_group, group_id, in_range,
 };
-use crate::admin::record_reader::{SHOWN_COST, batch_bytes_max};
+use crate::admin::record_reader::{SHOWN_COST, batch_bytes_max, escape_bytes};
 use crate::admin::time::rfc3339;
 use crate::admin::v3::records::{Data, RecordHeaderData};
 use crate::admin::{Api, Problem, named, queues};
@@ -186,7 +186,8 @@ async fn default_topics(scope: &Scope, group: &str) -> Result<Vec<String>, Probl
 async fn respond(api: &Api, scope: &Scope, received: Vec<Received>) -> Result<Response, Problem> {
     let bytes: usize = received.iter().map(|received| size(&received.record)).sum();
     scope.caller.charge_consumed(bytes - RECORD_OVERHEAD * received.len());
-    let memory = timeout(MEMORY_TIMEOUT, api.memory.wait_for(bytes * SHOWN_COST)).await.map_err(|_| {
+    let escapes = escape_bytes(received.iter().flat_map(|one| one.record.key.iter().chain(&one.record.value)));
+    let memory = timeout(MEMORY_TIMEOUT, api.memory.wait_for(bytes * SHOWN_COST + escapes)).await.map_err(|_| {
         Problem::unavailable(
             "this node's HTTP memory is used up (memory.budget); the records return when their locks expire",
         )

@@ -1,6 +1,7 @@
 //! A matching record, copied out of its batch and truncated.
 
 use super::super::Data;
+use crate::admin::record_reader::escape_bytes;
 use rookery_protocol::batch::{RecordBatchHeader, RecordRef};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -67,6 +68,11 @@ impl FoundRecord {
             headers,
             header_count,
         }
+    }
+
+    pub fn escape_bytes(&self) -> usize {
+        let fields = self.headers.iter().map(|header| &header.value).chain([&self.key, &self.value]);
+        escape_bytes(fields.flatten().map(|field| &field.data))
     }
 
     pub fn size_in_memory(&self) -> usize {

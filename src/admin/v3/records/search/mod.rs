@@ -225,7 +225,8 @@ async fn read_page(
     }
     let merger = Merger { source: &reader, unpackers: &api.unpackers, filter_threads: &api.filter_threads, query };
     let page = merger.page(&mut cursor.partitions, errors, memory).await;
-    memory.grow_to(page.record_bytes * SHOWN_COST)?;
+    let escapes: usize = page.records.iter().map(FoundRecord::escape_bytes).sum();
+    memory.grow_to(page.record_bytes * SHOWN_COST + escapes)?;
 
     let remaining_offsets = cursor.partitions.values().map(Unread::count).fold(0, i64::saturating_add);
     let searched = logs.into_iter().map(|(partition_id, log)| SearchedPartition {
