@@ -7,7 +7,7 @@ use super::Handlers;
 use super::context::RequestContext;
 use super::request::log_dir;
 use crate::replica::Partition;
-use crate::storage::{self, disk_space::FileSystemSpace};
+use crate::storage::{self, disk_quota::space_of};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_log_dirs::{
@@ -31,7 +31,7 @@ pub async fn handle(
         result.error_code = ErrorCode::KafkaStorageError.code();
     } else {
         // A size that cannot be had stays −1: the logs are there all the same.
-        if let Some(Ok(space)) = storage::blocking(move || FileSystemSpace::of(&data_dir)).await {
+        if let Some(Ok(space)) = storage::blocking(move || space_of(&data_dir)).await {
             let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
             (result.total_bytes, result.usable_bytes) = (bytes(space.total), bytes(space.available));
         }

@@ -42,7 +42,7 @@ pub struct SpaceWatch {
     path: PathBuf,
     watermarks: Watermarks,
     reserve: DiskReserve,
-    quota: DiskQuota,
+    quota: Arc<DiskQuota>,
     gauge: Mutex<SpaceGauge>,
     /// What it still has to write counts as written, once it is open.
     store: OnceLock<Arc<RocksDbStore>>,
@@ -121,7 +121,6 @@ impl SpaceWatch {
             if made.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::QuotaExceeded) {
                 // Otherwise records would use up the quota, with no reserve to recover from that.
                 this.release_reserve()?;
-                this.measure();
             }
             made
         };
@@ -140,7 +139,10 @@ impl SpaceWatch {
 
     /// Measures and publishes; whether the reserve could be made now. Blocks.
     fn measure(&self) -> bool {
-        let mut gauge = self.gauge.lock();
+        self.measure_with(&mut self.gauge.lock())
+    }
+
+    fn measure_with(&self, gauge: &mut SpaceGauge) -> bool {
         let unflushed = self.store.get().map_or(0, |store| store.unflushed_bytes());
         let owed = unflushed.saturating_add(self.reserve.owed());
         let space = match FileSystemSpace::of(&self.path) {
@@ -150,8 +152,9 @@ impl SpaceWatch {
                 return false;
             }
         };
-        if self.quota.is_known() && self.reading.borrow().trouble().is_some() {
-            self.quota.recheck(self.ample_bytes(space));
+        let is_limited = self.quota.is_known() && self.reading.borrow().trouble().is_some();
+        if is_limited && self.quota.recheck(self.ample_bytes(space)) {
+            self.reserve.fit_into(space.total);
         }
         let space = self.quota.apply(space);
         let least = if self.reserve.is_released() { self.reserve.size() } else { 0 };
@@ -171,21 +174,23 @@ impl SpaceWatch {
         (2 * (soft.max(self.reserve.size()) + self.reserve.size())).max(PROBE_BYTES_MIN)
     }
 
-    /// Releases the reserve after a write has failed for lack of space, and finds out whether a
-    /// quota is the cause. Blocks.
+    /// Releases the reserve after a write has failed for lack of space, finds out whether a quota
+    /// is the cause, and measures. Blocks.
     fn release_reserve(&self) -> io::Result<()> {
         // Keeps a measurement from taking the released space for free space.
-        let _gauge = self.gauge.lock();
+        let mut gauge = self.gauge.lock();
         // Both stores report the same shortage. The second would measure without the reserve.
-        let is_explained = self.quota.is_known() && self.reserve.is_released();
+        let is_short = self.reading.borrow().level != DiskSpace::Ample;
+        let is_explained = is_short && self.quota.is_known() && self.reserve.is_released();
         let probe_bytes = self.reserve.size().max(PROBE_BYTES_MIN);
         let claims_space = FileSystemSpace::of(&self.path).is_ok_and(|space| space.available >= 2 * probe_bytes);
         let limit = if claims_space && !is_explained { self.quota.learn(probe_bytes) } else { None };
-        self.reserve.release()?;
+        let released = self.reserve.release();
         if let Some(limit) = limit {
             self.reserve.fit_into(limit);
         }
-        Ok(())
+        self.measure_with(&mut gauge);
+        released
     }
 
     fn take_in(&self, level: DiskSpace, space: FileSystemSpace, unflushed: u64) {
@@ -223,11 +228,7 @@ impl Room for SpaceWatch {
     fn met_the_end(self: Arc<Self>) -> BoxFuture<'static, DiskSpace> {
         async move {
             let this = self.clone();
-            let released = tokio::task::spawn_blocking(move || {
-                let released = this.release_reserve();
-                this.measure();
-                released
-            });
+            let released = tokio::task::spawn_blocking(move || this.release_reserve());
             match released.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::error!(%error, "failed to release the disk reserve file"),
@@ -246,4 +247,26 @@ fn write_ahead_bytes(database: &Path) -> u64 {
     let files = std::fs::read_dir(database).into_iter().flatten().flatten();
     let sizes = files.filter(|file| is_log(&file.path())).filter_map(|file| file.metadata().ok());
     sizes.map(|metadata| metadata.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_write_lowers_a_known_quota_while_the_reserve_is_out() {
+        let temp = tempfile::tempdir().unwrap();
+        let watermarks = Watermarks { soft: 2 << 20, hard: 1 << 20 };
+        let mut watch = SpaceWatch::open(temp.path().to_owned(), watermarks, 1 << 20).unwrap();
+        Arc::get_mut(&mut watch).unwrap().quota = DiskQuota::leaving(temp.path(), 64 << 20);
+        watch.reserve.release().unwrap();
+        std::fs::write(temp.path().join("records"), vec![1; 1 << 20]).unwrap();
+        assert!(watch.measure(), "the known quota has space for the reserve");
+
+        // Makes every test allocation fail.
+        std::fs::create_dir(temp.path().join("quota-probe")).unwrap();
+        watch.release_reserve().unwrap();
+        assert!(!watch.measure());
+        assert_eq!(watch.reading.borrow().level, DiskSpace::Reserve);
+    }
 }

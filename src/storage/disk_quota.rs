@@ -6,7 +6,7 @@
 //!
 //! | limit | becomes | when |
 //! |---|---|---|
-//! | unknown | the size of the directory, plus what can still be allocated | a write or the reserve failed for lack of space, the file system reports enough, and a test allocation fails |
+//! | unknown, or too high | the size of the directory, plus what can still be allocated | a write or the reserve failed for lack of space, the file system reports enough, and a test allocation fails |
 //! | known | unknown | space is short, and a test allocation shows that the quota was raised |
 //!
 //! While the limit is known, the directory is measured as if it filled a disk of that size. A test
@@ -20,11 +20,23 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// The smallest allocation that is tried, and the size of one write.
 const PIECE: u64 = 1 << 20;
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The quotas of this process. Like `statvfs`, [`space_of`] needs only a path to find them.
+static QUOTAS: Mutex<Vec<Weak<DiskQuota>>> = Mutex::new(Vec::new());
+
+/// The space at `path`, within the known quota of the data directory that contains it. Blocks.
+pub(crate) fn space_of(path: &Path) -> io::Result<FileSystemSpace> {
+    let space = FileSystemSpace::of(path)?;
+    let path = path.canonicalize()?;
+    let quota = QUOTAS.lock().iter().filter_map(Weak::upgrade).find(|quota| path.starts_with(&quota.directory));
+    Ok(quota.map_or(space, |quota| quota.apply(space)))
+}
 
 /// The quota of one data directory. All methods block.
 pub(crate) struct DiskQuota {
@@ -38,8 +50,22 @@ struct Known {
 }
 
 impl DiskQuota {
-    pub fn new(directory: PathBuf) -> Self {
-        Self { directory, known: Mutex::default() }
+    pub fn new(directory: PathBuf) -> Arc<Self> {
+        let directory = directory.canonicalize().unwrap_or(directory);
+        let quota = Arc::new(Self { directory, known: Mutex::default() });
+        let mut quotas = QUOTAS.lock();
+        quotas.retain(|quota| quota.strong_count() > 0);
+        quotas.push(Arc::downgrade(&quota));
+        quota
+    }
+
+    /// A known quota that leaves `free` bytes. The file system does not enforce it.
+    #[cfg(test)]
+    pub fn leaving(directory: &Path, free: u64) -> Arc<Self> {
+        let quota = Self::new(directory.to_owned());
+        let bytes = allocated_bytes(directory) + free;
+        *quota.known.lock() = Some(Known { bytes, probed_at: Instant::now() });
+        quota
     }
 
     pub fn is_known(&self) -> bool {
@@ -63,15 +89,18 @@ impl DiskQuota {
         Some(bytes)
     }
 
-    /// Forgets the limit if `ample` bytes can be allocated.
-    pub fn recheck(&self, ample: u64) {
+    /// Forgets the limit if `ample` bytes can be allocated, and returns whether it did.
+    pub fn recheck(&self, ample: u64) -> bool {
         let mut known = self.known.lock();
-        let Some(limit) = known.as_mut().filter(|limit| limit.probed_at.elapsed() >= PROBE_INTERVAL) else { return };
+        let Some(limit) = known.as_mut().filter(|limit| limit.probed_at.elapsed() >= PROBE_INTERVAL) else {
+            return false;
+        };
         limit.probed_at = Instant::now();
         if self.can_allocate(ample) {
             *known = None;
             tracing::info!("the disk quota of the data directory has free space again");
         }
+        known.is_none()
     }
 
     /// What the quota leaves of `space`.

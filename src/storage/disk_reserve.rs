@@ -39,6 +39,8 @@ const OPENING_PART: u64 = 4;
 /// The reserve of one data directory.
 pub struct DiskReserve {
     path: PathBuf,
+    /// The size without a quota.
+    size_max: u64,
     size: AtomicU64,
     held: AtomicU64,
     /// It was needed, and has not been made again.
@@ -50,9 +52,11 @@ pub struct DiskReserve {
 impl DiskReserve {
     /// The reserve of a directory on a file system of `total` bytes: a file that is there is held, if it is whole. Blocks.
     pub fn open(directory: &Path, bytes: u64, total: u64) -> io::Result<Self> {
+        let size_max = bytes.min(total / 8);
         let reserve = Self {
             path: directory.join(FILE),
-            size: AtomicU64::new(bytes.min(total / 8)),
+            size_max,
+            size: AtomicU64::new(size_max),
             held: AtomicU64::new(0),
             released: AtomicBool::new(false),
             wanted_back: AtomicBool::new(false),
@@ -120,12 +124,11 @@ impl DiskReserve {
         Ok(())
     }
 
-    /// Makes a reserve that is out no larger than on a file system of `total` bytes. Blocks.
+    /// Sizes the reserve for a file system of `total` bytes, but not below what it holds. Blocks.
     pub(crate) fn fit_into(&self, total: u64) {
         let _working = self.working.lock();
-        if self.held.load(Ordering::Acquire) == 0 {
-            self.size.fetch_min(total / 8, Ordering::AcqRel);
-        }
+        let size = self.size_max.min(total / 8).max(self.held.load(Ordering::Acquire));
+        self.size.store(size, Ordering::Release);
     }
 
     /// Whether it is out and could be made now: with `headroom` left beside what is owed for it, not below `soft`.

@@ -447,6 +447,11 @@ fn a_full_quota_is_a_full_disk() {
     cluster.rookery(&["topic", "create", "big", "--partitions", "1", "--replication-factor", "1"], "");
     fill(&cluster);
     disk.set_quota(2048);
+    cluster.until("the reserve has its configured size again", || {
+        // Only a node that is short of space tests its quota.
+        produce_megabytes(&cluster, "big");
+        std::fs::metadata(disk.data().join("reserve")).ok().filter(|reserve| reserve.len() == 64 << 20)
+    });
     cluster.wait_ready(0);
     cluster.produce("kept", 200..300);
     assert_eq!(cluster.consume("kept"), expected(300));

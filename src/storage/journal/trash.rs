@@ -22,7 +22,7 @@
 //! One lock guards both lists, and is never held over a system call; a file is on one list at most, so none is both cut and written over.
 
 use super::segment_id::SEGMENT_BYTES;
-use crate::storage::disk_space::FileSystemSpace;
+use crate::storage::disk_quota::space_of;
 use crate::storage::fs::{PIECE, RATE};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -191,7 +191,7 @@ impl Drop for Trash {
 
 impl Bin {
     fn is_short(&self, waiting: u64) -> bool {
-        FileSystemSpace::of(&self.directory).is_ok_and(|space| space.available.saturating_sub(waiting) < self.free_min)
+        space_of(&self.directory).is_ok_and(|space| space.available.saturating_sub(waiting) < self.free_min)
     }
 
     /// The thread.
@@ -315,6 +315,15 @@ mod tests {
             [left, put].iter().all(|file| file.metadata().unwrap().len() <= PIECE_MAX),
             "the rest was cut off before"
         );
+    }
+
+    #[test]
+    fn a_full_quota_is_a_shortage() {
+        let temp = tempfile::tempdir().unwrap();
+        let trash = Trash::on(temp.path(), 1).unwrap();
+        assert!(!trash.bin.is_short(0));
+        let _quota = crate::storage::disk_quota::DiskQuota::leaving(temp.path(), 0);
+        assert!(trash.bin.is_short(0));
     }
 
     #[test]

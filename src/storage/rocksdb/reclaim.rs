@@ -37,7 +37,8 @@ mod selection;
 mod tables;
 mod walk;
 
-use super::super::disk_space::{FileSystemSpace, SpacePressure};
+use super::super::disk_quota::space_of;
+use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
 use super::super::log_store::StagedBatch;
@@ -158,7 +159,7 @@ impl Reclaimer {
             return Ok(Vec::new());
         }
         // Compaction has to go on during a shortage, but relocation needs space to finish its work.
-        let free = FileSystemSpace::of(self.engine.index.path()).map_err(io_error)?.available;
+        let free = space_of(self.engine.index.path()).map_err(io_error)?.available;
         if free.saturating_sub(bytes) <= pressure.refused_below / 2 {
             return Err(StorageError::DiskFull("too little free space for compacted batches".into()));
         }
@@ -330,7 +331,7 @@ impl<'a> Pass<'a> {
     }
 
     fn free(&self) -> Result<u64, StorageError> {
-        FileSystemSpace::of(self.engine.index.path()).map(|space| space.available).map_err(io_error)
+        space_of(self.engine.index.path()).map(|space| space.available).map_err(io_error)
     }
 
     fn family(&self, name: &str) -> Arc<BoundColumnFamily<'a>> {

@@ -176,7 +176,7 @@ fn a_busy_cleaner_fills_whole_segments_and_a_shortage_seals_them_at_once() {
     stage(full - 1);
     let _leased = stage(1);
     // The trash keeps no spare file for long, or on a nearly full disk.
-    if started.elapsed() < AGE_MIN / 2 && FileSystemSpace::of(temp.path()).unwrap().available > 5 << 30 {
+    if started.elapsed() < AGE_MIN / 2 && space_of(temp.path()).unwrap().available > 5 << 30 {
         assert_eq!(bytes_of(temp.path(), "moved"), 2 * SEGMENT_BYTES, "the first file is reused");
     }
     store.set_space_pressure(super::tests::SHORT);

@@ -10,6 +10,7 @@ use super::selection::{Portion, RATE_MIN, SMALL_FILES_MAX};
 use super::tables::SMALL_TABLES_MAX;
 use super::walk::{PAUSE, PAUSES_MAX, STRIDE};
 use super::*;
+use crate::storage::disk_quota::DiskQuota;
 use crate::storage::rocksdb::database::class_family;
 use crate::storage::rocksdb::errors::store_error;
 use ::rocksdb::LiveFile;
@@ -88,6 +89,20 @@ fn a_deleted_log_kept_its_space_as_long_as_another_lived_beside_it() {
     assert!(shared.store.wants_to_reclaim(), "there may be another portion");
     shared.store.reclaim().unwrap();
     assert!(!shared.store.wants_to_reclaim());
+    shared.assert_all_is_kept();
+}
+
+#[test]
+fn relocation_and_staging_use_only_what_a_quota_leaves() {
+    let shared = Shared::new();
+    let store = &shared.store;
+    let _quota = DiskQuota::leaving(shared.temp.path(), 16 * MIB);
+    // Background work may still delete a few small files.
+    with_pass(store, |pass| assert!(pass.free().unwrap() < 64 * MIB));
+    store.set_space_pressure(SpacePressure { refused_below: 128 * MIB, ..SHORT });
+    let staged = store.stage_batches(store.generation(), &[vec![1; 20_000].into()]);
+    assert!(matches!(staged, Err(StorageError::DiskFull(_))));
+    shared.relocate();
     shared.assert_all_is_kept();
 }
 
