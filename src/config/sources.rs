@@ -217,8 +217,9 @@ impl Settings {
     /// is false if `--config` has named another file.
     pub(crate) fn apply_default_file(&mut self, path: &Path, is_read: bool) -> Result<(), ConfigError> {
         let is_from_file = |settings: &Self, name| is_read && matches!(settings.source(name), Source::File(_));
-        // The file's advertised addresses are those of its own listeners.
-        if is_from_file(self, "advertised.listeners") && self.is_set("listeners") && !is_from_file(self, "listeners") {
+        // The file's advertised addresses are those of its own listeners. A variable keeps them, as
+        // it does with the image's default arguments, which name the file with `--config`.
+        if is_from_file(self, "advertised.listeners") && matches!(self.source("listeners"), Source::Flag(_)) {
             self.reset("advertised.listeners");
         }
         let is_chosen = |name| self.is_set(name) && !is_from_file(self, name);
