@@ -24,15 +24,37 @@ const MIB: usize = 1 << 20;
 const SMALLEST_BUDGET: usize = 128 * MIB;
 
 fn start(nodes: usize, budget: usize) -> Cluster {
-    let mut cluster = Cluster::planned(&vec![Role::Both; nodes]);
-    (0..nodes).for_each(|i| cluster.launch_with(i, &["--set", &format!("memory.budget={budget}")]));
-    (0..nodes).for_each(|i| cluster.wait_ready(i));
+    start_roles(&vec![Role::Both; nodes], budget)
+}
+
+fn start_roles(roles: &[Role], budget: usize) -> Cluster {
+    let mut cluster = Cluster::planned(roles);
+    let budget = format!("--set=memory.budget={budget}");
+    // Leaders keep their leases without a controller.
+    (0..roles.len()).for_each(|i| cluster.launch_with(i, &[&budget, "--set=broker.session.timeout.ms=600000"]));
+    (0..roles.len()).for_each(|i| cluster.wait_ready(i));
     cluster
+}
+
+/// Pauses the last broker. First kills the controller, the node after it, which would fence it.
+fn silence_last_broker(cluster: &mut Cluster) {
+    let controller = cluster.nodes.len() - 1;
+    for i in 0..controller {
+        let has_topic = || metadata(cluster.nodes[i].kafka).topics.iter().any(|t| t.name.as_deref() == Some("t"));
+        cluster.until("the broker knows the topic", || has_topic().then_some(()));
+        cluster.wait_in_sync(i);
+    }
+    cluster.kill(controller);
+    cluster.pause(controller - 1);
 }
 
 /// Creates the topic `t` on the first node, and waits until that takes records.
 fn create_topic(cluster: &Cluster, partitions: i32, batch_bytes_max: usize) {
-    let replicas: serde_json::Map<_, _> = (0..partitions).map(|index| (index.to_string(), json!([1]))).collect();
+    create_topic_on(cluster, partitions, batch_bytes_max, |_| json!([1]));
+}
+
+fn create_topic_on(cluster: &Cluster, partitions: i32, batch_bytes_max: usize, replicas: fn(i32) -> Value) {
+    let replicas: serde_json::Map<_, _> = (0..partitions).map(|index| (index.to_string(), replicas(index))).collect();
     let configs = [json!({ "name": "max.message.bytes", "value": batch_bytes_max.to_string() })];
     let topic = json!({ "topic_name": "t", "replicas_assignments": replicas, "configs": configs });
     assert_eq!(Api::of(cluster, 0).ask("POST", "/topics", &topic.to_string()).0, 201);
@@ -106,6 +128,27 @@ fn produce_requests_of_100_mb_are_written_in_order_and_once_within_the_smallest_
         assert_eq!(results(&ask_on(&mut stream, 9, &next)), [("NONE", 2); PARTITIONS as usize]);
     });
     assert!(peak < SMALLEST_BUDGET, "{} MiB", peak / MIB);
+}
+
+#[test]
+fn a_partition_that_awaits_a_follower_does_not_delay_the_rest_of_a_large_produce_request() {
+    const PARTITIONS: i32 = 12;
+    let roles = [Role::Broker, Role::Broker, Role::Broker, Role::Broker, Role::Controller];
+    let mut cluster = start_roles(&roles, SMALLEST_BUDGET);
+    create_topic_on(&cluster, PARTITIONS, 4 * MIB, |index| json!([1, 2, if index == 0 { 4 } else { 3 }]));
+    let (api, port) = (Api::of(&cluster, 0), cluster.nodes[0].kafka);
+    // The second batch needs all the memory for large requests.
+    let batch = |index| (index, batch(RecordBatchBuilder::new(), if index == 1 { 3 * MIB } else { 999_000 }));
+    let request = ProduceRequest { timeout_ms: 300_000, ..produce(-1, (0..PARTITIONS).map(batch)) };
+    silence_last_broker(&mut cluster);
+    let producer = std::thread::spawn(move || ask(port, 9, &request));
+    cluster.until("the last partition is committed", || {
+        let (_, page) = api.ask("GET", &format!("/topics/t/partitions/{}/records", PARTITIONS - 1), "");
+        page[0]["data"].get(0).map(|_| ())
+    });
+    assert!(!producer.is_finished(), "the first partition still waits");
+    cluster.resume(3);
+    assert_eq!(results(&producer.join().unwrap()), [("NONE", 0); PARTITIONS as usize]);
 }
 
 #[test]
@@ -207,6 +250,38 @@ fn parallel_http_reads_of_large_records_stay_within_the_budget() {
     }
 }
 
+#[test]
+fn http_reads_from_a_silent_leader_do_not_fail_other_reads() {
+    let mut cluster = start_roles(&[Role::Broker, Role::Broker, Role::Controller], SMALLEST_BUDGET);
+    create_topic(&cluster, 1, MIB);
+    let api = Api::of(&cluster, 0);
+    assert_eq!(api.ask("POST", "/topics", r#"{"topic_name":"silent","replicas_assignments":{"0":[2]}}"#).0, 201);
+    let read = |topic| api.ask("GET", &format!("/topics/{topic}/partitions/0/records?offset=0"), "").0;
+    cluster.until("both leaders respond", || (read("t") == 200 && read("silent") == 200).then_some(()));
+    silence_last_broker(&mut cluster);
+    std::thread::scope(|scope| {
+        let readers: Vec<_> = (0..16).map(|_| scope.spawn(|| assert_eq!(read("silent"), 503))).collect();
+        cluster.until("the reads from the silent leader fail", || {
+            assert_eq!(read("t"), 200);
+            readers.iter().all(|reader| reader.is_finished()).then_some(())
+        });
+    });
+}
+
+#[test]
+fn large_text_of_control_characters_is_read_as_a_string() {
+    let cluster = start(1, SMALLEST_BUDGET);
+    create_topic(&cluster, 1, 2 * MIB);
+    let text = "\u{1}".repeat(MIB + 1);
+    let mut builder = RecordBatchBuilder::new();
+    builder.push(-1, None, Some(text.as_bytes()), &[]);
+    let request = produce(-1, [(0, builder.build().unwrap().into_bytes())]);
+    assert_eq!(results(&ask(cluster.nodes[0].kafka, 9, &request)), [("NONE", 0)]);
+    let value = &Api::of(&cluster, 0).get("/topics/t/partitions/0/records")["data"][0]["value"];
+    assert_eq!(value["type"], "STRING");
+    assert!(value["data"] == text);
+}
+
 /// A command that runs the binary under a limit of `prlimit`.
 fn limited(limit: &str) -> Command {
     let mut command = Command::new("prlimit");
@@ -286,6 +361,8 @@ fn the_default_config_keeps_the_data_on_the_volume_whatever_the_arguments() {
         let mut command = Command::new(BINARY);
         command.args(["server", argument, "--set=log.dirs.reserve.bytes=0", &format!("--peer=127.0.0.1:{peer}")]);
         command.current_dir(root.path()).env("ROOKERY_DEFAULT_CONFIG", "image.toml").stdin(Stdio::null());
+        // Unlike a flag, the variable keeps the image's advertised address.
+        command.env("ROOKERY_LISTENERS", format!("PLAINTEXT://127.0.0.1:{kafka}"));
         cluster.spawn(0, command);
         cluster.wait_ready(0);
         assert_eq!(metadata(kafka).brokers[0].host, host, "{argument}");
