@@ -1,10 +1,20 @@
-//! Followers whose disk is still syncing, on threads and in real time.
+//! Followers whose disk is still syncing. The disks run on real threads.
 
 use super::*;
 use crate::quorum::types::{CommittedLeader, LogIndexId};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+/// Keeps the paused clock from running ahead of the disks' threads: it stands still during a
+/// blocking task. Unlike real time, it does not jump past a lease when the machine pauses.
+async fn pace_the_clock() {
+    const STEP: Duration = Duration::from_millis(5);
+    while tokio::task::spawn_blocking(|| std::thread::sleep(STEP)).await.is_ok() {
+        tokio::time::sleep(STEP).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_controller_stays_active_while_all_followers_sync() {
+    tokio::spawn(pace_the_clock());
     let cluster = OnThreads::start().await;
     let leader = cluster.write(1, None).await;
     let status = leader.status();
@@ -17,9 +27,10 @@ async fn the_controller_stays_active_while_all_followers_sync() {
         async move { leader.submit(set(2)).await }
     });
 
+    cluster.within("both are syncing", || followers.iter().all(|v| !v.disk_stall().is_zero())).await;
     // Longer than two leases, after which a leader without responses resigns.
-    let have_waited = || followers.iter().all(|v| v.disk_stall() > Duration::from_secs(2));
-    cluster.within("it is active during the sync", || have_waited() && leader.is_active()).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.within("it is active during the sync", || leader.is_active()).await;
     assert!(!write.is_finished(), "a heartbeat acknowledges no entry");
     assert_eq!(value_of(&leader.image()), Some(1));
 
