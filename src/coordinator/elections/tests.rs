@@ -26,8 +26,15 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A registered broker that coordinates nothing.
+    /// A registered broker that coordinates nothing. A shard deletes the offsets of unknown topics
+    /// when it loads, so the topic of the commits exists.
     fn start() -> Self {
+        let mut fixture = Self::without_topics();
+        fixture.tell(&alone("t", TopicId(uuid::Uuid::from_u128(99))));
+        fixture
+    }
+
+    fn without_topics() -> Self {
         let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
         let replicas = start_with_clock(&store, clock.clone());
         log.register(&replicas, 1);
@@ -190,7 +197,7 @@ async fn groups_were_hashed_by_the_setting_and_not_by_the_partitions_that_the_to
 
 #[tokio::test]
 async fn a_shard_that_is_elected_before_its_publisher_runs_keeps_the_offsets_of_new_topics() {
-    let mut f = Fixture::start();
+    let mut f = Fixture::without_topics();
     f.tell(&alone(OFFSETS, TOPIC));
     f.until(Ok(-1)).await;
     let older = f.log.0.clone();
