@@ -109,7 +109,10 @@ impl DiskCondition {
 #[derive(Clone, Debug)]
 struct Session {
     epoch: BrokerEpoch,
+    /// The start of the session timeout. The controller moves it forward after its own pauses.
     last_contact: Duration,
+    /// When this controller last received a heartbeat.
+    last_heartbeat: Option<Duration>,
     applied: MetadataOffset,
     /// When it last said that it had applied everything.
     caught_up: Option<Duration>,
@@ -126,6 +129,7 @@ impl Session {
         Self {
             epoch,
             last_contact: now,
+            last_heartbeat: None,
             applied: MetadataOffset(-1),
             caught_up: None,
             connection_closed: false,
@@ -254,7 +258,13 @@ impl ClusterControl {
                 return Err(ControllerError::NotReady(format!("broker {} is being registered", request.id)));
             }
             if old.record.incarnation != request.incarnation && !old.fenced && self.session_is_alive(old, now) {
-                return Err(ControllerError::DuplicateBrokerRegistration(request.id));
+                // A duplicate exits, so only a heartbeat counts as proof of another process.
+                let heartbeat = self.sessions.get(&request.id).and_then(|session| session.last_heartbeat);
+                if heartbeat.is_some_and(|at| now.saturating_sub(at) <= self.config.session_timeout) {
+                    return Err(ControllerError::DuplicateBrokerRegistration(request.id));
+                }
+                let why = format!("the previous session of broker {} has not expired yet", request.id);
+                return Err(ControllerError::NotReady(why));
             }
         }
         let registration = RegisterBroker {
@@ -327,6 +337,7 @@ impl ClusterControl {
             *session = Session::new(epoch, now);
         }
         session.last_contact = now;
+        session.last_heartbeat = Some(now);
         session.connection_closed = false;
         session.applied = session.applied.max(request.applied_offset);
         if request.applied_offset >= batch.image().offset {

@@ -456,6 +456,22 @@ fn strangers_and_doubles_are_refused() {
 }
 
 #[test]
+fn an_overloaded_controller_does_not_take_a_restarted_broker_for_a_duplicate() {
+    let mut cluster = Cluster::with_brokers(1);
+    let online = [(directory(1, 0), DirectoryState::Online)];
+    let session = ControllerConfig::default().session_timeout;
+    // Each late check restarts the session timer of the dead process.
+    for _ in 0..3 {
+        cluster.now += session * 2;
+        cluster.ask(ControllerRequest::ExpireSessions).unwrap();
+        let response = cluster.register(1, &online);
+        assert!(matches!(response, Err(ControllerError::NotReady(_))), "{response:?}");
+    }
+    cluster.now += session * 2;
+    cluster.register(1, &online).unwrap();
+}
+
+#[test]
 fn a_broker_is_unfenced_only_once_it_has_applied_its_registration() {
     let mut cluster = Cluster::formed(1);
     cluster.register(1, &[(directory(1, 0), DirectoryState::Online)]).expect("registered");
