@@ -48,3 +48,16 @@ fn a_position_in_a_leader_epoch_that_the_topic_has_not_reached_is_out_of_range()
     assert_eq!(error_after(0), 0);
     assert_eq!(error_after(5), ErrorCode::OffsetOutOfRange.code());
 }
+
+#[test]
+fn a_position_in_a_deleted_topic_diverges_at_the_start_of_its_successor() {
+    let (cluster, mut request) = topic_with_records();
+    cluster.rookery(&["topic", "delete", "orders", "--yes"], "");
+    cluster.rookery(&["topic", "create", "orders", "--partitions", "1"], "");
+    cluster.produce("orders", 0..10);
+    let partition = &mut request.topics[0].partitions[0];
+    partition.fetch_offset = 3;
+    partition.last_fetched_epoch = 0;
+    let fetched = &ask(cluster.nodes[0].kafka, BY_NAME, &request).responses[0].partitions[0];
+    assert_eq!((fetched.error_code, fetched.diverging_epoch.end_offset), (0, 0));
+}

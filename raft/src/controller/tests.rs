@@ -9,6 +9,7 @@ mod large_clusters;
 mod large_decisions;
 mod moves;
 mod plans;
+mod recreated_topics;
 mod stopped_broker;
 
 use super::*;

@@ -7,7 +7,7 @@ use super::{
     EnsureInternalTopicRequest, Fitness, NewPartitions, NewTopic, Placement, PlacementBroker, TopicCreated,
     TopicDeleted, TopicRef,
 };
-use crate::ids::{DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, TopicId};
+use crate::ids::{DirectoryId, NodeId, PartitionEpoch, TopicId};
 use crate::image::{BrokerRegistration, MetadataImage, config_def};
 use crate::record::{
     Cause, ConfigResource, DirectoryList, LeaderRecoveryState, MetadataRecord, PartitionRegistration, ReplicaList,
@@ -85,8 +85,10 @@ impl TopicControl<'_> {
             partitions: replicas.len() as i32,
             replication_factor: replicas.first().map_or(0, |r| r.len() as i16),
         };
-        let registrations: Vec<_> =
-            replicas.into_iter().map(|replicas| self.new_partition(&image, replicas)).collect::<Result<_, _>>()?;
+        let registrations: Vec<_> = replicas
+            .into_iter()
+            .map(|replicas| self.new_partition(&image, &topic.name, replicas))
+            .collect::<Result<_, _>>()?;
         *budget -= created.partitions;
         if validate_only {
             return Ok(created);
@@ -166,6 +168,7 @@ impl TopicControl<'_> {
     fn new_partition(
         &mut self,
         image: &MetadataImage,
+        topic: &str,
         replicas: ReplicaList,
     ) -> Result<PartitionRegistration, ControllerError> {
         let directories: DirectoryList = replicas.iter().map(|r| self.directory_on(image, *r)).collect();
@@ -188,7 +191,7 @@ impl TopicControl<'_> {
             last_known_elr: ReplicaList::new(),
             recovery_state: LeaderRecoveryState::Recovered,
             leader,
-            leader_epoch: LeaderEpoch(0),
+            leader_epoch: image.topics.epoch_floors.of(topic),
             partition_epoch: PartitionEpoch(0),
             adding: ReplicaList::new(),
             removing: ReplicaList::new(),
@@ -314,7 +317,7 @@ impl TopicControl<'_> {
         };
         let mut records = Vec::new();
         for (partition, replicas) in (present..).zip(replicas) {
-            let registration = self.new_partition(&image, replicas)?;
+            let registration = self.new_partition(&image, &topic.name, replicas)?;
             records.push(MetadataRecord::Partition { topic_id: topic.id, partition, registration });
         }
         *budget -= additional;

@@ -29,7 +29,7 @@ use events::EventsDelta;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId};
 use crate::image::events::{Happening, cut};
 use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, ScramImage};
-use crate::record::{METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion};
+use crate::record::{FeatureLevel, METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -264,6 +264,9 @@ impl MetadataDelta {
                 open.partition_changed(topic, change.partition, &before, &after);
             }
             MetadataRecord::RemoveTopic { topic_id } => {
+                if self.features.is_finalized(FeatureLevel::METADATA_6) {
+                    self.topics.raise_epoch_floor(*topic_id)?;
+                }
                 let name = self.topics.remove(*topic_id)?;
                 self.configs.clear_topic(&name);
                 open.topic_deleted(&name);

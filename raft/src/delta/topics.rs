@@ -2,7 +2,7 @@
 
 use super::Impossible;
 use crate::ids::{TopicId, TopicIdPartition, TopicName};
-use crate::image::{TopicImage, TopicsImage};
+use crate::image::{EpochFloors, TopicImage, TopicsImage};
 use crate::record::{PartitionChange, PartitionRegistration};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,14 +72,17 @@ pub struct TopicsDelta {
     deleted: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Names taken by topics of this delta.
     created_names: BTreeMap<TopicName, TopicId>,
+    epoch_floors: EpochFloors,
 }
 
 impl TopicsDelta {
     pub(super) fn new(base: TopicsImage) -> Self {
-        Self { base, changed: BTreeMap::new(), deleted: BTreeMap::new(), created_names: BTreeMap::new() }
+        let epoch_floors = base.epoch_floors.clone();
+        Self { base, changed: BTreeMap::new(), deleted: BTreeMap::new(), created_names: BTreeMap::new(), epoch_floors }
     }
 
     pub(super) fn become_image(&mut self, new: &TopicsImage) {
+        self.epoch_floors = new.epoch_floors.clone();
         for old in self.base.iter().filter(|old| new.by_id(old.id).is_none()) {
             self.deleted.insert(old.id, old.clone());
         }
@@ -180,6 +183,15 @@ impl TopicsDelta {
         Ok((&topic.name, old, new))
     }
 
+    /// Makes later topics of the same name start above this topic's leader epochs.
+    pub(super) fn raise_epoch_floor(&mut self, id: TopicId) -> Result<(), Impossible> {
+        let topic = self.topic(id)?.apply();
+        if let Some(used) = topic.partitions.iter().map(|partition| partition.leader_epoch).max() {
+            self.epoch_floors.raise_above(&topic.name, used);
+        }
+        Ok(())
+    }
+
     /// Returns the name of the topic that is gone.
     pub(super) fn remove(&mut self, id: TopicId) -> Result<TopicName, Impossible> {
         let topic = self.topic(id)?;
@@ -206,6 +218,7 @@ impl TopicsDelta {
 
     pub(super) fn apply(&self) -> TopicsImage {
         let mut image = self.base.clone();
+        image.epoch_floors = self.epoch_floors.clone();
         for id in self.deleted.keys() {
             image.remove(*id);
         }

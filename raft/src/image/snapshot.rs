@@ -13,7 +13,7 @@
 
 use super::events::Event;
 use super::{BrokerRegistration, MetadataImage, TopicImage};
-use crate::ids::{MetadataOffset, TopicId, TopicName};
+use crate::ids::{LeaderEpoch, MetadataOffset, TopicId, TopicName};
 use crate::record::{
     AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, FeatureLevel, METADATA_VERSION_FEATURE,
     MetadataRecord, PartitionRegistration, QuotaEntity, RecordError, RegisterBroker, UserScramCredential,
@@ -49,6 +49,8 @@ mod tag {
     pub(super) const PARTITION: u64 = 11;
     pub(super) const EVENT: u64 = 12;
     pub(super) const VOTERS: u64 = 13;
+    /// From `metadata.version` 6.
+    pub(super) const EPOCH_FLOOR: u64 = 14;
 }
 
 /// Why a snapshot could not be written or read.
@@ -132,6 +134,13 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
         out.item(tag::FEATURE, |e| {
             e.string(name);
             e.i16(level);
+        })?;
+    }
+    // After the features, so that an older build names the `metadata.version` as the cause.
+    for (slot, floor) in &image.topics.epoch_floors.by_slot {
+        out.item(tag::EPOCH_FLOOR, |e| {
+            e.u64(*slot);
+            e.i32(floor.0);
         })?;
     }
     out.item(tag::PRODUCER_IDS, |e| e.i64(image.next_producer_id))?;
@@ -283,6 +292,9 @@ impl Builder {
                     return Err(RecordError::UnknownValue { what: METADATA_VERSION_FEATURE, value }.into());
                 }
                 self.image.features.levels.insert_mut(name, level);
+            }
+            tag::EPOCH_FLOOR => {
+                self.image.topics.epoch_floors.by_slot.insert_mut(input.u64()?, LeaderEpoch(input.i32()?));
             }
             tag::PRODUCER_IDS => self.image.next_producer_id = input.i64()?,
             tag::QUOTA => {

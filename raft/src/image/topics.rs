@@ -1,5 +1,6 @@
 //! Topics and partitions, by id and by name.
 
+use super::EpochFloors;
 use super::replica_index::ReplicaIndex;
 use crate::ids::{TopicId, TopicIdPartition, TopicName};
 use crate::record::PartitionRegistration;
@@ -35,6 +36,7 @@ pub struct TopicsImage {
     pub(crate) by_id: RedBlackTreeMapSync<TopicId, Arc<TopicImage>>,
     pub(crate) by_name: RedBlackTreeMapSync<TopicName, TopicId>,
     pub(super) replica_index: ReplicaIndex,
+    pub(crate) epoch_floors: EpochFloors,
 }
 
 impl TopicsImage {

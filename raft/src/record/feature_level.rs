@@ -58,6 +58,8 @@ impl FeatureLevel {
     pub const SHARE_2: Self = Self { level: 2, ..Self::SHARE_1 };
     /// The formats for the balancer, maintenance mode, credentials, ACLs, quotas and the audit log.
     pub const METADATA_5: Self = Self { name: METADATA_VERSION_FEATURE, level: 5, requires: &[] };
+    /// A recreated topic continues the leader epochs of the deleted one.
+    pub const METADATA_6: Self = Self { name: METADATA_VERSION_FEATURE, level: 6, requires: &[] };
 
     /// Every level that this build supports, each after its lower levels and those it requires.
     pub const ALL: &[Self] = &[
@@ -72,6 +74,7 @@ impl FeatureLevel {
         Self::SHARE_1,
         Self::SHARE_2,
         Self::METADATA_5,
+        Self::METADATA_6,
     ];
 
     /// The highest supported level of each feature.

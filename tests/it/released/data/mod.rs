@@ -2,9 +2,10 @@
 //!
 //! A fixture is one node's directory after three runs, the last ended by kill -9. Its data is
 //! spread over RocksDB tables, a journal tail, a metadata snapshot and the metadata log after it.
-//! `contents`, `exactly_once`, `queues` and `security` define that data, and `generator` writes it.
+//! `generator` writes that data, and the other modules define it.
 
 mod contents;
+mod deleted_topics;
 mod exactly_once;
 mod generator;
 mod queues;
@@ -61,6 +62,9 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         let batches = start_and_check(&mut cluster, stored);
         let has_transactions = metadata_version(&cluster, 0) >= exactly_once::METADATA_VERSION;
         let has_queues = metadata_version(&cluster, 0) >= queues::METADATA_VERSION;
+        if metadata_version(&cluster, 0) >= deleted_topics::METADATA_VERSION {
+            (0..RUNS).for_each(|run| deleted_topics::check(&cluster, run));
+        }
         if has_transactions {
             exactly_once::check_groups(&cluster);
         }
