@@ -124,13 +124,17 @@ fn a_pending_offset_of_the_new_topic_survives_and_the_old_offset_is_not_listed()
 }
 
 #[test]
-fn an_offset_without_a_topic_id_is_dropped_when_its_name_is_gone_or_changes_its_id() {
-    for (recreates, fails_over) in [(false, true), (true, false)] {
+fn an_offset_with_its_own_retention_is_dropped_when_its_name_is_gone_or_changes_its_id() {
+    // Released versions stored no topic id with it.
+    for (has_id, recreates, fails_over) in [(false, false, true), (false, true, false), (true, true, true)] {
         let mut f = Fixture::new(&[]);
-        let request = OffsetCommitRequest { retention_ms: Some(1 << 40), ..f.commit_request("a", 5) };
+        let mut request = OffsetCommitRequest { retention_ms: Some(1 << 40), ..f.commit_request("a", 5) };
+        if !has_id {
+            request.topics[0].topic_id = rookery_raft::ids::TopicId::NONE;
+        }
         f.bench.ask(GroupRequest::CommitOffsets(request)).unwrap();
         f.bench.fail_over(false);
-        assert_eq!(f.listed_offsets(), [5], "its record has no topic id");
+        assert_eq!(f.listed_offsets(), [5]);
         f.delete_unseen("a", recreates);
         if fails_over {
             f.bench.fail_over(false);

@@ -7,6 +7,9 @@
 //! | 2 | a classic group | 0–4 | key 2; value 3 |
 //! | 3 and above | other group types | see `modern/records.rs` | unknown types are kept |
 //!
+//! Version 1 of an offset has no field for the topic id, so the id follows the value. Kafka and all
+//! released versions ignore such bytes.
+//!
 //! From version 4 on a value has tagged fields: unknown ones are skipped, so that a newer broker may add some (KIP-915).
 
 use super::types::{GroupId, MemberId};
@@ -142,7 +145,12 @@ fn encode_offset(value: &OffsetAndMetadata) -> Bytes {
         expire_timestamp: value.expire_unix_ms.unwrap_or(-1),
         topic_id: value.topic_id.0,
     };
-    value.to_versioned_bytes(version).expect(BOUNDED)
+    let bytes = value.to_versioned_bytes(version).expect(BOUNDED);
+    if version == 1 && !value.topic_id.is_nil() {
+        [&bytes[..], value.topic_id.as_bytes()].concat().into()
+    } else {
+        bytes
+    }
 }
 
 fn encode_group(value: &GroupMetadata) -> Bytes {
@@ -189,7 +197,7 @@ pub(super) fn decode(record: &CoordinatorRecord) -> Result<Option<GroupChange>, 
     let malformed = |why: wire::DecodeError| DecodeError::Malformed { record_type, why: why.to_string() };
     match CoordinatorKey::decode(record.key.clone()).map_err(malformed)? {
         CoordinatorKey::OffsetCommit(key) => {
-            let value = read_value(record, record_type)?.map(decode_offset);
+            let value = read_value(record, record_type)?.map(|value| decode_offset(value, record));
             let (group_id, topic) = (Arc::from(&*key.group), Arc::from(&*key.topic));
             Ok(Some(GroupChange::Offset { group_id, topic, partition: key.partition, value }))
         }
@@ -213,14 +221,20 @@ fn read_value<V: Versioned>(record: &CoordinatorRecord, record_type: i16) -> Res
     }
 }
 
-fn decode_offset(value: OffsetCommitValue) -> OffsetAndMetadata {
+fn decode_offset(value: OffsetCommitValue, record: &CoordinatorRecord) -> OffsetAndMetadata {
+    /// The offset, the length of the metadata, and two timestamps.
+    const V1_FIXED_BYTES: usize = 26;
+    let appended_id = record.value.as_ref().and_then(|bytes| {
+        let fields = bytes.strip_prefix(&1_i16.to_be_bytes())?;
+        uuid::Uuid::from_slice(fields.get(V1_FIXED_BYTES + value.metadata.len()..)?).ok()
+    });
     OffsetAndMetadata {
         offset: value.offset,
         leader_epoch: value.leader_epoch,
         metadata: Arc::from(&*value.metadata),
         commit_unix_ms: value.commit_timestamp,
         expire_unix_ms: Some(value.expire_timestamp).filter(|at| *at >= 0),
-        topic_id: TopicId(value.topic_id),
+        topic_id: TopicId(appended_id.unwrap_or(value.topic_id)),
     }
 }
 
