@@ -12,6 +12,7 @@ use rookery_protocol::messages::offset_commit::{
 use rookery_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::{MetadataImage, TopicImage};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub async fn handle(
@@ -55,7 +56,31 @@ pub async fn handle(
         };
         handlers.groups.offset_commit(commit, version).await
     };
-    answer(&image, version, &request, result)
+    let mut response = answer(&image, version, &request, result);
+    send_classic_member_to_rebalance(handlers, &request, &mut response).await;
+    response
+}
+
+/// Java's classic consumer commits before it gives up a deleted partition. It would retry Kafka's
+/// UNKNOWN_TOPIC_OR_PARTITION for `max.poll.interval.ms`, and read none of its topics meanwhile.
+async fn send_classic_member_to_rebalance(
+    handlers: &Handlers,
+    request: &OffsetCommitRequest,
+    response: &mut OffsetCommitResponse,
+) {
+    let is_unknown = |p: &OffsetCommitResponsePartition| p.error_code == ErrorCode::UnknownTopicOrPartition.code();
+    let refused = response.topics.iter().filter(|topic| topic.partitions.iter().any(is_unknown));
+    let topics: BTreeSet<_> = refused.map(|topic| shared(&topic.name)).collect();
+    if topics.is_empty() || request.member_id.is_empty() {
+        return;
+    }
+    let subscribed =
+        handlers.groups.classic_subscriptions(shared(&request.group_id), shared(&request.member_id), topics).await;
+    for topic in response.topics.iter_mut().filter(|topic| subscribed.contains(&*topic.name)) {
+        for partition in topic.partitions.iter_mut().filter(|partition| is_unknown(partition)) {
+            partition.error_code = ErrorCode::RebalanceInProgress.code();
+        }
+    }
 }
 
 fn find<'a>(image: &'a MetadataImage, version: i16, topic: &OffsetCommitRequestTopic) -> Option<&'a Arc<TopicImage>> {

@@ -1,10 +1,15 @@
 //! Committed offsets when their topic is deleted, and readers of `__consumer_offsets`.
 
 use crate::harness::{Cluster, Role, ask, metadata};
-use crate::raw_clients::{Producer, send};
+use crate::raw_clients::{Producer, join_consumer_group, send};
+use rookery_protocol::ErrorCode;
+use rookery_protocol::messages::data::ConsumerProtocolSubscription;
 use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::join_group::JoinGroupRequestProtocol;
 use rookery_protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use rookery_protocol::messages::{FetchRequest, OffsetCommitRequest, OffsetFetchRequest};
+use rookery_protocol::messages::{
+    FetchRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
+};
 
 const SETTINGS: &[&str] = &[
     "--set=offsets.topic.num.partitions=1",
@@ -50,6 +55,51 @@ fn a_topic_that_is_recreated_while_the_coordinator_is_down_has_no_offsets() {
     let stable = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable: true, ..Default::default() };
     send(&cluster, 7, &stable, |r| r.error_code);
     assert_eq!(topics_with_offsets(&cluster), ["kept"]);
+}
+
+#[test]
+fn only_a_classic_member_is_sent_to_rebalance_by_a_commit_to_a_deleted_partition() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.launch_with(0, SETTINGS);
+    cluster.wait_ready(0);
+    ["kept", "deleted"].into_iter().for_each(|topic| create(&cluster, topic));
+    join_consumer_group(&cluster, "modern", "kept");
+    let subscription =
+        ConsumerProtocolSubscription { topics: vec!["kept".into(), "deleted".into()], ..Default::default() };
+    let join = JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 300_000,
+        rebalance_timeout_ms: 300_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata: subscription.to_bytes(0).unwrap() }],
+        ..Default::default()
+    };
+    let member = send(&cluster, 3, &join, |r| r.error_code).member_id;
+    let sync =
+        SyncGroupRequest { group_id: "g".into(), generation_id: 1, member_id: member.clone(), ..Default::default() };
+    send(&cluster, 3, &sync, |r| r.error_code);
+    cluster.rookery(&["topic", "delete", "deleted"], "");
+
+    let errors = |group: &str, member: &str| {
+        let topics = [("kept", 0), ("kept", 1), ("deleted", 0), ("other", 0)].map(|(name, partition_index)| {
+            let partitions = vec![OffsetCommitRequestPartition { partition_index, ..Default::default() }];
+            OffsetCommitRequestTopic { name: name.into(), partitions, ..Default::default() }
+        });
+        let request = OffsetCommitRequest {
+            group_id: group.into(),
+            member_id: member.into(),
+            generation_id_or_member_epoch: 1,
+            topics: topics.into(),
+            ..Default::default()
+        };
+        let topics = ask(cluster.nodes[0].kafka, 9, &request).topics;
+        topics.iter().map(|topic| ErrorCode::from_code(topic.partitions[0].error_code).unwrap()).collect::<Vec<_>>()
+    };
+    let [rebalance, unknown] = [ErrorCode::RebalanceInProgress, ErrorCode::UnknownTopicOrPartition];
+    assert_eq!(errors("g", &member), [ErrorCode::None, rebalance, rebalance, unknown]);
+    assert_eq!(topics_with_offsets(&cluster), ["kept"]);
+    assert_eq!(errors("g", "stranger")[1..], [unknown; 3]);
+    assert_eq!(errors("modern", "member")[1..], [unknown; 3]);
 }
 
 #[test]

@@ -154,6 +154,11 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
     /// Whether a member subscribes to `topic`. Its offsets then neither expire nor can be deleted.
     fn uses_topic(&self, topic: &str) -> bool;
 
+    /// Whether this member uses the classic protocol.
+    fn has_classic_member(&self, _member_id: &str) -> bool {
+        false
+    }
+
     /// Checks the member and epoch of an OffsetCommit or TxnOffsetCommit.
     fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode>;
 
