@@ -196,9 +196,11 @@ impl ReplicaService {
                     partition.follower_reports(request.broker, request.broker_epoch, asked, states.get(asked.id))
                 }
             };
-            if let Err(error) = heard {
-                // A read a moment later may find it right; the follower must mention it again all the same.
-                slot.session.lock().refuse(asked.id, error);
+            // Even if a later read accepts the position, the follower must send it again to count.
+            match heard {
+                Ok(FollowerLog::Continues(_)) => {}
+                Ok(FollowerLog::Restarts) => slot.session.lock().set_uncounted(asked.id),
+                Err(error) => slot.session.lock().refuse(asked.id, error),
             }
         }
         drop(taking_in);
@@ -340,9 +342,9 @@ impl ReplicaService {
         limit: ReadLimit,
         may_block: bool,
     ) -> Result<Option<FetchedPartition>, ReplicaError> {
-        let reported = {
+        let (reported, is_uncounted) = {
             let session = slot.session.lock();
-            session.refusal(asked.id).map_or(Ok(session.reported(asked.id)), Err)?
+            session.refusal(asked.id).map_or(Ok((session.reported(asked.id), session.is_uncounted(asked.id))), Err)?
         };
         let replica = self.replicas.replica(asked.id).ok_or(ReplicaError::UnknownTopicOrPartition)?;
         let mut read = replica.follower_read(slot.broker, slot.broker_epoch, asked)?;
@@ -352,6 +354,9 @@ impl ReplicaService {
             let diverging = Some(DivergingEpoch::restart_at(response.log_start));
             return Ok(Some(FetchedPartition { diverging, ..response }));
         };
+        if is_uncounted {
+            return Err(ReplicaError::OffsetNotAvailable);
+        }
         if limit.max_bytes > 0 || limit.at_least_one {
             if may_block {
                 read.read(limit)?;

@@ -33,6 +33,8 @@ struct Known {
     answered: bool,
     /// Why this mention did not count when it came: the answer, whatever a later read would find.
     refused: Option<ReplicaError>,
+    /// The leader did not count this position, because the follower had to restart its log.
+    is_uncounted: bool,
     /// Consumers read this partition from the follower.
     is_consumed: bool,
 }
@@ -118,6 +120,7 @@ impl ReplicaSession {
                 told,
                 answered: false,
                 refused: None,
+                is_uncounted: false,
                 is_consumed: false,
             };
             self.known.insert(asked.id, known);
@@ -173,6 +176,16 @@ impl ReplicaSession {
     /// Why the follower's last mention of a partition did not count, if it did not.
     pub fn refusal(&self, id: TopicIdPartition) -> Option<ReplicaError> {
         self.known.get(&id).and_then(|known| known.refused.clone())
+    }
+
+    pub(super) fn set_uncounted(&mut self, id: TopicIdPartition) {
+        if let Some(known) = self.known.get_mut(&id) {
+            known.is_uncounted = true;
+        }
+    }
+
+    pub(super) fn is_uncounted(&self, id: TopicIdPartition) -> bool {
+        self.known.get(&id).is_some_and(|known| known.is_uncounted)
     }
 
     /// The log end moved, or its leadership changed. `true`: a parked fetch should look.

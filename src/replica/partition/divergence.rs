@@ -8,11 +8,12 @@
 //!
 //! 1. A log keeps the epoch of the last record that it deleted, so that a position at its log start
 //!    can be compared. A log lacks it if it restarted empty, or if an earlier release trimmed it.
-//! 2. A follower outside the ISR counts only at a position that was compared, or with an empty log
-//!    at the leader's log start. Otherwise it restarts there ([`is_unverifiable`]). It holds no
-//!    record at or above that offset, so it loses none.
-//! 3. A follower in the ISR needs no such comparison: only an unclean election changes committed
-//!    history, and it leaves the leader alone in the ISR.
+//! 2. A follower counts only at a position that was compared, or with an empty log at the leader's
+//!    log start, where it forgets its open transactions. Otherwise it restarts there
+//!    ([`is_unverifiable`]). It holds no record at or above that offset, so it loses none.
+//! 3. Exempt is a follower in the ISR or ELR, or one that already counts in this leader epoch. Only
+//!    an unclean election changes committed history, and it leaves no such follower. It must not
+//!    restart: elected during the copy, it would use offsets again.
 //! 4. A consumer is never sent back to an offset below the log start.
 
 use crate::replica::error::ReplicaError;

@@ -37,6 +37,7 @@ use super::{Partition, Role, RoleState, check_epoch, position};
 use crate::planted::planted;
 use crate::replica::error::ReplicaError;
 use crate::replica::follower::fetcher::FetchPosition;
+use crate::replica::leader::state::LeaderState;
 use crate::replica::message::{DivergingEpoch, FetchPartition};
 use crate::storage::{CompactionState, LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
 use bytes::Bytes;
@@ -83,9 +84,12 @@ impl Partition {
             check_epoch(&role, asked.leader_epoch)?;
         }
         let leader = compaction.state_as_leader(&role)?;
-        let is_in_isr = || self.with_leader(|leading| leading.isr().in_maximal(from)) == Some(true);
+        let is_counted = |leading: &LeaderState| {
+            leading.isr().in_maximal(from) || leading.follower(from).is_some_and(|known| known.fetched.is_some())
+        };
+        let is_trusted = || role.elr.contains(&from) || self.with_leader(is_counted) == Some(true);
         let restarts =
-            must_restart(&role.log, leader, asked, follower) || (is_unverifiable(&role.log, asked) && !is_in_isr());
+            must_restart(&role.log, leader, asked, follower) || (is_unverifiable(&role.log, asked) && !is_trusted());
         Ok(if restarts { FollowerLog::Restarts } else { FollowerLog::Continues(leader) })
     }
 
@@ -96,8 +100,9 @@ impl Partition {
         broker_epoch: BrokerEpoch,
         asked: &FetchPartition,
         follower: CompactionState,
-    ) -> Result<(), ReplicaError> {
-        let clean_offset = match self.check_follower_log(from, asked, follower)? {
+    ) -> Result<FollowerLog, ReplicaError> {
+        let decision = self.check_follower_log(from, asked, follower)?;
+        let clean_offset = match decision {
             FollowerLog::Restarts if !planted!(CountRestartingFollower) => 0,
             _ => self.follower_fetch(from, broker_epoch, asked).map(|()| follower.clean_offset.max(asked.log_start))?,
         };
@@ -105,7 +110,7 @@ impl Partition {
         if let Some(leading) = replication.leading.as_mut().filter(|led| led.leader_epoch() == asked.leader_epoch) {
             leading.follower_cleaned(from, broker_epoch, clean_offset);
         }
-        Ok(())
+        Ok(decision)
     }
 
     /// Raises a leader's horizon as far as all replicas allow, and notifies the followers.
@@ -146,10 +151,11 @@ impl Partition {
             }
             // An empty log continues under any state, but its producers outlive their records. A
             // transaction whose marker never arrives would hold back the last stable offset.
-            if leader != CompactionState::default()
+            let is_uncompared = end.epoch == LeaderEpoch::NONE && !role.is_in_isr;
+            if (is_uncompared || leader != CompactionState::default())
                 && role.log.offsets().log_start == end.offset
                 && role.log.oldest_transaction_started_ms().is_some()
-                && !can_continue(role.log.compaction_state(), end.offset, leader)
+                && (is_uncompared || !can_continue(role.log.compaction_state(), end.offset, leader))
             {
                 role.log.truncate_fully_and_start_at(end.offset, end)?;
                 asked.epoch = LeaderEpoch::NONE;

@@ -142,6 +142,8 @@ pub(super) struct RoleState {
     pub partition_epoch: PartitionEpoch,
     pub leader: NodeId,
     is_in_isr: bool,
+    /// The eligible leader replicas (KIP-966).
+    elr: Box<[NodeId]>,
     /// Terms up to this one cannot be led (any more) by this replica: it led them before its store failed, or an
     /// earlier open of the store already held records of them.
     resigned: Option<LeaderEpoch>,
@@ -227,6 +229,7 @@ impl Partition {
                 leader: NodeId::NONE,
                 resigned: log.latest_epoch().map(|entry| entry.epoch),
                 is_in_isr: false,
+                elr: Box::default(),
                 closed: false,
                 given_up: None,
             }),
@@ -319,6 +322,16 @@ impl Partition {
         state: &PartitionState,
         brokers: &BTreeMap<NodeId, BrokerView>,
     ) -> Result<Applied, ReplicaError> {
+        self.apply_with_elr(state, &[], brokers)
+    }
+
+    /// [`apply`](Self::apply) with the ELR, which the released [`PartitionState`] cannot hold.
+    pub(crate) fn apply_with_elr(
+        &self,
+        state: &PartitionState,
+        elr: &[NodeId],
+        brokers: &BTreeMap<NodeId, BrokerView>,
+    ) -> Result<Applied, ReplicaError> {
         let now = self.context.clock.now();
         let mut role = self.role.write();
         let known = (role.leader_epoch, role.partition_epoch);
@@ -330,6 +343,7 @@ impl Partition {
         (role.leader_epoch, role.partition_epoch) = (state.leader_epoch, state.partition_epoch);
         role.leader = state.leader;
         role.is_in_isr = state.isr.contains(&self.context.node);
+        role.elr = elr.into();
         if role.closed {
             return Ok(Applied::Waits);
         }

@@ -399,7 +399,7 @@ impl Reconciler {
         let Some(partition) = self.table.get(id) else { return false };
         let state = partition_state(image, id, registration);
         let brokers = if state.leader == self.context.node { broker_views(image, &state) } else { BTreeMap::new() };
-        let applied = partition.apply(&state, &brokers);
+        let applied = partition.apply_with_elr(&state, &registration.elr, &brokers);
         let keeps_role = matches!(applied, Ok(Applied::StillLeader | Applied::Nothing));
         match applied {
             Ok(Applied::BecameLeader) => {

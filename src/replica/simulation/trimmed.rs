@@ -30,7 +30,7 @@ struct History {
     /// Batches that `NEW` writes.
     written: i64,
     new_start: i64,
-    /// Whether empty logs lose their leader epochs, as in the directories of earlier releases.
+    /// Whether logs lack the epochs of deleted records, as in the directories of earlier releases.
     forgets_epochs: bool,
     crashes: bool,
 }
@@ -68,13 +68,20 @@ impl Metadata {
         assert_eq!(replica.partition.apply(&self.state, &self.brokers), Ok(Applied::BecameLeader));
     }
 
-    /// Lets `follower` fetch until the leader has nothing more for it.
-    fn replicate(&self, leader: &Lone, id: NodeId, follower: &Lone) -> Result<(), String> {
+    fn fetcher(&self, id: NodeId, follower: &Lone) -> Fetcher {
         let partition = &follower.partition;
         let epoch = self.state.leader_epoch;
         partition.apply(&self.state, &self.brokers).unwrap();
         let mut fetcher = Fetcher::new(ClusterId::NONE, id, BrokerEpoch(id.0.into()), FetcherConfig::default());
         fetcher.start(PARTITION, epoch, partition.follower_position(epoch).unwrap());
+        fetcher
+    }
+
+    /// Lets `follower` fetch until the leader has nothing more for it.
+    fn replicate(&self, leader: &Lone, id: NodeId, follower: &Lone) -> Result<(), String> {
+        let partition = &follower.partition;
+        let epoch = self.state.leader_epoch;
+        let mut fetcher = self.fetcher(id, follower);
         for _ in 0..10 {
             let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap()).unwrap();
             let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
@@ -85,7 +92,7 @@ impl Metadata {
             };
             match event {
                 FetchEvent::Records { asked, batches, high_watermark, log_start, .. } => partition
-                    .append_as_follower(epoch, asked, &batches, high_watermark)
+                    .append_fetched(epoch, asked, &batches, high_watermark, Default::default())
                     .and_then(|_| partition.follow_log_start(epoch, log_start)),
                 FetchEvent::Diverged { asked, diverging, .. } => {
                     partition.resolve_divergence(epoch, asked, diverging, Default::default()).map(drop)
@@ -120,12 +127,11 @@ fn trim(leader: &Lone, log_start: i64) {
 }
 
 fn restart(id: NodeId, replica: Lone, history: History) -> Lone {
-    let log = replica.partition.log();
-    if history.forgets_epochs && log.offsets().log_start == log.offsets().log_end {
-        log.truncate_fully_and_start_at(log.offsets().log_end, log.end()).unwrap();
-        replica.store.commit();
+    let replica = if history.crashes { replica.crashed(id) } else { replica };
+    if history.forgets_epochs {
+        replica.partition.log().forget_deleted_epoch();
     }
-    if history.crashes { replica.crashed(id) } else { replica }
+    replica
 }
 
 fn batches(replica: &Lone, from: i64) -> Vec<Bytes> {
@@ -185,8 +191,8 @@ fn a_follower_converges_wherever_the_logs_start() {
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
-#[test]
-fn an_in_sync_follower_keeps_an_empty_log_that_starts_above_the_leaders() {
+/// A leader with offsets 0 to 3, and a follower outside the ISR whose empty log starts at 4.
+fn follower_above_the_leaders_start() -> (Metadata, Lone, Lone) {
     let entry = Controller::new(&[OLD, NEW]).now().clone();
     let mut metadata = Metadata { state: entry.state, brokers: entry.brokers };
     let (leader, follower) = (Lone::new(OLD), Lone::new(NEW));
@@ -194,9 +200,40 @@ fn an_in_sync_follower_keeps_an_empty_log_that_starts_above_the_leaders() {
     write(&leader, 2, false);
     let log = follower.partition.log();
     log.truncate_fully_and_start_at(4, log.end()).unwrap();
-    metadata.state.isr.insert(NEW);
-    metadata.state.partition_epoch.0 += 1;
-    leader.partition.apply(&metadata.state, &metadata.brokers).unwrap();
-    metadata.replicate(&leader, NEW, &follower).unwrap();
-    assert_eq!((log.offsets().log_start, log.offsets().log_end), (4, 4));
+    follower.store.commit();
+    (metadata, leader, follower)
+}
+
+#[test]
+fn a_follower_that_could_be_elected_keeps_an_empty_log_that_starts_above_the_leaders() {
+    let in_isr = (&[OLD, NEW][..], &[][..]);
+    let in_elr = (&[OLD][..], &[NEW][..]);
+    // The leader can propose it again at any time, for the position that it has already counted.
+    let removed = (&[OLD][..], &[][..]);
+    let log_starts = [&[in_isr][..], &[in_elr], &[in_isr, removed], &[removed]].map(|steps| {
+        let (mut metadata, leader, follower) = follower_above_the_leaders_start();
+        metadata.brokers.get_mut(&NEW).unwrap().eligible = false;
+        for (isr, elr) in steps {
+            metadata.state.isr = isr.iter().copied().collect();
+            metadata.state.partition_epoch.0 += 1;
+            leader.partition.apply_with_elr(&metadata.state, elr, &metadata.brokers).unwrap();
+            metadata.replicate(&leader, NEW, &follower).unwrap();
+        }
+        follower.partition.log().offsets().log_start
+    });
+    assert_eq!(log_starts, [4, 4, 4, 0]);
+}
+
+#[test]
+fn a_position_that_becomes_valid_during_its_fetch_must_be_sent_again() {
+    let (metadata, leader, follower) = follower_above_the_leaders_start();
+    let mut fetcher = metadata.fetcher(NEW, &follower);
+    let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap()).unwrap();
+    trim(&leader, 4);
+    let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
+        unreachable!("a forced response");
+    };
+    assert!(fetcher.on_response(slot.response(partitions).0, Duration::ZERO).is_empty());
+    leader.service.begin(&fetcher.next_request(Duration::from_secs(60)).unwrap()).unwrap();
+    assert!(leader.partition.pending_proposal().is_some());
 }

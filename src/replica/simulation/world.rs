@@ -871,7 +871,8 @@ impl World {
         if entry.brokers[&node.id].epoch != node.broker_epoch {
             return;
         }
-        let applied = node.partition.apply(&entry.state, &entry.brokers);
+        let applied =
+            node.partition.apply_with_elr(&entry.state, &Vec::from_iter(entry.elr.iter().copied()), &entry.brokers);
         node.partition.update_metadata(&entry.brokers, MIN_INSYNC);
         match applied {
             Ok(Applied::BecameLeader) => {

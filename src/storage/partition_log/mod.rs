@@ -381,6 +381,14 @@ impl PartitionLog {
         Ok(state.epochs.latest().expect("just assigned"))
     }
 
+    /// Forgets the epoch of the last deleted record, as released versions did. Writes nothing.
+    #[cfg(test)]
+    pub(crate) fn forget_deleted_epoch(&self) {
+        let state = &mut *self.state.lock();
+        state.epochs.truncate_from_start(state.log_start);
+        state.epochs.truncate_from_end(state.log_end);
+    }
+
     /// The newest epoch.
     pub fn latest_epoch(&self) -> Option<EpochEntry> {
         self.state.lock().epochs.latest()
