@@ -10,6 +10,7 @@ use crate::broker::{ChannelError, Metadata};
 use crate::config::{ServerConfig, read_text};
 use crate::security::audit::Audit;
 use crate::security::sasl::scram::new_credential;
+use crate::stalls::{Kind, Work};
 use rookery_raft::controller::ControllerError;
 use rookery_raft::controller::security_control::{SCRAM_ITERATIONS, SecurityCommand, SecurityResponse, first_admin};
 use rookery_raft::record::{FeatureLevel, ScramMechanism, UserScramCredential};
@@ -60,6 +61,7 @@ async fn create(
     user: String,
     credentials: Result<Vec<UserScramCredential>, String>,
 ) -> Result<(), String> {
+    let mut stall = channel.channel.stalls().guard(Work::new(Kind::Metadata, "create the first admin"));
     loop {
         // The local image may be old. Without credentials, this succeeds if the admin exists.
         match channel.send(SecurityCommand::CreateFirstAdmin(credentials.clone().unwrap_or_default())).await {
@@ -72,7 +74,7 @@ async fn create(
             Err(ChannelError::Refused(ControllerError::InvalidRequest(why))) => {
                 return Err(credentials.err().unwrap_or_else(|| format!("{USER}: {why}")));
             }
-            Err(error) => tracing::debug!(%error, "cannot create the first admin; retrying"),
+            Err(error) => stall.failed(error),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -28,6 +28,7 @@ use super::room::{RETRY, Room, Steps, until_there_is_room};
 use crate::broker::{ControllerChannel, Registration};
 use crate::planted::planted;
 use crate::replica::{Clock, LogNews, ReplicaManager};
+use crate::stalls::{Kind, Work};
 use crate::storage::{self, LogConfig, LogDirectory, LogStore, StorageError};
 use rookery_raft::controller::{ControllerRequest, UpdateDirectoriesRequest};
 use rookery_raft::image::MetadataImage;
@@ -189,10 +190,15 @@ impl StoreKeeper {
             lost,
             renewed,
         });
+        let work = Work::new(Kind::Metadata, "report the data directory's state");
         match self.channel.ask(request, TELL_MAX).await {
-            Ok(_) => true,
+            Ok(_) => {
+                self.channel.stalls().clear(work);
+                true
+            }
             Err(error) => {
                 tracing::warn!(%error, "failed to report the data directory's state to the controller");
+                self.channel.stalls().failed(work, error);
                 false
             }
         }

@@ -384,6 +384,12 @@ pub trait LogStore: Send + Sync + 'static {
     /// Gives space of deleted batches back to the file system where that is worth it. Blocks; call after a retention pass.
     fn reclaim(&self) -> Result<(), StorageError>;
 
+    /// The failure that the last [`reclaim`](Self::reclaim) left for a later one to retry. Blocks.
+    #[doc(hidden)]
+    fn reclaim_failure(&self) -> Option<String> {
+        None
+    }
+
     /// Merges small tables of the index, to bound their number. [`reclaim`](Self::reclaim) does
     /// this too; call it regularly while nothing is deleted. Blocks.
     fn merge_tables(&self) -> Result<(), StorageError> {

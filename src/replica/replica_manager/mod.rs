@@ -223,6 +223,7 @@ impl ReplicaManager {
             traffic: traffic.clone(),
             producers_expired_ms: Default::default(),
             failed: Default::default(),
+            reclaim_stall: Default::default(),
             topic_configs: config.topic_configs.clone(),
             broker_configs: config.broker_configs.clone(),
         };

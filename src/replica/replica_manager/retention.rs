@@ -34,6 +34,7 @@ pub(super) struct Retention {
     pub producers_expired_ms: AtomicI64,
     /// The partitions on which the last pass failed.
     pub failed: Mutex<BTreeMap<TopicIdPartition, StallGuard>>,
+    pub reclaim_stall: Mutex<Option<StallGuard>>,
     pub topic_configs: Arc<TopicConfigs>,
     pub broker_configs: Arc<BrokerConfigs>,
 }
@@ -119,9 +120,20 @@ impl Retention {
         if !self.table.image.load().configs.table(StateTable::AutomaticMoves).is_empty() {
             self.logs.directory().store().expect_deletions();
         }
-        if let Err(error) = self.logs.directory().store().reclaim() {
-            tracing::warn!(%error, "failed to reclaim disk space");
-            self.logs.request_reclaim();
+        let failure = match self.logs.directory().store().reclaim() {
+            Ok(()) => self.logs.directory().store().reclaim_failure(),
+            Err(error) => {
+                tracing::warn!(%error, "failed to reclaim disk space");
+                self.logs.request_reclaim();
+                Some(error.to_string())
+            }
+        };
+        let mut stall = self.reclaim_stall.lock();
+        match (failure, stall.as_mut()) {
+            (None, _) => *stall = None,
+            // As for retention, one failed pass is no stall.
+            (Some(_), None) => *stall = Some(self.context.stalls.guard(Work::new(Kind::Storage, "reclaim disk space"))),
+            (Some(cause), Some(stall)) => stall.failed(cause),
         }
     }
 }

@@ -202,3 +202,16 @@ async fn failing_retention_and_log_deletion_are_reported_until_the_store_accepts
     store.set_queued_bytes_max(usize::MAX);
     manager.stalls().repeat_until_listed(&[], &retry).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn failing_space_reclamation_is_reported_until_a_pass_succeeds() {
+    use crate::storage::{LogStore, StorageError};
+    let store = store();
+    let manager = start_with_clock(&store, Arc::new(TestClock::default()));
+    let retry = async || manager.maintenance.retention.reclaim();
+    store.crash(0);
+    let expected = format!("reclaim disk space: {}", StorageError::Closed);
+    manager.stalls().repeat_until_listed(&[expected.as_str()], &retry).await;
+    store.reopen().unwrap();
+    manager.stalls().repeat_until_listed(&[], &retry).await;
+}

@@ -90,6 +90,7 @@ pub struct Reclaimer {
     /// Held while batches are staged. It may be taken under `history`.
     moved_files: Mutex<MovedFiles>,
     pinned_bytes: AtomicU64,
+    failure: Mutex<Option<String>>,
 }
 
 /// What one pass leaves for the next.
@@ -130,6 +131,7 @@ impl Reclaimer {
             history: Mutex::default(),
             moved_files: Mutex::default(),
             pinned_bytes: AtomicU64::new(0),
+            failure: Mutex::default(),
         }
     }
 
@@ -149,6 +151,11 @@ impl Reclaimer {
     /// Bytes of pinned segments that the last pass could neither free nor attribute to a batch.
     pub fn pinned_bytes(&self) -> u64 {
         self.pinned_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Why the last pass failed, or had to postpone a segment.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
     }
 
     /// See [`LogStore::stage_batches`](crate::storage::LogStore::stage_batches). Does not wait for
@@ -178,7 +185,14 @@ impl Reclaimer {
             // Range tombstones in a memtable make reads expensive.
             return pass.checkpoint();
         }
-        let next = pass.run().or_else(|error| {
+        let outcome = pass.run();
+        let postponed = pass.history.retry_at.len();
+        *self.failure.lock() = match &outcome {
+            Err(error) => Some(error.to_string()),
+            Ok(_) if postponed == 0 => None,
+            Ok(_) => Some(format!("{postponed} segments are unreadable, or there is too little space to copy them")),
+        };
+        let next = outcome.or_else(|error| {
             pass.go_on()?;
             tracing::warn!(%error, "cannot reclaim the space of deleted records yet");
             pass.checkpoint().map(|()| Some(AGE_MIN))

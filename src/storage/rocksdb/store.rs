@@ -779,6 +779,10 @@ impl LogStore for RocksDbStore {
         open.reclaimer.pass(&(self, &**open.engine.index.current()?), self.space_pressure())
     }
 
+    fn reclaim_failure(&self) -> Option<String> {
+        online(&self.open.read()).ok()?.reclaimer.failure()
+    }
+
     fn merge_tables(&self) -> Result<(), StorageError> {
         let open = self.open.read();
         let open = online(&open)?;

@@ -93,6 +93,19 @@ fn a_deleted_log_kept_its_space_as_long_as_another_lived_beside_it() {
 }
 
 #[test]
+fn a_failed_pass_names_its_cause_until_one_succeeds() {
+    let shared = Shared::new();
+    let segment = files_ending(shared.temp.path(), "journal").pop_first().unwrap();
+    let (directory, hidden) = (segment.parent().unwrap(), shared.temp.path().join("hidden"));
+    fs::rename(directory, &hidden).unwrap();
+    shared.store.reclaim().unwrap();
+    assert!(shared.store.reclaim_failure().unwrap().contains("No such file"));
+    fs::rename(hidden, directory).unwrap();
+    shared.relocate();
+    assert_eq!(shared.store.reclaim_failure(), None);
+}
+
+#[test]
 fn relocation_and_staging_use_only_what_a_quota_leaves() {
     let shared = Shared::new();
     let store = &shared.store;
