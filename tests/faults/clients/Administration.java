@@ -17,9 +17,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 /**
  * The long-lived consumers of the administration workload; see ../src/administration/.
  *
- * <p>Each group protocol has two, which subscribe to all topics. One has only default settings. It
- * can commit the leader epoch of a deleted topic, and then ignores the successor's metadata as
- * stale, so it is not judged on that topic. The other never commits, and is judged on all.
+ * <p>Each group protocol has two, which subscribe to all topics. One has only default settings, and
+ * the other never commits.
  */
 final class Administration {
     private static final long REPORT_NANOS = 250_000_000L;
@@ -91,7 +90,7 @@ final class Administration {
         for (String topic : topics) {
             try {
                 String notice = Files.readString(Path.of(workload.options.get("notices"), topic));
-                missing.add(new TopicPartition(topic, notice.split(" ").length - 2));
+                missing.add(new TopicPartition(topic, Integer.parseInt(notice) - 1));
             } catch (IOException e) {
                 // The harness has not described the topic yet.
             }

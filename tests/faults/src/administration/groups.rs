@@ -48,7 +48,7 @@ impl Operator {
             deck: Deck::new(&[Action::Reset, Action::Reset, Action::Delete, Action::DeleteOffset, Action::DeleteLive]),
             idle: (0..GROUPS).map(|n| format!("{PREFIX}idle-{n}")).collect(),
             replaced: 0,
-            live: consumers.iter().map(|consumer| format!("{PREFIX}{}", consumer.name)).collect(),
+            live: consumers.iter().map(|consumer| format!("{PREFIX}{consumer}")).collect(),
             next_offset: 0,
         }
     }

@@ -53,28 +53,14 @@ pub const PARTITIONS: i32 = 2;
 /// must not create a topic that was just deleted.
 pub const SETTINGS: [&str; 2] = ["log.retention.check.interval.ms=1000", "auto.create.topics.enable=false"];
 
-/// A long-lived consumer in a client program.
-#[derive(Debug, Clone, Copy)]
-pub struct Consumer {
-    /// Its name in the history and, after [`PREFIX`], its group.
-    pub name: &'static str,
-    /// The topics on which it has to make progress.
-    pub topics: &'static [&'static str],
-}
+/// The name of a long-lived consumer in the history and, after [`PREFIX`], of its group.
+pub type Consumer = &'static str;
 
-/// The consumers of a library. The client programs say why some are not judged on [`RECREATED`].
+/// The consumers of a library. Each has to make progress on all topics.
 pub fn consumers(library: Library) -> &'static [Consumer] {
     match library {
-        Library::Librdkafka => &[
-            Consumer { name: "librdkafka-classic", topics: &[PURGED, EXPIRING] },
-            Consumer { name: "librdkafka-assigned", topics: &[RECREATED] },
-        ],
-        Library::Java => &[
-            Consumer { name: "java-classic", topics: &[PURGED, EXPIRING] },
-            Consumer { name: "java-consumer", topics: &[PURGED, EXPIRING] },
-            Consumer { name: "java-classic-uncommitted", topics: &TOPICS },
-            Consumer { name: "java-consumer-uncommitted", topics: &TOPICS },
-        ],
+        Library::Librdkafka => &["librdkafka-classic", "librdkafka-consumer"],
+        Library::Java => &["java-classic", "java-consumer", "java-classic-uncommitted", "java-consumer-uncommitted"],
     }
 }
 
@@ -86,8 +72,8 @@ pub fn options(workloads: &[Workload], run: &Path) -> Vec<String> {
     ["--admin-prefix", PREFIX, "--notices", &notices(run).to_string_lossy()].map(str::to_owned).into()
 }
 
-/// A directory with a file for each topic: its id, then the leader epoch of each partition. With
-/// default settings, a client would need five minutes to notice a new partition by itself.
+/// A directory with a file for each topic, which holds its partition count. With default settings,
+/// a client would need five minutes to notice a new partition by itself.
 fn notices(run: &Path) -> PathBuf {
     run.join("notices")
 }

@@ -2,7 +2,7 @@
 //! or that fetches without pause. A later fault would often repair either, so the run checks
 //! both after every fault.
 
-use super::{Consumer, Event};
+use super::Event;
 use crate::history::{Line, Op, Time, Value};
 use anyhow::Result;
 use std::collections::HashMap;
@@ -66,18 +66,17 @@ impl Progress {
     }
 
     /// Describes a consumer that lacks a value from `first` on, in any of its partitions.
-    pub fn stalled(&self, consumer: &Consumer, partitions: &[(&str, i32)], first: Value) -> Option<String> {
+    pub fn stalled(&self, consumer: &str, partitions: &[(&str, i32)], first: Value) -> Option<String> {
         let lacks = |(topic, p): &&(&str, i32)| {
-            let newest = self.newest.get(&(consumer.name.to_owned(), (*topic).to_owned(), *p));
-            consumer.topics.contains(topic) && newest.is_none_or(|v| *v < first)
+            let newest = self.newest.get(&(consumer.to_owned(), (*topic).to_owned(), *p));
+            newest.is_none_or(|v| *v < first)
         };
         let missing: Vec<_> = partitions.iter().filter(lacks).map(|(topic, p)| format!("{topic}-{p}")).collect();
-        (!missing.is_empty()).then(|| format!("{} has none from {}", consumer.name, missing.join(", ")))
+        (!missing.is_empty()).then(|| format!("{consumer} has none from {}", missing.join(", ")))
     }
 
     /// Describes a consumer whose latest second, which must be after `since`, was not an idle one.
-    pub fn spinning(&self, consumer: &Consumer, since: Time) -> Option<String> {
-        let name = consumer.name;
+    pub fn spinning(&self, name: &str, since: Time) -> Option<String> {
         match self.fetch_rate(name, since) {
             None => Some(format!("{name} does not report its fetches")),
             Some(rate) => (rate > IDLE_FETCHES_PER_SECOND_MAX).then(|| format!("{name} sends {rate} fetches a second")),
@@ -98,7 +97,7 @@ mod tests {
     use super::*;
     use std::io::Write;
 
-    const CONSUMER: Consumer = Consumer { name: "c", topics: &["t"] };
+    const CONSUMER: &str = "c";
 
     fn delivery(consumer: &str, p: i32, v: Value) -> Line {
         let event = Event::Delivery { consumer: consumer.to_owned(), topic: "t".to_owned(), p, rows: vec![(0, v)] };
@@ -117,30 +116,30 @@ mod tests {
 
     #[test]
     fn a_consumer_needs_a_new_record_from_each_partition_of_its_topics() {
-        let partitions = [("t", 0), ("t", 1), ("t", 2), ("other", 0)];
+        let partitions = [("t", 0), ("t", 1), ("t", 2)];
         let mut progress = Progress::default();
         for line in [delivery("c", 0, 10), delivery("c", 1, 9), delivery("d", 2, 11)] {
             progress.add(line);
         }
-        assert_eq!(progress.stalled(&CONSUMER, &partitions, 10).as_deref(), Some("c has none from t-1, t-2"));
+        assert_eq!(progress.stalled(CONSUMER, &partitions, 10).as_deref(), Some("c has none from t-1, t-2"));
         for line in [delivery("c", 1, 12), delivery("c", 2, 11), delivery("c", 2, 3)] {
             progress.add(line);
         }
-        assert_eq!(progress.stalled(&CONSUMER, &partitions, 10), None);
+        assert_eq!(progress.stalled(CONSUMER, &partitions, 10), None);
     }
 
     #[test]
     fn a_consumer_spins_until_it_has_an_idle_second() {
-        assert_eq!(counted(&[0, 100, 200]).spinning(&CONSUMER, 0).as_deref(), Some("c sends 200 fetches a second"));
-        assert!(counted(&[0, 100, 200, 203]).spinning(&CONSUMER, 0).is_some());
-        assert_eq!(counted(&[0, 100, 200, 203, 206]).spinning(&CONSUMER, 0), None);
+        assert_eq!(counted(&[0, 100, 200]).spinning(CONSUMER, 0).as_deref(), Some("c sends 200 fetches a second"));
+        assert!(counted(&[0, 100, 200, 203]).spinning(CONSUMER, 0).is_some());
+        assert_eq!(counted(&[0, 100, 200, 203, 206]).spinning(CONSUMER, 0), None);
     }
 
     #[test]
     fn old_or_missing_counts_do_not_show_that_a_consumer_is_idle() {
-        assert!(counted(&[]).spinning(&CONSUMER, 0).is_some());
-        assert!(counted(&[0, 3, 6]).spinning(&CONSUMER, SECOND / 2).is_some());
-        assert!(counted(&[500, 600, 100]).spinning(&CONSUMER, 0).is_some());
+        assert!(counted(&[]).spinning(CONSUMER, 0).is_some());
+        assert!(counted(&[0, 3, 6]).spinning(CONSUMER, SECOND / 2).is_some());
+        assert!(counted(&[500, 600, 100]).spinning(CONSUMER, 0).is_some());
     }
 
     #[test]
@@ -153,7 +152,7 @@ mod tests {
         for (part, is_stalled) in [(head, true), (tail, false)] {
             file.write_all(part.as_bytes()).unwrap();
             progress.update().unwrap();
-            assert_eq!(progress.stalled(&CONSUMER, &[("t", 0)], 1).is_some(), is_stalled);
+            assert_eq!(progress.stalled(CONSUMER, &[("t", 0)], 1).is_some(), is_stalled);
         }
     }
 }

@@ -141,9 +141,8 @@ impl Operator {
 
     /// Replaces the topic's [notice](super::notices).
     fn publish(&self, topic: &MetadataResponseTopic) -> Result<()> {
-        let epochs: Vec<_> = topic.partitions.iter().map(|partition| partition.leader_epoch.to_string()).collect();
         let draft = self.notice.with_extension("new");
-        std::fs::write(&draft, format!("{} {}", topic.topic_id, epochs.join(" ")))?;
+        std::fs::write(&draft, topic.partitions.len().to_string())?;
         Ok(std::fs::rename(draft, &self.notice)?)
     }
 
