@@ -72,6 +72,7 @@ class Administration:
             reader.poll()
             if time.monotonic() - refreshed > REFRESH_SECONDS:
                 refreshed = time.monotonic()
-                if len(reader.consumer.assignment()) < sum(map(self.partition_count, topics)):
+                existing = {(topic, p) for topic in topics for p in range(self.partition_count(topic))}
+                if existing - {(assigned.topic, assigned.partition) for assigned in reader.consumer.assignment()}:
                     reader.refresh_metadata()
         reader.consumer.close()
