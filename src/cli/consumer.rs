@@ -11,11 +11,12 @@ use super::member::{Assignment, Member};
 use super::output::say;
 use super::record_output::Printer;
 use super::tries::Tries;
-use crate::client::{EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, unpack_fetched};
+use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, unpack_fetched};
 use anyhow::{Context, Result, bail};
+use rookery_protocol::batch::RecordBatches;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::fetch::{FetchPartition, FetchTopic};
+use rookery_protocol::messages::fetch::{EpochEndOffset, FetchPartition, FetchTopic};
 use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use rookery_raft::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
+const NO_EPOCH: i32 = -1;
 const RECORD_BYTES_MAX: usize = 256 << 20;
 /// How long a consumer that stops waits for a blocked write.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,6 +60,8 @@ struct Cursor {
     start: i64,
     /// The next offset to fetch.
     offset: i64,
+    /// The leader epoch of the record before `offset`, with which the broker checks the position.
+    epoch: i32,
     end: i64,
     is_assigned: bool,
 }
@@ -65,6 +69,24 @@ struct Cursor {
 impl Cursor {
     fn is_active(&self) -> bool {
         self.is_assigned && self.offset < self.end
+    }
+
+    fn seek(&mut self, offset: i64) {
+        if offset != self.offset {
+            self.offset = offset;
+            self.epoch = NO_EPOCH;
+        }
+    }
+
+    /// Goes back to where the log was truncated, which is its start if the topic was recreated.
+    fn truncate(&mut self, to: &EpochEndOffset) {
+        self.offset = self.offset.min(to.end_offset);
+        self.epoch = to.epoch;
+        self.start = self.start.min(self.offset);
+        if self.end != i64::MAX {
+            // The rest of the selection no longer exists.
+            self.end = self.offset;
+        }
     }
 }
 
@@ -83,6 +105,8 @@ pub struct Consumer {
     records_left: usize,
     writing: Option<PendingWrite>,
     uncommitted: BTreeMap<TopicPartition, i64>,
+    /// False once a broker lacks Fetch version 12.
+    sends_epochs: bool,
 }
 
 impl Consumer {
@@ -90,7 +114,16 @@ impl Consumer {
     pub async fn start(mut client: KafkaClient, selection: Selection, printer: Printer) -> Result<Self> {
         let cursors = client.patiently(async |client| cursors(client, &selection).await).await?;
         let records_left = selection.records_max;
-        Ok(Self { client, selection, printer, cursors, records_left, writing: None, uncommitted: BTreeMap::new() })
+        Ok(Self {
+            client,
+            selection,
+            printer,
+            cursors,
+            records_left,
+            writing: None,
+            uncommitted: BTreeMap::new(),
+            sends_epochs: true,
+        })
     }
 
     /// Reads the partitions that the group assigns, across rebalances, until the selection ends.
@@ -124,10 +157,10 @@ impl Consumer {
             }
             // All records of a partition that was added since the start are new.
             let end = if self.selection.end.is_some() { 0 } else { i64::MAX };
-            let added = Cursor { leader: -1, start: 0, offset: 0, end, is_assigned: true };
+            let added = Cursor { leader: -1, start: 0, offset: 0, epoch: NO_EPOCH, end, is_assigned: true };
             let cursor = self.cursors.entry(id.clone()).or_insert(added);
             cursor.is_assigned = true;
-            cursor.offset = committed.unwrap_or(cursor.offset);
+            cursor.seek(committed.unwrap_or(cursor.offset));
             match committed {
                 // Otherwise the next run would skip what an idle partition receives in between.
                 None => drop(self.uncommitted.insert(id, cursor.start)),
@@ -203,7 +236,14 @@ impl Consumer {
 
     /// Fetches from one broker and starts the write, even if some partitions fail.
     async fn poll(&mut self, leader: i32, in_group: bool) -> Result<()> {
-        let response = self.fetch(leader).await?;
+        let response = match self.fetch(leader).await {
+            Err(ClientError::Unsayable(_)) if self.sends_epochs => {
+                self.sends_epochs = false;
+                return Ok(());
+            }
+            response => response?,
+        };
+        check(response.error_code, None)?;
         let mut text = Vec::new();
         let mut offsets = BTreeMap::new();
         let mut out_of_range = Vec::new();
@@ -217,6 +257,13 @@ impl Consumer {
                     out_of_range.push((id, cursor.offset));
                     continue;
                 }
+                if data.error_code == ErrorCode::None.code() && data.diverging_epoch.end_offset >= 0 {
+                    cursor.truncate(&data.diverging_epoch);
+                    say(format_args!("warning: {id} was recreated or truncated; continuing at {}", cursor.offset));
+                    offsets.insert(id, cursor.offset);
+                    continue;
+                }
+                let batches = RecordBatches::new(data.records.clone().unwrap_or_default().into_bytes());
                 let checked = check(data.error_code, None).map_err(anyhow::Error::from);
                 match checked.and_then(|()| Ok(unpack_fetched(data, cursor.offset, usize::MAX, RECORD_BYTES_MAX)?)) {
                     Ok(fetched) => {
@@ -228,6 +275,8 @@ impl Consumer {
                         offsets.extend((next > cursor.offset).then_some((id, next)));
                         self.records_left -= count;
                         cursor.offset = fetched.next_offset;
+                        let read = batches.map_while(Result::ok).take_while(|b| b.base_offset() < fetched.next_offset);
+                        cursor.epoch = read.last().map_or(cursor.epoch, |batch| batch.header().partition_leader_epoch);
                     }
                     Err(error) => result = Err(error.context(format!("cannot fetch {id} at offset {}", cursor.offset))),
                 }
@@ -254,16 +303,20 @@ impl Consumer {
         let new = offset_at(&self.client, &id, leader, place, self.selection.isolation).await?;
         say(format_args!("warning: offset {old} of {id} is out of range; continuing at {new}"));
         self.uncommitted.insert(id.clone(), new);
-        self.cursors.entry(id).and_modify(|cursor| cursor.offset = new);
+        self.cursors.entry(id).and_modify(|cursor| {
+            cursor.offset = new;
+            cursor.epoch = NO_EPOCH;
+        });
         Ok(())
     }
 
-    async fn fetch(&self, leader: i32) -> Result<FetchResponse> {
+    async fn fetch(&self, leader: i32) -> Result<FetchResponse, ClientError> {
         let mut topics = BTreeMap::<&str, Vec<_>>::new();
         for (id, cursor) in self.cursors.iter().filter(|(_, cursor)| cursor.leader == leader && cursor.is_active()) {
             topics.entry(&id.topic).or_default().push(FetchPartition {
                 partition: id.partition,
                 fetch_offset: cursor.offset,
+                last_fetched_epoch: if self.sends_epochs { cursor.epoch } else { NO_EPOCH },
                 partition_max_bytes: 1 << 20,
                 ..Default::default()
             });
@@ -278,9 +331,7 @@ impl Consumer {
             topics,
             ..Default::default()
         };
-        let response = self.client.cluster().ask_node(leader, &request, NAMED_TOPICS_VERSION_MAX).await?;
-        check(response.error_code, None)?;
-        Ok(response)
+        self.client.cluster().ask_node(leader, &request, NAMED_TOPICS_VERSION_MAX).await
     }
 
     async fn refresh_leaders(&mut self) {
@@ -314,7 +365,7 @@ async fn cursors(client: &mut KafkaClient, selection: &Selection) -> Result<BTre
                 Some(place) => at(place).await?,
                 None => i64::MAX,
             };
-            cursors.insert(id, Cursor { leader, start: offset, offset, end, is_assigned: true });
+            cursors.insert(id, Cursor { leader, start: offset, offset, epoch: NO_EPOCH, end, is_assigned: true });
         }
     }
     Ok(cursors)

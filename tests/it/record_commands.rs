@@ -141,9 +141,13 @@ impl Member {
         std::io::read_to_string(self.process.stdout.as_mut().unwrap().take(length)).unwrap()
     }
 
+    fn signal(&self, signal: &str) {
+        assert!(Command::new("kill").args([signal, &self.process.id().to_string()]).status().unwrap().success());
+    }
+
     /// Returns the unread output.
     fn interrupt(mut self, cluster: &Cluster) -> String {
-        assert!(Command::new("kill").args(["-INT", &self.process.id().to_string()]).status().unwrap().success());
+        self.signal("-INT");
         assert!(cluster.until("the member exits", || self.process.try_wait().unwrap()).success());
         self.read(u64::MAX)
     }
@@ -175,6 +179,20 @@ fn members_share_partitions_and_hand_them_over_on_sigint() {
     assert_eq!(second.read(2), "c\n");
     assert_eq!(second.interrupt(&cluster), "");
     assert_eq!(run(&cluster, "consume t -g g --from-beginning -e", ""), "");
+}
+
+#[test]
+fn a_consumer_reads_a_recreated_topic_from_its_start() {
+    let cluster = start();
+    run(&cluster, "produce t -p 0", "a\nb");
+    let mut member = Member::start(&cluster);
+    assert_eq!(member.read(4), "a\nb\n");
+    member.signal("-STOP");
+    run(&cluster, "topic delete t", "");
+    run(&cluster, "topic create t --partitions 2", "");
+    run(&cluster, "produce t -p 0", "c\nd\ne\nf");
+    member.signal("-CONT");
+    assert_eq!(member.read(4), "c\nd\n");
 }
 
 #[test]
