@@ -31,17 +31,20 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 static QUOTAS: Mutex<Vec<Weak<DiskQuota>>> = Mutex::new(Vec::new());
 
 /// The space at `path`, within the known quota of the data directory that contains it. Blocks.
+/// Callers ask for every piece of a file, so the directory's size may be that of a recent scan.
 pub(crate) fn space_of(path: &Path) -> io::Result<FileSystemSpace> {
     let space = FileSystemSpace::of(path)?;
     let path = path.canonicalize()?;
     let quota = QUOTAS.lock().iter().filter_map(Weak::upgrade).find(|quota| path.starts_with(&quota.directory));
-    Ok(quota.map_or(space, |quota| quota.apply(space)))
+    Ok(quota.map_or(space, |quota| quota.limit(space, || quota.recent_size())))
 }
 
 /// The quota of one data directory. All methods block.
 pub(crate) struct DiskQuota {
     directory: PathBuf,
     known: Mutex<Option<Known>>,
+    /// The directory's size, and until when [`space_of`] uses it.
+    scanned: Mutex<Option<(u64, Instant)>>,
 }
 
 struct Known {
@@ -52,7 +55,7 @@ struct Known {
 impl DiskQuota {
     pub fn new(directory: PathBuf) -> Arc<Self> {
         let directory = directory.canonicalize().unwrap_or(directory);
-        let quota = Arc::new(Self { directory, known: Mutex::default() });
+        let quota = Arc::new(Self { directory, known: Mutex::default(), scanned: Mutex::default() });
         let mut quotas = QUOTAS.lock();
         quotas.retain(|quota| quota.strong_count() > 0);
         quotas.push(Arc::downgrade(&quota));
@@ -105,8 +108,20 @@ impl DiskQuota {
 
     /// What the quota leaves of `space`.
     pub fn apply(&self, space: FileSystemSpace) -> FileSystemSpace {
+        self.limit(space, || allocated_bytes(&self.directory))
+    }
+
+    /// Scans the directory for at most a tenth of the time.
+    fn recent_size(&self) -> u64 {
+        let mut scanned = self.scanned.lock();
+        let now = Instant::now();
+        scanned.take_if(|(_, until)| *until <= now);
+        scanned.get_or_insert_with(|| (allocated_bytes(&self.directory), now + 10 * now.elapsed())).0
+    }
+
+    fn limit(&self, space: FileSystemSpace, used: impl FnOnce() -> u64) -> FileSystemSpace {
         let Some(limit) = self.known.lock().as_ref().map(|limit| limit.bytes) else { return space };
-        let available = limit.saturating_sub(allocated_bytes(&self.directory));
+        let available = limit.saturating_sub(used());
         FileSystemSpace { available: space.available.min(available), total: space.total.min(limit) }
     }
 

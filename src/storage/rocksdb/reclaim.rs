@@ -263,7 +263,7 @@ impl<'a> Pass<'a> {
         }
         self.merge_tables()?;
 
-        self.history.retry_at.retain(|_, at| *at > Instant::now());
+        self.history.retry_at.retain(|id, at| *at > Instant::now() && files.sealed.iter().any(|file| file.id == *id));
         let deferred = files.set_aside(|file| self.history.retry_at.contains_key(&file.id));
         // Another link keeps the file's blocks allocated, so a copy would only add to them.
         let linked = files.set_aside(|file| file.is_linked) + self.linked_table_bytes;

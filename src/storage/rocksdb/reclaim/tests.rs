@@ -52,6 +52,8 @@ impl Shared {
         let written = kept.read(0, i64::MAX, EVERYTHING).unwrap().batches;
         directory.delete(&gone).unwrap();
         store.reclaim().unwrap();
+        // On a busy machine, a slow walk would postpone the next one.
+        reclaimer(&store).history.lock().next_walk = None;
         let shared = Self { store, kept, written, temp };
         assert!(shared.megabytes() >= 22 && !shared.store.wants_to_reclaim(), "a young file is left alone");
         shared
