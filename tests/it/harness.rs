@@ -278,6 +278,13 @@ impl Cluster {
     /// SIGSTOP: it hangs, and its connections stay open.
     pub fn pause(&self, i: usize) {
         self.signal(i, "STOP");
+        // The other threads run on until the one that receives the signal gets a processor.
+        let threads = format!("/proc/{}/task", self.nodes[i].process.as_ref().unwrap().0.id());
+        self.until("the node stops", || {
+            let entries = std::fs::read_dir(&threads).into_iter().flatten().flatten();
+            let mut states = entries.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+            states.all(|state| state.contains(") T ")).then_some(())
+        });
     }
 
     /// SIGCONT.

@@ -1,6 +1,6 @@
 //! Work that keeps failing is shown on every node, and a node without current metadata says so.
 
-use crate::harness::{BINARY, Cluster, Role, rookery};
+use crate::harness::{BINARY, Cluster, Role, metadata, rookery};
 use crate::health::expect;
 use crate::scrub::{flip, lines};
 use std::fs::{File, read_to_string};
@@ -96,7 +96,7 @@ fn a_node_that_has_not_caught_up_responds_with_503_and_a_wait_outlasts_that() {
     // Node 2 misses the start of a reassignment, and then starts without a quorum.
     cluster.kill(1);
     cluster.kill(TARGET);
-    expect(&cluster, 0, &["why", "broker", "5"], 0, "fenced");
+    cluster.until("broker 5 is fenced", || (metadata(cluster.nodes[0].kafka).brokers.len() == 2).then_some(()));
     move_to(&cluster, "4,5", &["--no-wait"]);
     let mut waiting = Waiting::start(&cluster, BROKER);
     waiting.wait_for(&cluster, "t-0 is stalled: broker 5 is fenced");
