@@ -11,6 +11,7 @@
 //! | [`delta`] | `MetadataDelta`, the changes between two images; the loader and its publishers |
 //! | [`controller`] | the active controller, a state machine without I/O |
 //! | [`quorum`] | openraft behind `MetadataQuorum`: log, network, cluster formation, observers |
+//! | `history` | stamps, which detect rolled-back and forked metadata; not a supported API |
 //! | `limits` | the sizes of entries, messages and frames; not a supported API |
 //! | `control_runtime` | the thread that runs the quorum in a server; not a supported API |
 //! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
@@ -25,6 +26,8 @@
 pub mod control_runtime;
 pub mod controller;
 pub mod delta;
+#[doc(hidden)]
+pub mod history;
 pub mod ids;
 pub mod image;
 #[doc(hidden)]

@@ -22,10 +22,14 @@
 
 use super::ControllerError;
 use crate::delta::MetadataDelta;
+use crate::history::TermId;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::MetadataImage;
 use crate::limits::{DECISION_BYTES_MAX, ENTRY_TARGET_BYTES, REQUESTED_BYTES_MAX};
-use crate::record::{Cause, MetadataRecord, Observation, Provenance, encoded_len};
+use crate::record::{
+    Cause, Encoder, InternalRecord, MetadataRecord, Observation, Provenance, encode_entry, encoded_len,
+};
+use bytes::Bytes;
 use std::sync::Arc;
 
 /// A batch with this many records takes no more requests. One request may still bring more.
@@ -58,6 +62,8 @@ pub struct Batch {
     pub(super) examined: usize,
     pub(super) limits: BatchLimits,
     records: Vec<MetadataRecord>,
+    /// Each with the number of `records` before it. It shares an entry with the last of those.
+    internal: Vec<(usize, InternalRecord)>,
     /// The positions in `records` at which the entries after the first begin.
     entry_starts: Vec<usize>,
     /// The size of the last entry.
@@ -81,6 +87,7 @@ impl Batch {
                 requested_max: REQUESTED_BYTES_MAX,
             },
             records: Vec::new(),
+            internal: Vec::new(),
             entry_starts: Vec::new(),
             entry_bytes: 0,
             requested_bytes: 0,
@@ -110,6 +117,19 @@ impl Batch {
         starts.zip(ends).map(|(start, end)| &self.records[start..end]).filter(|records| !records.is_empty())
     }
 
+    /// The bytes of each log entry, with its internal records.
+    pub(crate) fn encoded_entries(&self) -> impl Iterator<Item = Bytes> + Send {
+        let mut internal = self.internal.as_slice();
+        let mut start = 0;
+        self.entries().map(move |records| {
+            let end = start + records.len();
+            let (here, later) = internal.split_at(internal.partition_point(|(position, _)| *position <= end));
+            let here: Vec<_> = here.iter().map(|(position, record)| (position - start, record)).collect();
+            (internal, start) = (later, end);
+            encode_entry(records, &here)
+        })
+    }
+
     /// Whether further requests should wait for the next batch.
     pub fn is_full(&self) -> bool {
         self.records.len().max(self.examined) >= FULL_BATCH_RECORDS
@@ -124,6 +144,39 @@ impl Batch {
         let provenance = self.provenance(Cause::Observed);
         self.records.splice(0..0, std::iter::once(provenance).chain(observations));
         self.entry_starts.iter_mut().for_each(|start| *start += added);
+        self.internal.iter_mut().for_each(|(position, _)| *position += added);
+    }
+
+    /// Adds the term's id unless the log has it. It precedes all records, except that a cluster's
+    /// first id follows the record that finalizes its format.
+    pub(super) fn identify_term(&mut self, id: TermId) {
+        let record = InternalRecord::TermStarted(id);
+        if self.records.is_empty() || !self.image.features.is_finalized(record.level()) {
+            return;
+        }
+        match self.image.cluster.history().stamp() {
+            Some(last) if last.term_id == id => {}
+            Some(_) => self.internal.insert(0, (0, record)),
+            None => self.internal.push((self.records.len(), record)),
+        }
+    }
+
+    /// Adds a decision that consists of one small internal record. It makes no event.
+    pub(super) fn push_internal(&mut self, record: InternalRecord) -> Result<(), ControllerError> {
+        if !self.image.features.is_finalized(record.level()) {
+            return Err(ControllerError::UnsupportedVersion(format!("this operation needs {}", record.level())));
+        }
+        let applied = self.image.offset;
+        let mut delta = MetadataDelta::new(self.image.clone());
+        let replayed = delta.replay_internal(MetadataOffset(applied.0 + 1), &record);
+        replayed.map_err(|why| ControllerError::Internal(why.to_string()))?;
+        self.image = Arc::new(MetadataImage { offset: applied, ..delta.apply() });
+        let mut frame = Encoder::new();
+        record.encode(&mut frame);
+        frame.count(frame.len());
+        self.append(self.cause.unwrap_or(Cause::Observed), [], frame.len());
+        self.internal.push((self.records.len(), record));
+        Ok(())
     }
 
     /// The epoch of a broker that registers in this batch.

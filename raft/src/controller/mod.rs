@@ -75,6 +75,7 @@ pub use producer_id_control::PRODUCER_ID_BLOCK;
 pub use request::*;
 
 use crate::control_runtime::blocking;
+use crate::history::TermId;
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
 use crate::record::{Cause, ConfigResource, MetadataRecord, Observation};
@@ -83,8 +84,8 @@ use config_control::ConfigControl;
 use feature_control::FeatureControl;
 use partition_control::PartitionControl;
 use producer_id_control::ProducerIdControl;
-use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +112,8 @@ pub struct Controller {
     cluster: ClusterControl,
     active_term: Option<u64>,
     random: StdRng,
+    /// A term's id is its number plus this random value.
+    term_id_base: u64,
     last_rebalance: Duration,
     last_relief: Duration,
     /// Whether the partitions without a leader were examined since the activation.
@@ -125,6 +128,7 @@ impl Controller {
             config,
             active_term: None,
             random: StdRng::from_seed(seed),
+            term_id_base: StdRng::from_seed(seed.map(|byte| !byte)).random(),
             last_rebalance: Duration::ZERO,
             last_relief: Duration::ZERO,
             has_checked_leaders: false,
@@ -185,6 +189,11 @@ impl Controller {
         if !due.is_empty() {
             batch.preface(due);
         }
+    }
+
+    /// Adds this term's id to a complete batch, if it holds the term's first decision.
+    pub(crate) fn identify_term(&self, batch: &mut Batch) {
+        batch.identify_term(TermId(self.term_id_base.wrapping_add(batch.author.term)));
     }
 
     /// Decides one request on its own, for tests and simulations: nobody in particular does, and `now` is the only clock.

@@ -1,6 +1,7 @@
 //! Brokers and voters that changed.
 
 use super::Impossible;
+use crate::history::History;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::{BrokerRegistration, ClusterImage};
 use crate::record::{Formation, RegisterBroker, Voter};
@@ -43,6 +44,10 @@ impl ClusterDelta {
     /// Whether the quorum has other voters, or reaches them elsewhere.
     pub fn voters_changed(&self) -> bool {
         self.base.voters != self.image.voters
+    }
+
+    pub(super) fn history(&mut self) -> &mut History {
+        &mut self.image.history
     }
 
     pub(super) fn vote(&mut self, voters: &[Voter]) {

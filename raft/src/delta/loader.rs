@@ -3,7 +3,7 @@
 use super::{MetadataDelta, ReplayError};
 use crate::ids::MetadataOffset;
 use crate::image::MetadataImage;
-use crate::record::MetadataRecord;
+use crate::record::{LogRecord, MetadataRecord};
 use std::sync::Arc;
 
 /// Someone who acts on metadata: the metadata cache, the replica manager, a coordinator.
@@ -50,11 +50,30 @@ impl MetadataLoader {
         &mut self,
         entries: impl IntoIterator<Item = (MetadataOffset, &'a [MetadataRecord])>,
     ) -> Result<&Arc<MetadataImage>, ReplayError> {
+        self.apply_with(entries, MetadataDelta::replay)
+    }
+
+    /// [`Self::apply`] for entries as the log holds them, with their internal records.
+    pub(crate) fn apply_log<'a>(
+        &mut self,
+        entries: impl IntoIterator<Item = (MetadataOffset, &'a [LogRecord])>,
+    ) -> Result<&Arc<MetadataImage>, ReplayError> {
+        self.apply_with(entries, |delta, index, record| match record {
+            LogRecord::Released(record) => delta.replay(index, record),
+            LogRecord::Internal(record) => delta.replay_internal(index, record),
+        })
+    }
+
+    fn apply_with<'a, R: 'a>(
+        &mut self,
+        entries: impl IntoIterator<Item = (MetadataOffset, &'a [R])>,
+        replay: fn(&mut MetadataDelta, MetadataOffset, &R) -> Result<(), ReplayError>,
+    ) -> Result<&Arc<MetadataImage>, ReplayError> {
         let mut delta = MetadataDelta::new(self.image.clone());
         for (index, records) in entries {
             delta.advance(index)?;
             for record in records {
-                delta.replay(index, record)?;
+                replay(&mut delta, index, record)?;
             }
         }
         self.publish(&delta, Arc::new(delta.apply()));

@@ -26,10 +26,12 @@ pub use topics::{TopicDelta, TopicsDelta};
 
 use events::EventsDelta;
 
-use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId};
+use crate::ids::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition};
 use crate::image::events::{Happening, cut};
 use crate::image::{AclsImage, ClientQuotasImage, FeaturesImage, MetadataImage, ScramImage};
-use crate::record::{FeatureLevel, METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion};
+use crate::record::{
+    FeatureLevel, InternalRecord, LeaderRecoveryState, METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -208,11 +210,31 @@ impl MetadataDelta {
 
     /// Takes in one committed record of the entry at `index`. After an error the delta is useless.
     pub fn replay(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), ReplayError> {
+        self.enter(index)?;
+        self.take(index, record).map_err(|why| ReplayError { index, why })
+    }
+
+    /// [`Self::replay`] for an internal record.
+    pub(crate) fn replay_internal(
+        &mut self,
+        index: MetadataOffset,
+        record: &InternalRecord,
+    ) -> Result<(), ReplayError> {
+        self.enter(index)?;
+        let history = self.cluster.history();
+        match *record {
+            InternalRecord::TermStarted(id) => history.begin_term(id, index),
+            InternalRecord::RecoveryFinished => history.finish_recovery(),
+            InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
+        }
+        Ok(())
+    }
+
+    fn enter(&mut self, index: MetadataOffset) -> Result<(), ReplayError> {
         if index <= self.base.offset {
             return Err(ReplayError { index, why: Impossible::OutOfOrder(index) });
         }
-        self.advance(index)?;
-        self.take(index, record).map_err(|why| ReplayError { index, why })
+        self.advance(index)
     }
 
     fn take(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), Impossible> {
@@ -249,6 +271,7 @@ impl MetadataDelta {
             }
             MetadataRecord::UnregisterBroker { id, epoch } => {
                 self.cluster.unregister(*id, *epoch)?;
+                self.cluster.history().forget_broker(*id);
                 open.happened(|| Happening::BrokerUnregistered { id: *id, epoch: *epoch });
             }
             MetadataRecord::Topic { name, id } => {
@@ -262,6 +285,14 @@ impl MetadataDelta {
             MetadataRecord::PartitionChange(change) => {
                 let (topic, before, after) = self.topics.change_partition(change)?;
                 open.partition_changed(topic, change.partition, &before, &after);
+                let is_election = after.has_leader() && after.leader_epoch != before.leader_epoch;
+                if is_election
+                    && after.recovery_state == LeaderRecoveryState::Recovering
+                    && self.features.is_finalized(FeatureLevel::METADATA_7)
+                {
+                    let id = TopicIdPartition { topic_id: change.topic_id, partition: change.partition };
+                    self.topics.unclean_epochs.insert_mut(id, after.leader_epoch);
+                }
             }
             MetadataRecord::RemoveTopic { topic_id } => {
                 if self.features.is_finalized(FeatureLevel::METADATA_6) {
@@ -296,7 +327,11 @@ impl MetadataDelta {
                 self.take_security(record)?;
                 self.events.open().security_changed(record);
             }
-            MetadataRecord::Provenance(provenance) => self.events.begin(index, *provenance),
+            MetadataRecord::Provenance(provenance) => {
+                // Every entry that a controller writes has one.
+                self.cluster.history().advance(index);
+                self.events.begin(index, *provenance);
+            }
             MetadataRecord::Observation(observation) => open.happened(|| Happening::Observed(*observation)),
             MetadataRecord::Voters(voters) => self.cluster.vote(voters),
         }
@@ -307,10 +342,14 @@ impl MetadataDelta {
         if name == METADATA_VERSION_FEATURE && MetadataVersion::from_level(level).is_none() {
             return Err(Impossible::UnknownMetadataVersion(level));
         }
+        let had_unclean_epochs = self.features.is_finalized(FeatureLevel::METADATA_7);
         if level == 0 {
             self.features.levels.remove_mut(name);
         } else {
             self.features.levels.insert_mut(name.to_owned(), level);
+        }
+        if !had_unclean_epochs && self.features.is_finalized(FeatureLevel::METADATA_7) {
+            self.topics.assume_unclean_elections();
         }
         self.features_changed.insert(name.to_owned());
         Ok(())

@@ -1,9 +1,10 @@
 //! Topics and partitions that changed.
 
 use super::Impossible;
-use crate::ids::{TopicId, TopicIdPartition, TopicName};
+use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use crate::image::{EpochFloors, TopicImage, TopicsImage};
 use crate::record::{PartitionChange, PartitionRegistration};
+use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -73,16 +74,24 @@ pub struct TopicsDelta {
     /// Names taken by topics of this delta.
     created_names: BTreeMap<TopicName, TopicId>,
     epoch_floors: EpochFloors,
+    pub(super) unclean_epochs: RedBlackTreeMapSync<TopicIdPartition, LeaderEpoch>,
 }
 
 impl TopicsDelta {
     pub(super) fn new(base: TopicsImage) -> Self {
-        let epoch_floors = base.epoch_floors.clone();
-        Self { base, changed: BTreeMap::new(), deleted: BTreeMap::new(), created_names: BTreeMap::new(), epoch_floors }
+        Self {
+            changed: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            created_names: BTreeMap::new(),
+            epoch_floors: base.epoch_floors.clone(),
+            unclean_epochs: base.unclean_epochs.clone(),
+            base,
+        }
     }
 
     pub(super) fn become_image(&mut self, new: &TopicsImage) {
         self.epoch_floors = new.epoch_floors.clone();
+        self.unclean_epochs = new.unclean_epochs.clone();
         for old in self.base.iter().filter(|old| new.by_id(old.id).is_none()) {
             self.deleted.insert(old.id, old.clone());
         }
@@ -192,10 +201,22 @@ impl TopicsDelta {
         Ok(())
     }
 
+    /// Starts to track unclean epochs. A replica outside the ISR may have missed an earlier one.
+    pub(super) fn assume_unclean_elections(&mut self) {
+        for (id, partition) in self.apply().partitions() {
+            if partition.isr.len() < partition.replicas.len() {
+                self.unclean_epochs.insert_mut(id, partition.leader_epoch);
+            }
+        }
+    }
+
     /// Returns the name of the topic that is gone.
     pub(super) fn remove(&mut self, id: TopicId) -> Result<TopicName, Impossible> {
         let topic = self.topic(id)?;
         let (name, base) = (topic.name.clone(), topic.base.clone());
+        for partition in 0..topic.next_partition() {
+            self.unclean_epochs.remove_mut(&TopicIdPartition { topic_id: id, partition });
+        }
         self.changed.remove(&id);
         if self.created_names.get(&name) == Some(&id) {
             self.created_names.remove(&name);
@@ -219,6 +240,7 @@ impl TopicsDelta {
     pub(super) fn apply(&self) -> TopicsImage {
         let mut image = self.base.clone();
         image.epoch_floors = self.epoch_floors.clone();
+        image.unclean_epochs = self.unclean_epochs.clone();
         for id in self.deleted.keys() {
             image.remove(*id);
         }

@@ -1,5 +1,6 @@
 //! The formation, the quorum's voters and the registered brokers.
 
+use crate::history::History;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
 use crate::record::{DirectoryState, Formation, RegisterBroker, Voter};
 use rpds::RedBlackTreeMapSync;
@@ -47,9 +48,15 @@ pub struct ClusterImage {
     pub(crate) formation: Option<Arc<Formation>>,
     pub(crate) voters: Arc<[Voter]>,
     pub(crate) brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerRegistration>>,
+    pub(crate) history: History,
 }
 
 impl ClusterImage {
+    /// The controller decisions that produced this image.
+    #[doc(hidden)]
+    pub fn history(&self) -> &History {
+        &self.history
+    }
     /// How the cluster began; `None` before its first record.
     pub fn formation(&self) -> Option<&Formation> {
         self.formation.as_deref()

@@ -13,7 +13,8 @@
 
 use super::events::Event;
 use super::{BrokerRegistration, MetadataImage, TopicImage};
-use crate::ids::{LeaderEpoch, MetadataOffset, TopicId, TopicName};
+use crate::history::History;
+use crate::ids::{LeaderEpoch, MetadataOffset, TopicId, TopicIdPartition, TopicName};
 use crate::record::{
     AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, FeatureLevel, METADATA_VERSION_FEATURE,
     MetadataRecord, PartitionRegistration, QuotaEntity, RecordError, RegisterBroker, UserScramCredential,
@@ -51,6 +52,9 @@ mod tag {
     pub(super) const VOTERS: u64 = 13;
     /// From `metadata.version` 6.
     pub(super) const EPOCH_FLOOR: u64 = 14;
+    /// From `metadata.version` 7, like the next.
+    pub(super) const HISTORY: u64 = 15;
+    pub(super) const UNCLEAN_EPOCH: u64 = 16;
 }
 
 /// Why a snapshot could not be written or read.
@@ -141,6 +145,16 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
         out.item(tag::EPOCH_FLOOR, |e| {
             e.u64(*slot);
             e.i32(floor.0);
+        })?;
+    }
+    if image.cluster.history != History::default() {
+        out.item(tag::HISTORY, |e| image.cluster.history.encode(e))?;
+    }
+    for (id, epoch) in &image.topics.unclean_epochs {
+        out.item(tag::UNCLEAN_EPOCH, |e| {
+            e.uuid(id.topic_id.0);
+            e.i32(id.partition);
+            e.i32(epoch.0);
         })?;
     }
     out.item(tag::PRODUCER_IDS, |e| e.i64(image.next_producer_id))?;
@@ -295,6 +309,11 @@ impl Builder {
             }
             tag::EPOCH_FLOOR => {
                 self.image.topics.epoch_floors.by_slot.insert_mut(input.u64()?, LeaderEpoch(input.i32()?));
+            }
+            tag::HISTORY => self.image.cluster.history = History::decode(input)?,
+            tag::UNCLEAN_EPOCH => {
+                let id = TopicIdPartition { topic_id: TopicId(input.uuid()?), partition: input.i32()? };
+                self.image.topics.unclean_epochs.insert_mut(id, LeaderEpoch(input.i32()?));
             }
             tag::PRODUCER_IDS => self.image.next_producer_id = input.i64()?,
             tag::QUOTA => {

@@ -2,7 +2,7 @@
 
 use super::EpochFloors;
 use super::replica_index::ReplicaIndex;
-use crate::ids::{TopicId, TopicIdPartition, TopicName};
+use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use crate::record::PartitionRegistration;
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use std::ops::Bound;
@@ -37,9 +37,16 @@ pub struct TopicsImage {
     pub(crate) by_name: RedBlackTreeMapSync<TopicName, TopicId>,
     pub(super) replica_index: ReplicaIndex,
     pub(crate) epoch_floors: EpochFloors,
+    pub(crate) unclean_epochs: RedBlackTreeMapSync<TopicIdPartition, LeaderEpoch>,
 }
 
 impl TopicsImage {
+    /// The last leader epoch of a partition whose leader may have lacked committed records.
+    /// If the ISR was not full when `metadata.version` 7 was finalized, that epoch counts too.
+    #[doc(hidden)]
+    pub fn unclean_epoch(&self, id: TopicIdPartition) -> Option<LeaderEpoch> {
+        self.unclean_epochs.get(&id).copied()
+    }
     /// A topic by its id.
     pub fn by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.by_id.get(&id)

@@ -44,7 +44,8 @@ use crate::controller::{
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
 use crate::planted::planted;
-use crate::record::{Finding, MAX_ENTRY_BYTES, MetadataRecord, Observation, encode_records};
+use crate::record::{Finding, MAX_ENTRY_BYTES, Observation};
+use bytes::Bytes;
 use openraft::async_runtime::{Instant, Select3, Select4};
 use openraft::impls::OneshotResponder;
 use openraft::{AsyncRuntime, ReadPolicy};
@@ -383,6 +384,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             }
         }
         self.controller.tell_observations(&mut batch, now);
+        self.controller.identify_term(&mut batch);
         match self.write(term, &batch).await {
             Ok(()) => {
                 answers.into_iter().for_each(|respond| respond(Ok(())));
@@ -417,14 +419,14 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
             let lease = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await;
             return lease.map(|_| ()).map_err(|_| self.not_controller());
         }
-        for records in batch.entries() {
-            self.write_entry(term, records).await?;
+        let mut entries = batch.encoded_entries();
+        while let Some(bytes) = blocking(|| entries.next()) {
+            self.write_entry(term, bytes).await?;
         }
         Ok(())
     }
 
-    async fn write_entry(&mut self, term: u64, records: &[MetadataRecord]) -> Result<(), QuorumError> {
-        let bytes = blocking(|| encode_records(records));
+    async fn write_entry(&mut self, term: u64, bytes: Bytes) -> Result<(), QuorumError> {
         if bytes.len() > MAX_ENTRY_BYTES {
             let what = format!("the metadata entry has {} bytes, but the limit is {MAX_ENTRY_BYTES}", bytes.len());
             return Err(QuorumError::Refused(ControllerError::Internal(what)));

@@ -22,7 +22,7 @@ use crate::control_runtime::blocking;
 use crate::delta::MetadataLoader;
 use crate::ids::{ClusterId, MetadataOffset};
 use crate::image::{MetadataImage, SnapshotError, read_snapshot, write_snapshot};
-use crate::record::{MetadataRecord, decode_records};
+use crate::record::{LogRecord, decode_entry};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
@@ -150,17 +150,17 @@ impl<Rt> StateMachine<Rt> {
         &mut self,
         batch: Vec<(LogEntry, Option<ApplyResponder<C>>)>,
     ) -> io::Result<()> {
-        let mut decoded: Vec<(MetadataOffset, Vec<MetadataRecord>)> = Vec::with_capacity(batch.len());
+        let mut decoded: Vec<(MetadataOffset, Vec<LogRecord>)> = Vec::with_capacity(batch.len());
         for (entry, _) in &batch {
             let records = match &entry.payload {
-                EntryPayload::Normal(decision) => decode_records(&decision.0).map_err(|e| fatal(entry.log_id, e))?,
-                EntryPayload::Membership(membership) => vec![membership::record(membership)],
+                EntryPayload::Normal(decision) => decode_entry(&decision.0).map_err(|e| fatal(entry.log_id, e))?,
+                EntryPayload::Membership(membership) => vec![LogRecord::Released(membership::record(membership))],
                 EntryPayload::Blank => Vec::new(),
             };
             decoded.push((offset_of(entry.log_id.index), records));
         }
         let entries = decoded.iter().map(|(offset, records)| (*offset, records.as_slice()));
-        let image = self.loader.apply(entries).map_err(io::Error::other)?.clone();
+        let image = self.loader.apply_log(entries).map_err(io::Error::other)?.clone();
         for (entry, _) in &batch {
             self.applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = &entry.payload {

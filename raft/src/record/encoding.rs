@@ -1,6 +1,7 @@
 //! Records to bytes and back: one frame each, all records of a decision in one entry.
 
 use super::broker::{decode_directories, encode_directories};
+use super::internal::{InternalRecord, LAST_KIND, LogRecord};
 use super::{
     AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, Formation, MetadataRecord, Observation,
     PartitionChange, PartitionRegistration, Provenance, QuotaEntity, RecordError, RegisterBroker, ScramMechanism,
@@ -40,13 +41,27 @@ mod kind {
 
 /// The bytes of one Raft entry.
 pub fn encode_records(records: &[MetadataRecord]) -> Bytes {
+    encode_entry(records, &[])
+}
+
+/// [`encode_records`] with internal records, in order. Each comes with the number of `records`
+/// that precede it.
+pub(crate) fn encode_entry(records: &[MetadataRecord], internal: &[(usize, &InternalRecord)]) -> Bytes {
     let mut out = Encoder::new();
     let mut frame = Encoder::new();
     out.u8(ENTRY_FORMAT);
-    out.count(records.len());
-    for record in records {
+    let count = records.len() + internal.len();
+    out.count(count);
+    let mut internal = internal.iter().peekable();
+    let mut written = 0;
+    for _ in 0..count {
         frame.clear();
-        encode_frame(record, &mut frame);
+        if let Some((_, record)) = internal.next_if(|(position, _)| *position <= written) {
+            record.encode(&mut frame);
+        } else {
+            encode_frame(&records[written], &mut frame);
+            written += 1;
+        }
         out.bytes(frame.as_slice());
     }
     Bytes::from(out.into_inner())
@@ -64,8 +79,18 @@ pub(crate) fn encoded_len(records: &[MetadataRecord]) -> usize {
     records.iter().map(len).sum()
 }
 
-/// The records of one Raft entry. Any error means that this build must not go on replaying the log.
+/// The records of one Raft entry, without the internal ones that [`MetadataRecord`] cannot express.
+/// Any error means that this build must not go on replaying the log.
 pub fn decode_records(bytes: &[u8]) -> Result<Vec<MetadataRecord>, RecordError> {
+    let released = |record| match record {
+        LogRecord::Released(record) => Some(record),
+        LogRecord::Internal(_) => None,
+    };
+    Ok(decode_entry(bytes)?.into_iter().filter_map(released).collect())
+}
+
+/// All records of one Raft entry.
+pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Vec<LogRecord>, RecordError> {
     if bytes.len() > MAX_ENTRY_BYTES {
         return Err(RecordError::TooLong(bytes.len() as u64));
     }
@@ -194,15 +219,26 @@ fn encode_frame(record: &MetadataRecord, out: &mut Encoder) {
     }
 }
 
-fn decode_frame(frame: &[u8]) -> Result<MetadataRecord, RecordError> {
+fn decode_frame(frame: &[u8]) -> Result<LogRecord, RecordError> {
     let mut input = Decoder::new(frame);
     let input = &mut input;
     let kind = input.u64()?;
     let version = input.u64()?;
-    if (kind::FORMATION..=kind::VOTERS).contains(&kind) && version != 0 {
+    if (kind::FORMATION..=LAST_KIND).contains(&kind) && version != 0 {
         return Err(RecordError::UnknownVersion { kind, version });
     }
     let record = match kind {
+        ..=kind::VOTERS => LogRecord::Released(decode_fields(kind, input)?),
+        _ => LogRecord::Internal(InternalRecord::decode(kind, input)?),
+    };
+    match input.remaining() {
+        0 => Ok(record),
+        count => Err(RecordError::TrailingBytes { kind, version, count }),
+    }
+}
+
+fn decode_fields(kind: u64, input: &mut Decoder<'_>) -> Result<MetadataRecord, RecordError> {
+    Ok(match kind {
         kind::FORMATION => MetadataRecord::Formation(decode_formation(input)?),
         kind::REGISTER_BROKER => MetadataRecord::RegisterBroker(RegisterBroker::decode(input)?),
         kind::FENCE_BROKER => MetadataRecord::FenceBroker { id: node(input)?, epoch: epoch(input)? },
@@ -243,11 +279,7 @@ fn decode_frame(frame: &[u8]) -> Result<MetadataRecord, RecordError> {
             input.list(|input| Ok(Voter { id: decode_voter(input)?, address: input.string()? }))?,
         ),
         unknown => return Err(RecordError::UnknownType(unknown)),
-    };
-    match input.remaining() {
-        0 => Ok(record),
-        count => Err(RecordError::TrailingBytes { kind, version, count }),
-    }
+    })
 }
 
 fn node(input: &mut Decoder<'_>) -> Result<NodeId, RecordError> {

@@ -60,6 +60,8 @@ impl FeatureLevel {
     pub const METADATA_5: Self = Self { name: METADATA_VERSION_FEATURE, level: 5, requires: &[] };
     /// A recreated topic continues the leader epochs of the deleted one.
     pub const METADATA_6: Self = Self { name: METADATA_VERSION_FEATURE, level: 6, requires: &[] };
+    /// Nodes detect rolled-back and copied disks, and a cluster can recover from a lost majority.
+    pub const METADATA_7: Self = Self { name: METADATA_VERSION_FEATURE, level: 7, requires: &[] };
 
     /// Every level that this build supports, each after its lower levels and those it requires.
     pub const ALL: &[Self] = &[
@@ -75,6 +77,7 @@ impl FeatureLevel {
         Self::SHARE_2,
         Self::METADATA_5,
         Self::METADATA_6,
+        Self::METADATA_7,
     ];
 
     /// The highest supported level of each feature.

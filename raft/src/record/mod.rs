@@ -17,12 +17,14 @@
 //! version, an enum value, a flag or a trailing byte this build does not know is a [`RecordError`], and whoever
 //! replays the log **stops**: skipping what one does not understand would diverge silently. What a record of some
 //! version looks like never changes; a new field is a new version, written only once `metadata.version` allows it.
+//! New types go into `internal`.
 
 mod balancer_cause;
 mod broker;
 mod codec;
 mod encoding;
 mod feature_level;
+mod internal;
 mod observation;
 mod partition;
 mod provenance;
@@ -39,9 +41,10 @@ pub use balancer_cause::MoveReason;
 pub use broker::{Address, Directory, DirectoryState, FeatureRange, Listener, RegisterBroker, SecurityProtocol};
 pub use codec::RecordError;
 pub(crate) use codec::{Decoder, Encoder};
-pub(crate) use encoding::encoded_len;
+pub(crate) use encoding::{decode_entry, encode_entry, encoded_len};
 pub use encoding::{decode_records, encode_records};
 pub use feature_level::{FeatureLevel, METADATA_VERSION_FEATURE};
+pub(crate) use internal::{InternalRecord, LogRecord};
 pub use observation::{Finding, Observation};
 pub use partition::{DirectoryList, LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
 pub(crate) use partition::{decode_nodes, encode_nodes};

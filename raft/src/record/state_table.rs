@@ -4,11 +4,13 @@
 //! stored as a `Config` record of a broker resource whose name is `@` and the table's name. Clients
 //! cannot write it, because the controller accepts only broker ids as such names. They cannot read
 //! it either: the image keeps tables apart from configs, and a change makes no event.
+//!
+//! Add no further tables: new state gets an `InternalRecord`.
 
 use super::{ConfigResource, ConfigResourceType, MetadataRecord};
 
 /// A table. Read it with [`ConfigsImage::table`](crate::image::ConfigsImage::table). The module
-/// that writes a table defines its keys and values. A new table needs a new `metadata.version`.
+/// that writes a table defines its keys and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum StateTable {

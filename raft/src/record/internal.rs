@@ -1,0 +1,102 @@
+//! The metadata records of `metadata.version` 7 and later.
+//!
+//! [`MetadataRecord`] was released as an exhaustive enum, so new records go into
+//! [`InternalRecord`]. Both share the frame format and the type numbers. To add one, give it the
+//! next type number and a new level, replay it in `MetadataDelta::replay_internal`, and store its
+//! result in the snapshot.
+
+use super::{Decoder, Encoder, FeatureLevel, MetadataRecord, RecordError};
+use crate::history::TermId;
+use crate::ids::{DirectoryId, MetadataOffset, NodeId};
+
+const TERM_STARTED: u64 = 23;
+const RECOVERY_FINISHED: u64 = 24;
+const STAMP_SYNCED: u64 = 25;
+/// The highest type number that this build knows.
+pub(super) const LAST_KIND: u64 = STAMP_SYNCED;
+
+/// Any record of the metadata log.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant)] // nearly all records are of the large variant
+pub(crate) enum LogRecord {
+    Released(MetadataRecord),
+    Internal(InternalRecord),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum InternalRecord {
+    /// A new controller writes its first decision.
+    TermStarted(TermId),
+    /// The operator ended the current recovery.
+    RecoveryFinished,
+    /// A broker has synced a stamp with this offset to its directory.
+    StampSynced { broker: NodeId, directory: DirectoryId, offset: MetadataOffset },
+}
+
+impl InternalRecord {
+    /// The level that must be finalized before the record is written.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::TermStarted(_) | Self::RecoveryFinished | Self::StampSynced { .. } => FeatureLevel::METADATA_7,
+        }
+    }
+
+    /// Writes type, version and fields.
+    pub(crate) fn encode(&self, out: &mut Encoder) {
+        let mut header = |kind: u64| {
+            out.u64(kind);
+            out.u64(0);
+        };
+        match self {
+            Self::TermStarted(id) => {
+                header(TERM_STARTED);
+                out.u64(id.0);
+            }
+            Self::RecoveryFinished => header(RECOVERY_FINISHED),
+            Self::StampSynced { broker, directory, offset } => {
+                header(STAMP_SYNCED);
+                out.i32(broker.0);
+                out.uuid(directory.0);
+                out.i64(offset.0);
+            }
+        }
+    }
+
+    /// Reads the fields of a record of type `kind`.
+    pub(super) fn decode(kind: u64, input: &mut Decoder<'_>) -> Result<Self, RecordError> {
+        Ok(match kind {
+            TERM_STARTED => Self::TermStarted(TermId(input.u64()?)),
+            RECOVERY_FINISHED => Self::RecoveryFinished,
+            STAMP_SYNCED => Self::StampSynced {
+                broker: NodeId(input.i32()?),
+                directory: DirectoryId(input.uuid()?),
+                offset: MetadataOffset(input.i64()?),
+            },
+            unknown => return Err(RecordError::UnknownType(unknown)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{decode_entry, decode_records, encode_entry};
+
+    #[test]
+    fn internal_records_keep_their_bytes_and_their_place() {
+        let released = MetadataRecord::ProducerIds { next: 1 };
+        let started = InternalRecord::TermStarted(TermId(5));
+        let synced =
+            InternalRecord::StampSynced { broker: NodeId(2), directory: DirectoryId::NONE, offset: MetadataOffset(3) };
+        let internal = [(0, &started), (1, &InternalRecord::RecoveryFinished), (1, &synced)];
+        let bytes = encode_entry(std::slice::from_ref(&released), &internal);
+        let expected = [&[1, 4, 3, 23, 0, 5, 3, 13, 0, 2, 2, 24, 0, 20, 25, 0, 4][..], &[0; 16], &[6]].concat();
+        assert_eq!(bytes, expected);
+
+        let mut all = internal.map(|(_, record)| LogRecord::Internal(record.clone())).to_vec();
+        all.insert(1, LogRecord::Released(released.clone()));
+        assert_eq!(decode_entry(&bytes), Ok(all));
+        assert_eq!(decode_records(&bytes), Ok(vec![released]));
+        assert_eq!(decode_entry(&[1, 1, 2, 24, 1]), Err(RecordError::UnknownVersion { kind: 24, version: 1 }));
+    }
+}
