@@ -5,9 +5,10 @@
 
 use super::balancer_control::{BalancerCommand, BalancerResponse};
 use super::security_control::{SecurityCommand, SecurityResponse};
-use super::{Batch, Controller, ControllerError};
+use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
+use crate::ids::NodeId;
 use crate::image::MetadataImage;
-use crate::record::FeatureLevel;
+use crate::record::{FeatureLevel, InternalRecord};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -15,6 +16,12 @@ use std::time::Duration;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ControllerCommand {
+    /// A broker's request, which the controller takes only if its history has the broker's stamps.
+    #[doc(hidden)]
+    Stamped(Box<StampedRequest>),
+    /// Reports that a voter has no broker role.
+    #[doc(hidden)]
+    DedicatedController(NodeId),
     /// Changes credentials, ACLs, quotas or audit anchors.
     Security(SecurityCommand),
     /// Changes automatic reassignments or maintenance mode.
@@ -25,6 +32,12 @@ pub enum ControllerCommand {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CommandResponse {
+    /// The response to a stamped request.
+    #[doc(hidden)]
+    Stamped(Box<ControllerResponse>),
+    /// The result of a command that returns nothing.
+    #[doc(hidden)]
+    Done,
     /// The result of a security command.
     Security(SecurityResponse),
     /// The result of a balancer command.
@@ -32,9 +45,18 @@ pub enum CommandResponse {
 }
 
 impl ControllerCommand {
+    /// The request inside a stamped one.
+    #[doc(hidden)]
+    pub fn request(&self) -> Option<&ControllerRequest> {
+        if let Self::Stamped(stamped) = self { Some(&stamped.request) } else { None }
+    }
+
     /// Fails with `UnsupportedVersion` unless every node can read the command and its records.
     pub fn check_supported(&self, image: &MetadataImage) -> Result<(), ControllerError> {
         let level = match self {
+            // A stamp proves that the level was finalized, even if the image was rolled back.
+            Self::Stamped(_) => return Ok(()),
+            Self::DedicatedController(_) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
         if image.features.is_finalized(level) {
@@ -59,6 +81,15 @@ impl Controller {
         }
         command.check_supported(batch.image())?;
         match command {
+            ControllerCommand::Stamped(request) => {
+                self.handle_stamped(batch, &request, now).map(|response| CommandResponse::Stamped(Box::new(response)))
+            }
+            ControllerCommand::DedicatedController(node) => {
+                if batch.image().cluster.expects_broker_on(node) {
+                    batch.push_internal(InternalRecord::DedicatedController(node))?;
+                }
+                Ok(CommandResponse::Done)
+            }
             ControllerCommand::Security(command) => {
                 self.security_command(batch, command, now).map(CommandResponse::Security)
             }

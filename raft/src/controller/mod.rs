@@ -61,6 +61,7 @@ mod reassignment;
 pub mod reassignment_plan;
 mod request;
 pub mod security_control;
+mod stamp_control;
 mod topic_control;
 
 pub use batch::{Author, Batch};
@@ -73,6 +74,7 @@ pub use partition_change_builder::{BuiltChange, PartitionChangeBuilder};
 pub use placement::{Fitness, Placement, PlacementBroker};
 pub use producer_id_control::PRODUCER_ID_BLOCK;
 pub use request::*;
+pub use stamp_control::StampedRequest;
 
 use crate::control_runtime::blocking;
 use crate::history::TermId;
@@ -226,7 +228,7 @@ impl Controller {
         }
         match request {
             ControllerRequest::Form(request) => form(batch, request, voters, &self.config.first_configs),
-            ControllerRequest::RegisterBroker(request) => self.cluster.register(batch, request, now),
+            ControllerRequest::RegisterBroker(request) => self.register_stamped(batch, request, None, now),
             ControllerRequest::BrokerHeartbeat(request) => self.cluster.heartbeat(batch, request, now),
             ControllerRequest::UpdateDirectories(request) => self.cluster.update_directories(batch, request),
             ControllerRequest::UnregisterBroker { id } => self.cluster.unregister(batch, *id),

@@ -10,6 +10,7 @@ mod large_decisions;
 mod moves;
 mod plans;
 mod recreated_topics;
+mod stamps;
 mod stopped_broker;
 
 use super::*;

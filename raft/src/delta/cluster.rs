@@ -52,6 +52,12 @@ impl ClusterDelta {
 
     pub(super) fn vote(&mut self, voters: &[Voter]) {
         self.image.voters = voters.into();
+        let remaining = voters.iter().map(|voter| voter.id.node_id);
+        self.image.dedicated = remaining.filter(|node| self.image.dedicated.contains(node)).collect();
+    }
+
+    pub(super) fn dedicate(&mut self, node: NodeId) {
+        self.image.dedicated.insert_mut(node);
     }
 
     pub(super) fn form(&mut self, formation: &Formation) -> Result<(), Impossible> {

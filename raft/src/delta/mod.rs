@@ -226,6 +226,7 @@ impl MetadataDelta {
             InternalRecord::TermStarted(id) => history.begin_term(id, index),
             InternalRecord::RecoveryFinished => history.finish_recovery(),
             InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
+            InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
         }
         Ok(())
     }

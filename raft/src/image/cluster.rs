@@ -3,7 +3,8 @@
 use crate::history::History;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
 use crate::record::{DirectoryState, Formation, RegisterBroker, Voter};
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A registered broker: what it said of itself, and what the controller made of it since.
@@ -49,6 +50,8 @@ pub struct ClusterImage {
     pub(crate) voters: Arc<[Voter]>,
     pub(crate) brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerRegistration>>,
     pub(crate) history: History,
+    /// The voters that have reported that they have no broker role.
+    pub(crate) dedicated: RedBlackTreeSetSync<NodeId>,
 }
 
 impl ClusterImage {
@@ -89,9 +92,18 @@ impl ClusterImage {
     pub fn is_active(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|b| b.is_active())
     }
-    /// How many brokers the cluster is meant to have: its voters or its registrations, whichever are more. What waits
-    /// for "enough brokers" while a new cluster fills up measures against this.
+    /// How many brokers the cluster is meant to have: its registrations or its voters with the
+    /// broker role, whichever are more. While a new cluster fills up, topics wait for that many.
     pub fn expected_brokers(&self) -> usize {
-        self.len().max(self.formation().map_or(0, |f| f.voters.len())).max(1)
+        let voters: BTreeSet<NodeId> = match self.formation() {
+            Some(formation) if self.voters.is_empty() => formation.voters.iter().map(|id| id.node_id).collect(),
+            _ => self.voters.iter().map(|voter| voter.id.node_id).filter(|id| !self.dedicated.contains(id)).collect(),
+        };
+        self.len().max(voters.len()).max(1)
+    }
+    /// Whether `node` is a voter that counts for [`Self::expected_brokers`].
+    #[doc(hidden)]
+    pub fn expects_broker_on(&self, node: NodeId) -> bool {
+        self.voters.iter().any(|voter| voter.id.node_id == node) && !self.dedicated.contains(&node)
     }
 }

@@ -14,7 +14,7 @@
 use super::events::Event;
 use super::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::history::History;
-use crate::ids::{LeaderEpoch, MetadataOffset, TopicId, TopicIdPartition, TopicName};
+use crate::ids::{LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition, TopicName};
 use crate::record::{
     AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, FeatureLevel, METADATA_VERSION_FEATURE,
     MetadataRecord, PartitionRegistration, QuotaEntity, RecordError, RegisterBroker, UserScramCredential,
@@ -52,9 +52,10 @@ mod tag {
     pub(super) const VOTERS: u64 = 13;
     /// From `metadata.version` 6.
     pub(super) const EPOCH_FLOOR: u64 = 14;
-    /// From `metadata.version` 7, like the next.
+    /// From `metadata.version` 7, like the next two.
     pub(super) const HISTORY: u64 = 15;
     pub(super) const UNCLEAN_EPOCH: u64 = 16;
+    pub(super) const DEDICATED_CONTROLLER: u64 = 17;
 }
 
 /// Why a snapshot could not be written or read.
@@ -156,6 +157,9 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
             e.i32(id.partition);
             e.i32(epoch.0);
         })?;
+    }
+    for node in &image.cluster.dedicated {
+        out.item(tag::DEDICATED_CONTROLLER, |e| e.i32(node.0))?;
     }
     out.item(tag::PRODUCER_IDS, |e| e.i64(image.next_producer_id))?;
     for (entity, quotas) in image.quotas.iter() {
@@ -315,6 +319,7 @@ impl Builder {
                 let id = TopicIdPartition { topic_id: TopicId(input.uuid()?), partition: input.i32()? };
                 self.image.topics.unclean_epochs.insert_mut(id, LeaderEpoch(input.i32()?));
             }
+            tag::DEDICATED_CONTROLLER => self.image.cluster.dedicated.insert_mut(NodeId(input.i32()?)),
             tag::PRODUCER_IDS => self.image.next_producer_id = input.i64()?,
             tag::QUOTA => {
                 let entity = input.list(QuotaEntity::decode)?;

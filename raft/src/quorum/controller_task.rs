@@ -116,8 +116,13 @@ pub(crate) enum Call {
 impl Call {
     /// Whether this is a heartbeat that neither fences nor unfences its broker.
     fn is_routine_heartbeat(&self, image: &MetadataImage) -> bool {
-        let Self::Request(queued, _) = self else { return false };
-        matches!(queued.request, ControllerRequest::BrokerHeartbeat(_)) && is_periodic(&queued.request, image)
+        let request = match self {
+            Self::Request(queued, _) => Some(&queued.request),
+            Self::Command(command, _) => command.request(),
+        };
+        request.is_some_and(|request| {
+            matches!(request, ControllerRequest::BrokerHeartbeat(_)) && is_periodic(request, image)
+        })
     }
 }
 
@@ -372,10 +377,9 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
                     answers.push(after_write(responder, outcome));
                 }
                 Some(Call::Command(command, responder)) => {
-                    answers.push(after_write(
-                        responder,
-                        blocking(|| self.controller.handle_command(&mut batch, *command, now)),
-                    ));
+                    let is_periodic = command.request().is_some_and(|request| is_periodic(request, batch.image()));
+                    let decide = || self.controller.handle_command(&mut batch, *command, now);
+                    answers.push(after_write(responder, if is_periodic { decide() } else { blocking(decide) }));
                 }
                 None => {}
             }

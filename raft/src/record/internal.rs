@@ -12,8 +12,9 @@ use crate::ids::{DirectoryId, MetadataOffset, NodeId};
 const TERM_STARTED: u64 = 23;
 const RECOVERY_FINISHED: u64 = 24;
 const STAMP_SYNCED: u64 = 25;
+const DEDICATED_CONTROLLER: u64 = 26;
 /// The highest type number that this build knows.
-pub(super) const LAST_KIND: u64 = STAMP_SYNCED;
+pub(super) const LAST_KIND: u64 = DEDICATED_CONTROLLER;
 
 /// Any record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,13 +32,17 @@ pub(crate) enum InternalRecord {
     RecoveryFinished,
     /// A broker has synced a stamp with this offset to its directory.
     StampSynced { broker: NodeId, directory: DirectoryId, offset: MetadataOffset },
+    /// A voter has no broker role.
+    DedicatedController(NodeId),
 }
 
 impl InternalRecord {
     /// The level that must be finalized before the record is written.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
-            Self::TermStarted(_) | Self::RecoveryFinished | Self::StampSynced { .. } => FeatureLevel::METADATA_7,
+            Self::TermStarted(_) | Self::RecoveryFinished | Self::StampSynced { .. } | Self::DedicatedController(_) => {
+                FeatureLevel::METADATA_7
+            }
         }
     }
 
@@ -59,6 +64,10 @@ impl InternalRecord {
                 out.uuid(directory.0);
                 out.i64(offset.0);
             }
+            Self::DedicatedController(node) => {
+                header(DEDICATED_CONTROLLER);
+                out.i32(node.0);
+            }
         }
     }
 
@@ -72,6 +81,7 @@ impl InternalRecord {
                 directory: DirectoryId(input.uuid()?),
                 offset: MetadataOffset(input.i64()?),
             },
+            DEDICATED_CONTROLLER => Self::DedicatedController(NodeId(input.i32()?)),
             unknown => return Err(RecordError::UnknownType(unknown)),
         })
     }

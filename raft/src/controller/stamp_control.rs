@@ -1,0 +1,113 @@
+//! Compares a broker's stamps with the controller's history (`metadata.version` 7).
+//!
+//! | the controller finds | meaning | result |
+//! |---|---|---|
+//! | its history lacks a stamp | the quorum was rolled back | the request is refused |
+//! | the stored stamp is older than one that the broker had synced | the disk was rolled back | the directory registers as `log_lost` |
+//!
+//! # Invariants
+//!
+//! 1. **A broker that has seen metadata that the quorum lacks changes nothing.** It gets no broker
+//!    epoch, so it deletes no log; if it has one, its session expires. Only a recovery overrides
+//!    this, and only for the stored stamp: the broker must first load the recovered metadata.
+//! 2. **An intact disk never counts as rolled back.** The controller records a stamp only after the
+//!    broker reports it as synced. It does so once per registration, so it detects every copy from
+//!    before the broker's previous start. Elections compare the logs to detect later ones.
+
+use super::{Answer, Batch, Controller, ControllerError, ControllerRequest, RegisterBrokerRequest};
+use crate::history::{Ancestry, History, Stamp};
+use crate::ids::NodeId;
+use crate::record::{DirectoryState, InternalRecord};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A broker's request about itself, with the metadata that the broker has seen.
+#[doc(hidden)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StampedRequest {
+    /// A request with a [`speaker`](ControllerRequest::speaker).
+    pub request: ControllerRequest,
+    /// The stamp of the broker's image.
+    pub applied: Option<Stamp>,
+    /// The stamp that its store has synced. Only registrations and heartbeats carry it.
+    pub stored: Option<Stamp>,
+}
+
+impl StampedRequest {
+    /// Adds the stamps to a request.
+    pub fn new(request: ControllerRequest, applied: Option<Stamp>, stored: Option<Stamp>) -> Self {
+        Self { request, applied, stored }
+    }
+
+    fn check(&self, broker: NodeId, history: &History) -> Result<(), ControllerError> {
+        let is_missing = |stamp: &Stamp| matches!(history.ancestry(*stamp), Ancestry::Ahead | Ancestry::Diverged);
+        if let Some(seen) = self.stored.into_iter().chain(self.applied).find(is_missing) {
+            let ours = history.stamp().map_or("an older metadata.version".to_owned(), |stamp| stamp.to_string());
+            return Err(ControllerError::NotReady(format!(
+                "the quorum's metadata was rolled back: it is at {ours} and lacks {seen}, which broker {broker} has \
+                 applied; the broker keeps its logs and waits: start the controllers on their newest data \
+                 directories, or accept the loss with `rookery quorum recover`"
+            )));
+        }
+        if self.applied.is_some_and(|stamp| history.ancestry(stamp) == Ancestry::Superseded) {
+            return Err(ControllerError::NotReady(format!("broker {broker} has not loaded the recovered metadata")));
+        }
+        Ok(())
+    }
+}
+
+impl Controller {
+    pub(super) fn handle_stamped(&mut self, batch: &mut Batch, stamped: &StampedRequest, now: Duration) -> Answer {
+        let Some(broker) = stamped.request.speaker() else {
+            return Err(ControllerError::InvalidRequest("only a broker's own requests carry stamps".to_owned()));
+        };
+        stamped.check(broker, batch.image().cluster.history())?;
+        if let ControllerRequest::RegisterBroker(request) = &stamped.request {
+            return self.register_stamped(batch, request, stamped.stored, now);
+        }
+        let response = self.handle(batch, &stamped.request, now)?;
+        if let Some(stored) = stamped.stored {
+            record_synced(batch, broker, stored)?;
+        }
+        Ok(response)
+    }
+
+    /// Registers a broker whose store has the stamp `stored`.
+    pub(super) fn register_stamped(
+        &mut self,
+        batch: &mut Batch,
+        request: &RegisterBrokerRequest,
+        stored: Option<Stamp>,
+        now: Duration,
+    ) -> Answer {
+        let mut checked = request.clone();
+        for directory in &mut checked.directories {
+            if stored.map(|stamp| stamp.offset)
+                < batch.image().cluster.history().synced_offset(request.id, directory.id)
+            {
+                directory.state = DirectoryState::LogLost;
+            }
+        }
+        let response = self.cluster.register(batch, &checked, now)?;
+        if checked.directories != request.directories {
+            tracing::warn!(
+                broker = request.id.0,
+                "the broker's data directory was rolled back; its replicas cannot lead until they have caught up"
+            );
+        }
+        Ok(response)
+    }
+}
+
+/// Records the first synced stamp that includes the broker's registration.
+fn record_synced(batch: &mut Batch, broker: NodeId, stored: Stamp) -> Result<(), ControllerError> {
+    let cluster = &batch.image().cluster;
+    let Some(registration) = cluster.broker(broker) else { return Ok(()) };
+    let Some(directory) = registration.record.directories.first().map(|directory| directory.id) else { return Ok(()) };
+    let since = registration.registered_at;
+    if stored.offset < since || cluster.history().synced_offset(broker, directory) >= Some(since) {
+        return Ok(());
+    }
+    batch.push_internal(InternalRecord::StampSynced { broker, directory, offset: stored.offset })
+}
