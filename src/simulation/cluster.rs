@@ -16,12 +16,15 @@
 //! | `schedules` | runs in which a certain thing happens |
 //! | `directed` | short runs that lead straight to a rare state |
 //! | `balancing` | runs in which the balancer heals, and maintenance mode |
+//! | `rollback` | runs in which disks return to earlier states |
+//! | `cloning` | a run in which a node exists twice |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
 
 mod administration;
 pub(super) mod balancing;
 mod clients;
+pub(super) mod cloning;
 pub(super) mod directed;
 mod faults;
 mod kafka;
@@ -30,6 +33,7 @@ mod machine;
 mod offsets;
 mod operator;
 mod queues;
+pub(super) mod rollback;
 pub(super) mod schedules;
 #[cfg(test)]
 mod tests;
@@ -44,6 +48,7 @@ use crate::coordinator::REWRITE_EAGERLY;
 use crate::coordinator::wall_clock::SIMULATED_UNIX_MS;
 use crate::replica::purgatory::DelayedProduce;
 use crate::storage::{LogStore, Loss, MemoryStore, inline};
+use cloning::CLONE_HOST;
 use faults::Fault;
 use machine::{Machine, Rot, durable};
 use operator::Wishes;
@@ -104,6 +109,10 @@ struct World {
     now: u64,
     clock: Arc<AtomicU64>,
     machines: Vec<Machine>,
+    /// A second machine with the identity of one of those.
+    clone: Option<Machine>,
+    /// Earlier states of all disks, oldest first, if this run collects them.
+    disk_copies: Option<Vec<Machine>>,
     network: Network,
     peer_delays: PeerDelays,
     producers: Vec<Producer>,
@@ -154,6 +163,7 @@ fn run_world(
     }
     let result = schedule(&mut world);
     let lines = world.network.trace.lines.take().unwrap_or_default();
+    world.stop_clone();
     for machine in &mut world.machines {
         if let Some(process) = machine.process.take() {
             process.end();
@@ -176,6 +186,8 @@ impl World {
             now: 0,
             clock,
             machines: Vec::new(),
+            clone: None,
+            disk_copies: None,
             network,
             peer_delays: PeerDelays::default(),
             producers: Vec::new(),
@@ -237,15 +249,20 @@ impl World {
             self.tick(true)?;
         }
         self.heal();
-        // What it had in flight, and something new.
-        let target: Vec<u64> = self.producers.iter().map(|producer| producer.acks + 2).collect();
-        self.until(HEALED_WITHIN, "everything whole again", |world| {
-            world.producers.iter().zip(&target).all(|(p, target)| p.acks >= *target) && world.is_whole()
-        })?;
+        self.until_writable()?;
         self.final_checks()?;
         let terms: usize = self.partitions.values().map(|p| p.single_leader.terms() - 1).sum();
         self.seen.add_some("elections", terms as u64);
         Ok(self.seen.clone())
+    }
+
+    /// Waits until the cluster is whole and has acknowledged a new record of every producer.
+    fn until_writable(&mut self) -> Result<(), Violation> {
+        // What it had in flight, and something new.
+        let target: Vec<u64> = self.producers.iter().map(|producer| producer.acks + 2).collect();
+        self.until(HEALED_WITHIN, "everything whole again", |world| {
+            world.producers.iter().zip(&target).all(|(p, target)| p.acks >= *target) && world.is_whole()
+        })
     }
 
     fn until(&mut self, limit: u64, what: &str, holds: impl Fn(&World) -> bool) -> Result<(), Violation> {
@@ -306,6 +323,8 @@ impl World {
         for at in 0..self.machines.len() {
             self.live(at)?;
         }
+        self.tick_clone()?;
+        self.copy_disks();
         self.operate();
         for at in 0..self.producers.len() {
             self.produce(at)?;
@@ -317,7 +336,9 @@ impl World {
         let reached = self.network.reached(self.now);
         let reached = self.machines.iter_mut().filter(|machine| reached.contains(&machine.id));
         reached.filter_map(Machine::running).for_each(|process| process.reach(self.now - 1));
-        let ends = self.machines.iter().filter_map(|m| Some((m.id, m.process.as_ref()?, m.stopped.is_some())));
+        self.clone.iter_mut().filter_map(Machine::running).for_each(|process| process.reach(self.now - 1));
+        let hosts = self.machines.iter().map(|m| (m.id, m)).chain(self.clone.iter().map(|m| (CLONE_HOST, m)));
+        let ends = hosts.clone().filter_map(|(host, m)| Some((host, m.process.as_ref()?, m.stopped.is_some())));
         let ends: BTreeMap<NodeId, End<'_>> = ends
             .map(|(id, process, paused)| {
                 let identity = process.identity();
@@ -328,11 +349,11 @@ impl World {
             })
             .collect();
         let arrivals = self.network.tick(self.now, &ends);
-        for machine in &self.machines {
+        for (host, machine) in hosts {
             let Some(process) = &machine.process else { continue };
             let sent = std::mem::take(&mut *process.node.outbox.lock());
             for sent in sent {
-                self.network.send(machine.id, sent, &ends);
+                self.network.send(host, sent, &ends);
             }
         }
         self.serve_peers(arrivals);
@@ -358,11 +379,23 @@ impl World {
     }
 
     fn start(&mut self, at: usize) {
-        self.next_life += 1;
-        let (life, seed) = (self.next_life, self.rng.random());
-        let nodes = self.machines.iter().map(|machine| machine.id).collect();
+        let seed = self.next_process();
+        let process = self.start_process(&self.machines[at], seed);
         let machine = &mut self.machines[at];
-        machine.process = Some(Process::start(Start {
+        machine.process = Some(process);
+        machine.left.clear();
+        self.network.trace.note(|| format!("{} start {}", self.now, machine.id));
+    }
+
+    /// Numbers the next process, and returns its seed.
+    fn next_process(&mut self) -> u64 {
+        self.next_life += 1;
+        self.rng.random()
+    }
+
+    fn start_process(&self, machine: &Machine, seed: u64) -> Process {
+        let nodes = self.machines.iter().map(|machine| machine.id).collect();
+        Process::start(Start {
             id: machine.id,
             nodes,
             directory: DirectoryId(Uuid::from_u128(machine.directory)),
@@ -370,15 +403,13 @@ impl World {
             quorum_disk: machine.quorum_disk.clone(),
             snapshots: machine.snapshots.clone(),
             cluster: machine.cluster.clone(),
-            life,
+            life: self.next_life,
             now: self.now,
             seed,
             gossip: self.gossip,
             settings: self.settings.clone(),
             room: machine.room.clone(),
-        }));
-        machine.left.clear();
-        self.network.trace.note(|| format!("{} start {}", self.now, machine.id));
+        })
     }
 
     fn live(&mut self, at: usize) -> Result<(), Violation> {

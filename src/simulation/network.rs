@@ -143,6 +143,8 @@ enum Flying {
 }
 
 struct Connection {
+    /// Where the dialling process runs: its node id, unless it is a clone.
+    from_host: NodeId,
     from: PeerIdentity,
     to: PeerIdentity,
     lane: Lane,
@@ -254,7 +256,7 @@ impl Network {
         match sent {
             Sent::Call { to, lane, kind, body, answer } => self.call(from, to, lane, (kind, body), answer, ends),
             Sent::Response { connection, call, result } => {
-                let Some((to, me)) = self.connections.get(&connection).map(|c| (c.from.node_id, c.to.node_id)) else {
+                let Some((to, me)) = self.connections.get(&connection).map(|c| (c.from_host, c.to.node_id)) else {
                     return;
                 };
                 let at = self.delivery(me, to);
@@ -311,6 +313,7 @@ impl Network {
                 let number = self.number();
                 let (peer, ways) = (target.identity, [VecDeque::new(), VecDeque::new()]);
                 let connection = Connection {
+                    from_host: from,
                     from: me,
                     to: peer,
                     lane,
@@ -355,7 +358,7 @@ impl Network {
     /// A process has ended: its connections end where the news can travel.
     pub fn process_ended(&mut self, id: NodeId) {
         for connection in self.connections.values_mut() {
-            if connection.from.node_id == id {
+            if connection.from_host == id {
                 connection.half_dead.get_or_insert((self.now, true));
                 connection.waiting.clear();
             } else if connection.to.node_id == id {
@@ -372,7 +375,7 @@ impl Network {
         reached.extend(self.probes.range(..=(now, u64::MAX)).map(|(_, (from, ..))| *from));
         reached.extend(self.failures.range(..=(now, u64::MAX)).map(|(_, (from, ..))| *from));
         for connection in self.connections.values().filter(|connection| self.is_due(connection, now)) {
-            reached.extend([connection.from.node_id, connection.to.node_id]);
+            reached.extend([connection.from_host, connection.to.node_id]);
         }
         reached
     }
@@ -423,7 +426,7 @@ impl Network {
 
     /// Whether something happens to a connection now.
     fn is_due(&self, connection: &Connection, now: u64) -> bool {
-        let (from, to) = (connection.from.node_id, connection.to.node_id);
+        let (from, to) = (connection.from_host, connection.to.node_id);
         let arrives = |way: usize, a, b| {
             let first = connection.ways[way].front();
             let cut = self.is_cut_for(connection.lane, a, b);
@@ -435,7 +438,7 @@ impl Network {
     fn move_on(&mut self, number: u64, ends: &Ends<'_>, arrivals: &mut Vec<Arrival>) {
         let now = self.now;
         let connection = &self.connections[&number];
-        let (from, to) = (connection.from.node_id, connection.to.node_id);
+        let (from, to) = (connection.from_host, connection.to.node_id);
         if let Some((since, dialler)) = connection.half_dead {
             let (dead, alive) = if dialler { (from, to) } else { (to, from) };
             if (now > since && !self.is_cut(dead, alive)) || now - since > UNACKNOWLEDGED_MAX {
@@ -479,14 +482,16 @@ impl Network {
 
     fn close(&mut self, number: u64, reason: ClosedReason, ends: &Ends<'_>) {
         let Some(connection) = self.connections.remove(&number) else { return };
-        let Connection { from, to, lane, waiting, .. } = connection;
+        let Connection { from_host, from, to, lane, waiting, .. } = connection;
         self.trace.note(|| format!("{} {lane} {} {} closed {reason:?}", self.now, from.node_id, to.node_id));
         self.current.retain(|_, current| *current != number);
         drop(waiting);
         let at = Instant::now();
-        for (me, peer, direction) in [(from, to, Direction::Outbound), (to, from, Direction::Inbound)] {
+        for (host, me, peer, direction) in
+            [(from_host, from, to, Direction::Outbound), (to.node_id, to, from, Direction::Inbound)]
+        {
             // A process that came after it never had this connection.
-            if let Some(end) = ends.get(&me.node_id).filter(|end| end.identity.incarnation == me.incarnation) {
+            if let Some(end) = ends.get(&host).filter(|end| end.identity.incarnation == me.incarnation) {
                 end.events.send(PeerEvent::Closed { peer, lane, direction, reason, at });
             }
         }

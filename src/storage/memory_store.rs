@@ -225,6 +225,22 @@ impl MemoryStore {
         image
     }
 
+    /// A separate store with what a snapshot of the volume would hold: the synced writes.
+    #[cfg(test)]
+    pub(crate) fn durable_copy(&self) -> Arc<Self> {
+        let store = Self::new(self.identity.directory_id, self.identity.cluster_id, self.clock.clone());
+        let inner = self.inner.lock();
+        let mut copy = store.inner.lock();
+        copy.data = inner.data.clone();
+        copy.before = inner.before.clone();
+        copy.lose_unsynced(0);
+        copy.loss = inner.loss.max(Loss::Unsynced);
+        copy.next_id = inner.durable_next_id;
+        copy.durable_next_id = inner.durable_next_id;
+        drop(copy);
+        store
+    }
+
     /// Bounds the queue.
     pub fn set_queued_bytes_max(&self, bytes: usize) {
         self.inner.lock().queued_bytes_max = bytes;

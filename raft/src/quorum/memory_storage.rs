@@ -91,6 +91,13 @@ impl MemoryDisk {
         disk.generation += 1;
     }
 
+    /// A separate disk with the synced contents of this one.
+    #[doc(hidden)]
+    pub fn durable_copy(&self) -> Self {
+        let synced = self.disk.lock().synced.clone();
+        Self { disk: Arc::new(Mutex::new(Disk { synced, ..Disk::default() })) }
+    }
+
     /// Erases everything, as a replaced disk would.
     pub fn wipe(&self) {
         let mut disk = self.disk.lock();

@@ -7,7 +7,7 @@ use crate::simulation::process::{DiskRoom, Process};
 use crate::storage::{LogConfig, LogDirectory, LogStore, MemoryStore, PartitionLog, StoreHealth};
 use rookery_raft::ids::{BrokerEpoch, ClusterId, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
-use rookery_raft::quorum::{MemoryDisk, MemorySnapshots};
+use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, SnapshotStore};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::task::JoinHandle;
@@ -36,6 +36,10 @@ pub(super) struct Machine {
     pub lost: bool,
     /// They went while its process ran, under this epoch.
     pub lost_under: Option<BrokerEpoch>,
+    /// Its disks are from an earlier time, so it may be in an ELR without all committed records.
+    pub is_rolled_back: bool,
+    /// Its logs, while the quorum lacks metadata that it has acted on.
+    pub kept_out: Option<BTreeMap<TopicIdPartition, Vec<Record>>>,
     /// Its vote, as the operator sees it.
     pub voting: Voting,
     /// The next commit fails.
@@ -102,6 +106,8 @@ impl Machine {
             full_until: 0,
             lost: false,
             lost_under: None,
+            is_rolled_back: false,
+            kept_out: None,
             voting: Voting::Votes,
             sync_fails: false,
             forgets: false,
@@ -110,6 +116,17 @@ impl Machine {
             image: None,
             seen: BTreeMap::new(),
         }
+    }
+
+    /// A machine without a process, whose disks are an atomic snapshot of these.
+    pub fn copy(&self) -> Self {
+        let mut copy = Self::new(self.id, self.directory, self.store.durable_copy(), 0);
+        copy.quorum_disk = self.quorum_disk.durable_copy();
+        copy.cluster = Arc::new(OnceLock::clone(&self.cluster));
+        if let Some(snapshot) = self.snapshots.current().expect("it is in memory") {
+            copy.snapshots.promote(&snapshot).expect("it is in memory");
+        }
+        copy
     }
 
     /// A process that runs.

@@ -131,7 +131,7 @@ fn some_see(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
     these_see(seeds(8, 2), schedule, expected);
 }
 
-fn these_see(seeds: std::ops::Range<u64>, schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
+pub(super) fn these_see(seeds: std::ops::Range<u64>, schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]) {
     let mut total = Seen::default();
     for seen in every_seed(seeds, schedule) {
         seen.0.into_iter().for_each(|(what, count)| total.add_some(what, count));

@@ -1,10 +1,12 @@
 //! Who looks on: after every millisecond, with the eyes of somebody who sees all machines at once.
 
-use super::machine::Machine;
+use super::machine::{Machine, durable};
 use super::{NODES, PARTITIONS, ProducerState, World};
 use crate::replica::partition::{Partition, Role};
 use crate::simulation::batches::read;
-use crate::simulation::invariants::{Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, unfenced};
+use crate::simulation::invariants::{
+    Record, Violation, candidate, fenced_isr, kept_out, logs_match, no_duplicate, unfenced,
+};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::events::{Happening, PartitionChangeKind, PartitionTransition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
@@ -24,6 +26,10 @@ impl World {
             self.look_at_candidates()?;
         }
         if self.now.is_multiple_of(500) {
+            for machine in &self.machines {
+                let Some((logs, process)) = machine.kept_out.as_ref().zip(machine.process.as_ref()) else { continue };
+                kept_out(machine.id, process.handlers().is_some(), logs, &durable(&machine.store))?;
+            }
             for id in self.partitions.keys() {
                 logs_match(&self.logs(*id))?;
             }
@@ -34,7 +40,7 @@ impl World {
     fn look_at_metadata(&mut self) -> Result<(), Violation> {
         let before = self.history.newest().map(|image| image.offset);
         let mut news = false;
-        for machine in &mut self.machines {
+        for machine in self.machines.iter_mut().filter(|machine| machine.kept_out.is_none()) {
             let Some(process) = machine.process.as_ref().filter(|process| process.is_at(self.now)) else { continue };
             let image = process.image();
             if image.offset.0 >= 0 && !machine.image.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image)) {
@@ -167,7 +173,8 @@ impl World {
             for member in registration.isr.iter().chain(&registration.elr) {
                 let machine = self.machines.iter().find(|m| m.id == *member).expect("one of ours");
                 let is_rotten = self.rotten.iter().any(|rot| self.machines[rot.at].id == *member && rot.id == *id);
-                if !machine.lost && !is_rotten {
+                let is_unproven = machine.is_rolled_back && !registration.isr.contains(member);
+                if !machine.lost && !is_rotten && !is_unproven {
                     machine.on_disk(*id, |disk| candidate(invariants, *member, "in ISR or ELR", disk))?;
                 }
             }

@@ -16,6 +16,7 @@
 //! | `in_order` | no batch of an idempotent producer overtakes an earlier one, whichever brokers they go to |
 //! | `no_gap` | a producer that sends in order, several batches ahead, never hears of a gap |
 //! | `one_history` | the metadata log has one content at one offset, on whatever node; what was answered stays |
+//! | `kept_out` | a broker with newer metadata than the quorum neither serves nor changes its logs |
 //! | `one_cluster` | there is one cluster id, ever |
 //! | `unclean` | an unclean election happens only where it was allowed, is told of, and takes nothing that the new leader has on its disk |
 //! | `exactly_once` | `read_committed` sees whole committed transactions, and nothing else |
@@ -33,6 +34,7 @@ mod fenced_isr;
 mod fenced_leader;
 mod high_watermark;
 mod in_order;
+mod kept_out;
 mod liveness;
 mod no_duplicate;
 mod no_gap;
@@ -54,6 +56,7 @@ pub(crate) use fenced_isr::fenced_isr;
 pub(crate) use fenced_leader::FencedLeader;
 pub(crate) use high_watermark::HighWatermarks;
 pub(crate) use in_order::in_order;
+pub(crate) use kept_out::kept_out;
 pub(crate) use liveness::stuck;
 pub(crate) use no_duplicate::no_duplicate;
 pub(crate) use no_gap::no_gap;
