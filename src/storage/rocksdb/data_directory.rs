@@ -19,6 +19,7 @@ pub const FORMAT_VERSION: u32 = 3;
 /// batches in RocksDB's blob files, from which they are read until they are deleted.
 pub(super) const JOURNAL_FORMAT: u32 = 2;
 pub(super) const PROPERTIES: &str = "directory.json";
+const ADDRESSES: &str = "addresses.json";
 const LOCK: &str = "directory.lock";
 
 /// Why a directory cannot be used. Each is one line for the operator.
@@ -200,10 +201,45 @@ impl DataDirectory {
 
     /// Gives up the identity in the metadata quorum for a new one, durably.
     pub(super) fn renew_voter_id(&mut self) -> Result<(), DirectoryError> {
+        self.set_voter_id(DirectoryId::random())
+    }
+
+    /// Like [`Self::renew_voter_id`], with an id that no other log has had. Idempotent.
+    pub(super) fn set_voter_id(&mut self, id: DirectoryId) -> Result<(), DirectoryError> {
+        if self.properties.directory_id == id {
+            return Ok(());
+        }
         self.change(|properties| {
             properties.former_ids.push(properties.directory_id);
-            properties.directory_id = DirectoryId::random();
+            properties.directory_id = id;
         })
+    }
+
+    /// Makes a restored copy part of another cluster, and forgets the original's addresses.
+    /// Idempotent.
+    pub(super) fn replace_cluster(&mut self, cluster_id: ClusterId) -> Result<(), DirectoryError> {
+        // In this order, because the addresses protect the original while the cluster id is shared.
+        self.change(|properties| properties.cluster_id = Some(cluster_id))?;
+        let path = self.path.join(ADDRESSES);
+        match fs::remove_file(&path).and_then(|()| sync_parent(&path)) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => Err(DirectoryError::Io { path, source }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The content of `addresses.json`, which says where the node last ran. Blocks.
+    pub(crate) fn read_addresses(&self) -> Result<Option<Vec<u8>>, DirectoryError> {
+        let path = self.path.join(ADDRESSES);
+        match fs::read(&path) {
+            Ok(content) => Ok(Some(content)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(DirectoryError::Io { path, source }),
+        }
+    }
+
+    /// Replaces `addresses.json` in the directory at `path`, which this process has locked. Blocks.
+    pub(crate) fn write_addresses(path: &Path, content: &[u8]) -> io::Result<()> {
+        write_durably(&path.join(ADDRESSES), content)
     }
 
     /// The cluster it belongs to, once it does.
@@ -211,7 +247,7 @@ impl DataDirectory {
         self.properties.cluster_id
     }
 
-    /// Binds it to a cluster, durably. A directory never changes its cluster.
+    /// Binds it to a cluster, durably. Fails if it belongs to another one.
     pub fn bind_cluster(&mut self, cluster_id: ClusterId) -> Result<(), DirectoryError> {
         match self.properties.cluster_id {
             Some(found) if found == cluster_id => Ok(()),

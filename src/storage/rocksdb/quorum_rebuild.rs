@@ -45,7 +45,7 @@ use std::{fs, io};
 
 const VOTERS: &str = "voters.json";
 /// The new log is closed after one write, so any interval does.
-const MARK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a metadata log was not rebuilt. All but `Directory` and `Log` leave the directory unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +73,7 @@ pub enum RebuildError {
     /// The remaining voter cannot commit the membership change alone.
     #[error(
         "node {0} is one of two voters, and the other alone is not a majority, so it could never add node {0} again: \
-         repair the disk, or restore both voters from backups"
+         repair the disk, or run `rookery quorum recover` on the other voter"
     )]
     NoMajority(NodeId),
     /// `directory.json` was restored and the old log was not.
@@ -100,27 +100,46 @@ pub struct Rebuilt {
 /// Gives a stopped node an empty metadata log and a new voter identity. `voters` overrides what
 /// [`record_voters`] has written. Blocks.
 pub fn rebuild(path: &Path, voters: Option<BTreeSet<NodeId>>) -> Result<Rebuilt, RebuildError> {
+    rebuild_locked(&mut lock(path)?, voters)
+}
+
+/// Locks the directory of a stopped node, which must belong to this user.
+pub(super) fn lock(path: &Path) -> Result<DataDirectory, RebuildError> {
     let properties = path.join(PROPERTIES);
     let owner = fs::metadata(&properties).map_err(at(&properties))?.uid();
     if owner != rustix::process::geteuid().as_raw() {
         return Err(RebuildError::OtherUser { path: path.to_owned(), owner });
     }
-    let mut directory = DataDirectory::open_existing(path).map_err(|error| match error {
+    DataDirectory::open_existing(path).map_err(|error| match error {
         DirectoryError::InUse(path) => RebuildError::Running(path),
         other => other.into(),
-    })?;
+    })
+}
+
+/// Fails if a rebuild could never finish. Returns the directory's cluster. Blocks.
+pub(crate) fn check(directory: &DataDirectory, voters: Option<BTreeSet<NodeId>>) -> Result<ClusterId, RebuildError> {
+    let path = directory.path();
     let cluster_id = directory.cluster_id().filter(|_| directory.has_had(Part::MetadataLog));
     let cluster_id = cluster_id.ok_or_else(|| RebuildError::NoLog(path.to_owned()))?;
     let voters = voters.or_else(|| recorded_voters(path));
     let voters = voters.ok_or_else(|| RebuildError::VotersUnknown(path.to_owned()))?;
     let node = directory.voter_id().node_id;
     match voters.len() {
-        1 if voters.contains(&node) => return Err(RebuildError::OnlyVoter(node)),
-        2 if voters.contains(&node) => return Err(RebuildError::NoMajority(node)),
-        _ => {}
+        1 if voters.contains(&node) => Err(RebuildError::OnlyVoter(node)),
+        2 if voters.contains(&node) => Err(RebuildError::NoMajority(node)),
+        _ => Ok(cluster_id),
     }
-    move_aside(&directory)?;
+}
+
+/// [`rebuild`] for a caller that holds the directory, with its metadata log closed.
+pub(crate) fn rebuild_locked(
+    directory: &mut DataDirectory,
+    voters: Option<BTreeSet<NodeId>>,
+) -> Result<Rebuilt, RebuildError> {
+    let cluster_id = check(directory, voters)?;
+    move_aside(directory)?;
     directory.renew_voter_id()?;
+    let path = directory.path();
     let voter = directory.voter_id();
     create_empty_log(path, cluster_id, voter.directory_id)?;
     let old_logs = directory.former_ids().iter().map(|id| old_log(path, *id)).filter(|old| old.exists()).collect();
@@ -139,11 +158,11 @@ fn recorded_voters(path: &Path) -> Option<BTreeSet<NodeId>> {
     serde_json::from_slice(&fs::read(path.join(VOTERS)).ok()?).ok()
 }
 
-fn old_log(path: &Path, id: DirectoryId) -> PathBuf {
+pub(super) fn old_log(path: &Path, id: DirectoryId) -> PathBuf {
     path.join(format!("quorum.old-{id}"))
 }
 
-fn move_aside(directory: &DataDirectory) -> Result<(), RebuildError> {
+pub(super) fn move_aside(directory: &DataDirectory) -> Result<(), RebuildError> {
     let log = directory.path().join("quorum");
     let aside = old_log(directory.path(), directory.voter_id().directory_id);
     if log.exists() && aside.exists() {
@@ -161,7 +180,7 @@ fn move_aside(directory: &DataDirectory) -> Result<(), RebuildError> {
     Ok(())
 }
 
-fn create_empty_log(path: &Path, cluster_id: ClusterId, id: DirectoryId) -> Result<(), RebuildError> {
+pub(super) fn create_empty_log(path: &Path, cluster_id: ClusterId, id: DirectoryId) -> Result<(), RebuildError> {
     let new = path.join("quorum.new");
     if new.exists() {
         fs::remove_dir_all(&new).map_err(at(&new))?;
@@ -175,7 +194,7 @@ fn create_empty_log(path: &Path, cluster_id: ClusterId, id: DirectoryId) -> Resu
     Ok(renamed.and_then(|()| sync_parent(&new)).map_err(at(&new))?)
 }
 
-fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
+pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     move |source| DirectoryError::Io { path: path.to_owned(), source }
 }
 
