@@ -93,6 +93,16 @@ mod switch {
         /// Further mutations. [`Mistake`] was released as an exhaustive enum, so it cannot grow.
         #[non_exhaustive]
         Mutation:
+        /// The first ELR member that reports its log is elected.
+        ElectionDoesNotWait,
+        /// A replica that lacks records below another's high watermark can win.
+        ElectionIgnoresHighWatermarks,
+        /// The first ELR member wins, however short its log is.
+        ElectionIgnoresLogEnds,
+        /// Records from before an unclean election count in later elections.
+        DiscardedHistoryCounts,
+        /// A clean election ranks all replicas by last epoch and log end.
+        ElectionRanksAllReplicas,
         /// The balancer's move is accepted at any partition epoch.
         SkipPartitionEpochOfMove,
         /// An operator's reassignment leaves the balancer's mark unchanged.

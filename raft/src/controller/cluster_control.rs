@@ -47,6 +47,7 @@
 //! ([`ClusterControl::relieve_impaired`]), from the conditions and the image alone: it does not matter which change made it possible.
 
 use super::balancer_control::{end_of_maintenance, maintenance_deadline};
+use super::log_election::LogReports;
 use super::observations::Observations;
 use super::partition_change_builder::PartitionChangeBuilder;
 use super::partition_control::{self, PartitionControl};
@@ -146,6 +147,7 @@ pub(super) struct ClusterControl {
     last_expiry_check: Duration,
     /// For the event log.
     pub(super) observations: Observations,
+    pub(super) log_reports: LogReports,
 }
 
 impl ClusterControl {
@@ -155,6 +157,7 @@ impl ClusterControl {
             sessions: BTreeMap::new(),
             last_expiry_check: Duration::ZERO,
             observations: Observations::default(),
+            log_reports: LogReports::default(),
         }
     }
 
@@ -162,11 +165,13 @@ impl ClusterControl {
         self.last_expiry_check = now;
         self.sessions = image.cluster.brokers().map(|b| (b.id(), Session::new(b.epoch(), now))).collect();
         self.observations.restart(image.cluster.voters());
+        self.log_reports.clear();
     }
 
     /// What brokers said from `since` to `now` was refused: that time is no silence of theirs.
     pub(super) fn stood_by(&mut self, since: Duration, now: Duration) {
         let gap = now.saturating_sub(since);
+        self.log_reports.pause(gap);
         self.last_expiry_check = (self.last_expiry_check + gap).min(now);
         self.sessions.values_mut().for_each(|s| s.last_contact = (s.last_contact + gap).min(now));
     }
@@ -174,6 +179,7 @@ impl ClusterControl {
     pub(super) fn forget(&mut self) {
         self.sessions.clear();
         self.observations.restart(&[]);
+        self.log_reports.clear();
     }
 
     pub(super) fn connection_closed(&mut self, id: NodeId, epoch: BrokerEpoch) {
@@ -344,6 +350,9 @@ impl ClusterControl {
             session.caught_up = Some(now);
         }
         let is_caught_up = request.applied_offset >= broker.registered_at || planted!(UnfenceBeforeCaughtUp);
+        if !is_caught_up {
+            self.log_reports.note_starting(id, now);
+        }
         let mut response = BrokerHeartbeatResponse { is_caught_up, is_fenced: broker.fenced, should_shut_down: false };
         if request.want_shutdown {
             response.should_shut_down = self.leave(batch, &broker)?;

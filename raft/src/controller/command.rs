@@ -4,6 +4,7 @@
 //! queued, batched and encoded like a request. New operations belong here.
 
 use super::balancer_control::{BalancerCommand, BalancerResponse};
+use super::log_election::ElectionCommand;
 use super::security_control::{SecurityCommand, SecurityResponse};
 use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
 use crate::ids::NodeId;
@@ -26,6 +27,9 @@ pub enum ControllerCommand {
     Security(SecurityCommand),
     /// Changes automatic reassignments or maintenance mode.
     Balancer(BalancerCommand),
+    /// Reports logs for an election, or chooses a leader.
+    #[doc(hidden)]
+    Election(ElectionCommand),
 }
 
 /// The result of the [`ControllerCommand`] with the same name.
@@ -58,6 +62,7 @@ impl ControllerCommand {
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
+            Self::Election(_) => FeatureLevel::METADATA_7,
         };
         if image.features.is_finalized(level) {
             return Ok(());
@@ -92,6 +97,9 @@ impl Controller {
             }
             ControllerCommand::Security(command) => {
                 self.security_command(batch, command, now).map(CommandResponse::Security)
+            }
+            ControllerCommand::Election(command) => {
+                self.election_command(batch, command, now).map(|()| CommandResponse::Done)
             }
             ControllerCommand::Balancer(command) => {
                 self.balancer_command(batch, command, now).map(CommandResponse::Balancer)

@@ -5,6 +5,8 @@
 //! an operator asked.
 //!
 //! Within ISR and within ELR a replica that suits well comes before a last resort; a last resort comes before nobody.
+//!
+//! In a server, `log_election` replaces every choice from outside the ISR with one by the logs.
 
 use crate::ids::NodeId;
 use crate::planted::planted;

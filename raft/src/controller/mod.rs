@@ -52,6 +52,8 @@ pub mod failure_watcher;
 mod feature_control;
 pub mod internal_growth;
 pub mod leader_watch;
+#[doc(hidden)]
+pub mod log_election;
 mod observations;
 mod partition_change_builder;
 mod partition_control;
@@ -241,7 +243,7 @@ impl Controller {
             ControllerRequest::CreatePartitions(request) => Ok(self.topics().create_partitions(batch, request)),
             ControllerRequest::EnsureInternalTopic(request) => self.topics().ensure_internal_topic(batch, request),
             ControllerRequest::AlterPartition(request) => self.partitions().alter_partition(batch, request),
-            ControllerRequest::ElectLeaders(request) => self.partitions().elect_leaders(batch, request),
+            ControllerRequest::ElectLeaders(request) => self.partitions().elect_leaders(batch, request, now),
             ControllerRequest::AlterPartitionReassignments(request) => self.partitions().reassign(batch, request),
             ControllerRequest::RebalanceLeaders => self.rebalance(batch, now),
             ControllerRequest::IncrementalAlterConfigs(request) => {
@@ -274,6 +276,7 @@ impl Controller {
         // A disk that cannot take records does not wait for an operator's idea of balance.
         if now.saturating_sub(self.last_relief) >= RELIEF_INTERVAL {
             self.last_relief = now;
+            blocking(|| self.cluster.log_reports.prune(batch.image(), now));
             blocking(|| self.cluster.relieve_impaired(batch))?;
         }
         let is_due = now.saturating_sub(self.last_rebalance) >= self.config.leader_rebalance_interval;

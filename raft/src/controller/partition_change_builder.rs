@@ -29,6 +29,8 @@ pub struct PartitionChangeBuilder<'a> {
     old: &'a PartitionRegistration,
     min_insync_replicas: usize,
     election: Election,
+    /// Replaces the result of `election` unless an ISR member wins.
+    outside_isr: Option<Winner>,
     assignment: Assignment,
     isr: ReplicaList,
     wiped: ReplicaList,
@@ -54,6 +56,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             old,
             min_insync_replicas,
             election: Election::Online,
+            outside_isr: None,
             assignment: Assignment::of(old),
             isr: old.isr.clone(),
             wiped: ReplicaList::new(),
@@ -67,6 +70,12 @@ impl<'a> PartitionChangeBuilder<'a> {
     #[must_use]
     pub fn election(mut self, election: Election) -> Self {
         self.election = election;
+        self
+    }
+    /// Sets the winner for the case that no ISR member can lead. The first call counts.
+    #[must_use]
+    pub(super) fn outside_isr(mut self, winner: Winner) -> Self {
+        self.outside_isr.get_or_insert(winner);
         self
     }
     /// The whole ISR, as its leader asks for it.
@@ -171,7 +180,10 @@ impl<'a> PartitionChangeBuilder<'a> {
             last_known_elr: &old.last_known_elr,
             leader: old.leader,
         };
-        let winner = self.election.elect(&candidates, |r| suits(r, self.assignment.directory_of(r)));
+        let winner = match self.election.elect(&candidates, |r| suits(r, self.assignment.directory_of(r))) {
+            winner @ Winner::Isr(_) => winner,
+            winner => self.outside_isr.unwrap_or(winner),
+        };
         let leader = match winner {
             Winner::Isr(leader) => leader,
             Winner::Elr(leader) => {

@@ -5,7 +5,7 @@ use super::cluster_control::ClusterControl;
 use super::partition_change_builder::{BuiltChange, PartitionChangeBuilder};
 use super::{
     AlterPartitionRequest, Answer, Batch, ControllerError, ControllerResponse, ElectLeadersRequest, ElectedLeader,
-    Election, ElectionRequest, IsrChange, Suitability,
+    Election, ElectionRequest, IsrChange, Suitability, Winner,
 };
 use crate::ids::{BrokerEpoch, NodeId, TopicIdPartition, TopicPartition};
 use crate::image::MetadataImage;
@@ -16,6 +16,7 @@ use crate::record::{
     PartitionRegistration, ReplicaList,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// One request elects for so many partitions at most: what it makes is one entry of the log.
 const ELECTIONS_MAX: usize = 10_000;
@@ -25,7 +26,7 @@ const ELECTIONS_MAX: usize = 10_000;
 pub(super) struct TopicRules {
     pub(super) min_insync_replicas: usize,
     /// The election that runs by itself: unclean only where that is enabled.
-    election: Election,
+    pub(super) election: Election,
 }
 
 impl TopicRules {
@@ -71,8 +72,11 @@ impl PartitionControl<'_> {
         &self,
         image: &MetadataImage,
         partition: &PartitionRegistration,
-        builder: PartitionChangeBuilder<'_>,
+        mut builder: PartitionChangeBuilder<'_>,
     ) -> Option<BuiltChange> {
+        if self.cluster.log_reports.are_required(image, partition) {
+            builder = builder.outside_isr(Winner::Nobody);
+        }
         builder.build(|replica, directory| {
             self.cluster.suitability_in(image, directory, replica, partition.leader == replica)
         })
@@ -180,7 +184,7 @@ impl PartitionControl<'_> {
 
     // ---- elections ----
 
-    pub(super) fn elect_leaders(&self, batch: &mut Batch, request: &ElectLeadersRequest) -> Answer {
+    pub(super) fn elect_leaders(&self, batch: &mut Batch, request: &ElectLeadersRequest, now: Duration) -> Answer {
         let election = match request.election {
             ElectionRequest::Preferred => Election::Preferred,
             ElectionRequest::Unclean => Election::Any,
@@ -192,7 +196,7 @@ impl PartitionControl<'_> {
             if !seen.insert(partition.clone()) {
                 continue;
             }
-            let elected = self.elect_one(&image, &partition, election).and_then(|(elected, change)| {
+            let elected = self.elect_one(&image, &partition, election, now).and_then(|(elected, change)| {
                 if changes.len() >= ELECTIONS_MAX {
                     return Err(ControllerError::NotReady(format!(
                         "a request can elect at most {ELECTIONS_MAX} leaders"
@@ -212,6 +216,7 @@ impl PartitionControl<'_> {
         image: &MetadataImage,
         name: &TopicPartition,
         election: Election,
+        now: Duration,
     ) -> Result<(ElectedLeader, PartitionChange), ControllerError> {
         let topic = image.topics.by_name(&name.topic).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let partition = topic.partition(name.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
@@ -223,7 +228,10 @@ impl PartitionControl<'_> {
             return Err(ControllerError::ElectionNotNeeded);
         }
         let id = TopicIdPartition { topic_id: topic.id, partition: name.partition };
-        let builder = self.builder(id, partition, &TopicRules::of(image, &topic.name)).election(election);
+        let mut builder = self.builder(id, partition, &TopicRules::of(image, &topic.name)).election(election);
+        if election == Election::Any && self.cluster.log_reports.are_required(image, partition) {
+            builder = self.with_best_log(image, id, partition, builder, now)?;
+        }
         let built = self.decide(image, partition, builder);
         let elected = built.as_ref().and_then(|built| built.change.leader).filter(|leader| *leader != NodeId::NONE);
         match (elected, built) {

@@ -7,6 +7,7 @@ mod histories;
 mod internal_growth;
 mod large_clusters;
 mod large_decisions;
+mod log_elections;
 mod moves;
 mod plans;
 mod recreated_topics;

@@ -1,0 +1,226 @@
+//! Elections from outside the ISR, which compare the replicas' logs.
+//!
+//! A restarted broker may have an older state of its disk, so ELR membership alone proves nothing.
+//! While a partition has no leader, its brokers repeat a [`LogReport`]. Each report makes the
+//! controller decide again, so it needs no timer, and a new controller needs no handover. `rules`
+//! picks the leader, and `reports` decides when.
+//!
+//! | the partition has | it elects |
+//! |---|---|
+//! | one replica | when the broker is unfenced, without a report |
+//! | an ELR member that has not restarted since it was in the ISR | that member, on its report |
+//! | reports of all replicas | at once |
+//! | a silent replica whose broker runs or is starting | after [`WAIT_FOR_RUNNING`] |
+//! | a replica that is down | after [`WAIT_FOR_ABSENT`] |
+//! | no ELR member that is available and complete | only uncleanly |
+//!
+//! # Invariants
+//!
+//! 1. From `metadata.version` 7, only this module elects one of several replicas from outside the
+//!    ISR. `PartitionControl::decide` leaves the partition without a leader instead.
+//! 2. A report counts only under its broker epoch and partition epoch. A log without a leader
+//!    loses synced records only together with a change of one of them.
+//! 3. Unless a disk was rolled back, no member leaves the ELR here, and a clean winner has every
+//!    committed record.
+
+mod reports;
+mod rules;
+mod summary;
+
+pub(super) use reports::LogReports;
+pub use reports::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
+pub use summary::LogSummary;
+
+use super::cluster_control::ClusterControl;
+use super::partition_control::{PartitionControl, TopicRules};
+use super::{Batch, Controller, ControllerError, Election, PartitionChangeBuilder, Suitability, Winner};
+use crate::ids::{BrokerEpoch, NodeId, PartitionEpoch, TopicIdPartition};
+use crate::image::MetadataImage;
+use crate::record::{Cause, MetadataRecord, PartitionRegistration};
+use reports::Poll;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The most reports in one command.
+pub const REPORTS_MAX: usize = 1000;
+
+/// One replica of a partition without a leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogReport {
+    /// The partition.
+    pub partition: TopicIdPartition,
+    /// The state of the partition that the replica had applied when it read its log.
+    pub partition_epoch: PartitionEpoch,
+    /// `None` while the log is offline.
+    pub log: Option<LogSummary>,
+    /// Whether the replica has been in the ISR since its store was opened.
+    pub has_been_in_isr: bool,
+    /// Whether `rookery restore` wrote the data directory.
+    pub is_restored: bool,
+}
+
+impl LogReport {
+    /// The report of a replica that has restarted.
+    pub fn new(partition: TopicIdPartition, partition_epoch: PartitionEpoch, log: Option<LogSummary>) -> Self {
+        Self { partition, partition_epoch, log, has_been_in_isr: false, is_restored: false }
+    }
+
+    fn is_current(&self, image: &MetadataImage) -> bool {
+        image.partition(self.partition).is_some_and(|p| !p.has_leader() && p.partition_epoch == self.partition_epoch)
+    }
+}
+
+/// An input to elections from outside the ISR.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ElectionCommand {
+    /// This broker is opening its store, and will report afterwards.
+    Starting(NodeId),
+    /// A broker's logs. Outdated reports are ignored.
+    Report {
+        /// The sender.
+        broker: NodeId,
+        /// Its broker epoch from before it read the logs.
+        epoch: BrokerEpoch,
+        /// At most [`REPORTS_MAX`].
+        logs: Vec<LogReport>,
+    },
+    /// An operator's unclean election of one replica, even if the partition has a leader.
+    Choose {
+        /// The partition.
+        partition: TopicIdPartition,
+        /// The broker whose log becomes the partition's history.
+        leader: NodeId,
+    },
+}
+
+impl ElectionCommand {
+    /// The only node that may send this command, if there is one.
+    pub fn speaker(&self) -> Option<NodeId> {
+        match self {
+            Self::Starting(broker) | Self::Report { broker, .. } => Some(*broker),
+            Self::Choose { .. } => None,
+        }
+    }
+}
+
+impl Controller {
+    /// Makes elections from outside the ISR wait for log reports, which the brokers must send.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn comparing_logs(mut self) -> Self {
+        self.cluster.log_reports.is_enabled = true;
+        self
+    }
+
+    pub(super) fn election_command(
+        &mut self,
+        batch: &mut Batch,
+        command: ElectionCommand,
+        now: Duration,
+    ) -> Result<(), ControllerError> {
+        match command {
+            ElectionCommand::Starting(broker) => {
+                self.cluster.log_reports.note_starting(broker, now);
+                Ok(())
+            }
+            ElectionCommand::Report { broker, epoch, logs } => self.take_reports(batch, broker, epoch, logs, now),
+            ElectionCommand::Choose { partition, leader } => self.partitions().choose(batch, partition, leader),
+        }
+    }
+
+    fn take_reports(
+        &mut self,
+        batch: &mut Batch,
+        broker: NodeId,
+        epoch: BrokerEpoch,
+        logs: Vec<LogReport>,
+        now: Duration,
+    ) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        ClusterControl::checked(&image, broker, epoch)?;
+        if logs.len() > REPORTS_MAX {
+            return Err(ControllerError::InvalidRequest(format!("a command can report at most {REPORTS_MAX} logs")));
+        }
+        if let Some(report) = logs.iter().find(|report| report.log.as_ref().is_some_and(|log| !log.is_valid())) {
+            let why = format!("the log report of {} has invalid offsets or leader epochs", report.partition);
+            return Err(ControllerError::InvalidRequest(why));
+        }
+        batch.examined += logs.len();
+        let mut reported = BTreeSet::new();
+        for report in logs.into_iter().filter(|report| report.is_current(&image)) {
+            if image.partition(report.partition).is_some_and(|partition| partition.replicas.contains(&broker)) {
+                reported.insert(report.partition);
+                self.cluster.log_reports.insert(broker, epoch, report, now);
+            }
+        }
+        let records = reported.into_iter().filter_map(|id| self.partitions().compare_logs(&image, id, now)).collect();
+        batch.push_required(Cause::DirectoriesReported { broker, reopened: false }, records)
+    }
+}
+
+impl PartitionControl<'_> {
+    fn compare_logs(&self, image: &MetadataImage, id: TopicIdPartition, now: Duration) -> Option<MetadataRecord> {
+        let topic = image.topics.by_id(id.topic_id)?;
+        let partition = topic.partition(id.partition)?;
+        let rules = TopicRules::of(image, &topic.name);
+        let poll = Poll::of(self.cluster, image, id, partition, now);
+        let builder = with_result(self.builder(id, partition, &rules), id, &poll, poll.winner(rules.election));
+        self.build(image, id, partition, builder)
+    }
+
+    /// Prepares an operator's unclean election, which does not wait for brokers that are down.
+    pub(super) fn with_best_log<'p>(
+        &self,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+        partition: &PartitionRegistration,
+        builder: PartitionChangeBuilder<'p>,
+        now: Duration,
+    ) -> Result<PartitionChangeBuilder<'p>, ControllerError> {
+        let poll = Poll::of(self.cluster, image, id, partition, now);
+        match (poll.winner(Election::Any), poll.expected.first()) {
+            (Winner::Nobody, Some(broker)) => {
+                Err(ControllerError::NotReady(format!("broker {broker} has not reported its log yet")))
+            }
+            (Winner::Nobody, None) => Err(ControllerError::EligibleLeadersNotAvailable),
+            (winner, _) => Ok(with_result(builder, id, &poll, winner)),
+        }
+    }
+
+    fn choose(&self, batch: &mut Batch, id: TopicIdPartition, leader: NodeId) -> Result<(), ControllerError> {
+        let image = batch.image().clone();
+        let topic = image.topics.by_id(id.topic_id).ok_or(ControllerError::UnknownTopicId)?;
+        let partition = topic.partition(id.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
+        if !partition.replicas.contains(&leader) {
+            let why = format!("broker {leader} has no replica of {}-{}", topic.name, id.partition);
+            return Err(ControllerError::InvalidRequest(why));
+        }
+        if self.cluster.suitability(&image, partition, leader) == Suitability::Unable {
+            return Err(ControllerError::EligibleLeadersNotAvailable);
+        }
+        // With an empty ISR, neither the present leader stays nor a reassignment ends.
+        let builder = self.builder(id, partition, &TopicRules::of(&image, &topic.name)).isr(Default::default());
+        let record = self.build(&image, id, partition, builder.outside_isr(Winner::Unclean(leader)));
+        batch.push(Cause::ElectionRequested { unclean: true }, record.into_iter().collect())
+    }
+}
+
+fn with_result<'p>(
+    mut builder: PartitionChangeBuilder<'p>,
+    id: TopicIdPartition,
+    poll: &Poll<'_>,
+    winner: Winner,
+) -> PartitionChangeBuilder<'p> {
+    for member in poll.rolled_back(winner) {
+        tracing::warn!(
+            partition = %id,
+            broker = member.0,
+            "replica lacks committed records, as after a disk rollback; removing it from the ELR"
+        );
+        builder = builder.log_lost(member);
+    }
+    builder.outside_isr(winner)
+}

@@ -1,0 +1,194 @@
+//! The reports that the active controller has received, and how long it waits for the others.
+
+use super::LogReport;
+use super::rules::{Comparison, Replica};
+use crate::controller::cluster_control::ClusterControl;
+use crate::controller::{Election, Winner};
+use crate::ids::{BrokerEpoch, DirectoryId, NodeId, TopicIdPartition};
+use crate::image::MetadataImage;
+use crate::planted::planted;
+use crate::record::{FeatureLevel, PartitionRegistration, ReplicaList};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long an election waits for a replica that is down.
+pub const WAIT_FOR_ABSENT: Duration = Duration::from_secs(5);
+/// How long it waits for a broker that runs or is starting, but has not reported yet.
+pub const WAIT_FOR_RUNNING: Duration = Duration::from_secs(60);
+/// A broker counts as starting for this long after it last said so.
+const STARTING_EXPIRES: Duration = Duration::from_secs(4);
+
+struct Received {
+    report: LogReport,
+    broker_epoch: BrokerEpoch,
+    first_at: Duration,
+}
+
+impl Received {
+    fn is_current(&self, image: &MetadataImage, broker: NodeId) -> bool {
+        image.cluster.broker(broker).is_some_and(|broker| broker.epoch() == self.broker_epoch)
+            && self.report.is_current(image)
+    }
+}
+
+/// Soft state: at most one report for each replica.
+#[derive(Default)]
+pub(in crate::controller) struct LogReports {
+    pub(super) is_enabled: bool,
+    received: BTreeMap<(TopicIdPartition, NodeId), Received>,
+    starting: BTreeMap<NodeId, Duration>,
+    /// The time without a lease, in which no broker could report. Stored times exclude it.
+    paused: Duration,
+}
+
+impl LogReports {
+    /// Whether only a comparison may elect a leader from outside the ISR.
+    pub fn are_required(&self, image: &MetadataImage, partition: &PartitionRegistration) -> bool {
+        self.is_enabled && partition.replicas.len() > 1 && image.features.is_finalized(FeatureLevel::METADATA_7)
+    }
+
+    pub fn clear(&mut self) {
+        *self = Self { is_enabled: self.is_enabled, ..Self::default() };
+    }
+
+    pub fn pause(&mut self, duration: Duration) {
+        self.paused += duration;
+    }
+
+    fn age(&self, at: Duration, now: Duration) -> Duration {
+        now.saturating_sub(self.paused + at)
+    }
+
+    /// Drops what no election can use any more.
+    pub fn prune(&mut self, image: &MetadataImage, now: Duration) {
+        self.received.retain(|(_, broker), received| received.is_current(image, *broker));
+        self.starting.retain(|_, at| now < *at + self.paused + STARTING_EXPIRES);
+    }
+
+    pub fn note_starting(&mut self, broker: NodeId, now: Duration) {
+        self.starting.insert(broker, now.saturating_sub(self.paused));
+    }
+
+    pub(super) fn insert(&mut self, broker: NodeId, broker_epoch: BrokerEpoch, report: LogReport, now: Duration) {
+        let key = (report.partition, broker);
+        let earlier = self.received.get(&key).filter(|earlier| {
+            earlier.broker_epoch == broker_epoch && earlier.report.partition_epoch == report.partition_epoch
+        });
+        let first_at = earlier.map_or(now.saturating_sub(self.paused), |earlier| earlier.first_at);
+        self.received.insert(key, Received { report, broker_epoch, first_at });
+    }
+
+    fn is_running(&self, image: &MetadataImage, broker: NodeId, now: Duration) -> bool {
+        image.cluster.is_active(broker)
+            || self.starting.get(&broker).is_some_and(|at| self.age(*at, now) < STARTING_EXPIRES)
+    }
+}
+
+/// The state of one partition's election.
+pub(super) struct Poll<'a> {
+    comparison: Comparison<'a>,
+    /// The running replicas that have not reported.
+    pub expected: ReplicaList,
+    /// Whether every replica that has a log has reported it and could lead.
+    is_complete: bool,
+    is_recovering: bool,
+}
+
+impl<'a> Poll<'a> {
+    pub fn of(
+        cluster: &'a ClusterControl,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+        partition: &'a PartitionRegistration,
+        now: Duration,
+    ) -> Self {
+        let reports = &cluster.log_reports;
+        let has_log = |broker: &NodeId| partition.directory_of(*broker) != Some(DirectoryId::LOST);
+        let brokers: ReplicaList = partition.replicas.iter().copied().filter(has_log).collect();
+        let mut replicas = Vec::new();
+        let mut expected = ReplicaList::new();
+        for &broker in &brokers {
+            match reports.received.get(&(id, broker)).filter(|received| received.is_current(image, broker)) {
+                Some(Received { report, first_at, .. }) => replicas.extend(report.log.as_ref().map(|log| Replica {
+                    id: broker,
+                    log,
+                    has_been_in_isr: report.has_been_in_isr,
+                    is_restored: report.is_restored && !report.has_been_in_isr,
+                    suitability: cluster.suitability(image, partition, broker),
+                    waited: reports.age(*first_at, now),
+                })),
+                None if reports.is_running(image, broker, now) => expected.push(broker),
+                None => {}
+            }
+        }
+        let comparison = Comparison { partition, unclean_epoch: image.topics.unclean_epoch(id), replicas };
+        Self {
+            is_complete: comparison.available().count() == brokers.len(),
+            is_recovering: image.cluster.history().is_recovering(),
+            comparison,
+            expected,
+        }
+    }
+
+    /// The members that leave the ELR.
+    pub fn rolled_back(&self, winner: Winner) -> ReplicaList {
+        // The member in doubt stays until the election: without it, an operator would be needed.
+        if winner == Winner::Nobody && self.comparison.partition.is_in_doubt() {
+            return ReplicaList::new();
+        }
+        self.comparison.rolled_back()
+    }
+
+    /// The replica that leads now. [`Election::Any`] is an operator's request.
+    pub fn winner(&self, election: Election) -> Winner {
+        let comparison = &self.comparison;
+        if let Some(member) = comparison.trusted() {
+            return Winner::Elr(member);
+        }
+        let is_requested = election == Election::Any;
+        if let Some(winner) = comparison.clean_winner() {
+            let has_waited = comparison.eligible().any(|member| member.waited >= self.wait(is_requested));
+            return if has_waited { Winner::Elr(winner) } else { Winner::Nobody };
+        }
+        let Some(winner) = comparison.unclean_winner() else { return Winner::Nobody };
+        // A replica that is being added may have copied little, so it starts no election alone.
+        let partition = comparison.partition;
+        let is_settled = |id| !partition.adding.contains(&id) || partition.last_known_elr.contains(&id);
+        let is_enabled = election == Election::Unclean && comparison.available().any(|replica| is_settled(replica.id));
+        // Such a topic prefers availability, so a failover to a running replica is not delayed.
+        let is_failover = is_enabled && winner.has_been_in_isr;
+        let has_waited = comparison.available().any(|r| r.waited >= self.wait(is_requested || is_failover));
+        match has_waited && (is_requested || is_enabled || self.is_loss_accepted(winner)) {
+            true => Winner::Unclean(winner.id),
+            false => Winner::Nobody,
+        }
+    }
+
+    fn wait(&self, skips_absent: bool) -> Duration {
+        match () {
+            () if planted!(Mutation::ElectionDoesNotWait) => Duration::ZERO,
+            () if !self.expected.is_empty() => WAIT_FOR_RUNNING,
+            () if self.is_complete || skips_absent => Duration::ZERO,
+            () => WAIT_FOR_ABSENT,
+        }
+    }
+
+    /// Whether no member remains, and the operator has accepted that loss in advance.
+    fn is_loss_accepted(&self, winner: &Replica<'_>) -> bool {
+        let partition = self.comparison.partition;
+        let members = partition.isr.len() + partition.elr.len();
+        if self.comparison.rolled_back().len() < members {
+            return false;
+        }
+        // A restore accepts only the loss of records that no replica has.
+        if self.comparison.replicas.iter().any(|replica| replica.is_restored) {
+            return self.is_complete;
+        }
+        // With `durability=os`, the last member leads even if it has lost records.
+        if partition.is_in_doubt() && members > 0 {
+            return true;
+        }
+        let may_be_wiped = winner.log.end == 0 && partition.last_known_elr.contains(&winner.id);
+        self.is_recovering && (self.is_complete || !may_be_wiped)
+    }
+}
