@@ -5,6 +5,7 @@
 
 use super::balancer_control::{BalancerCommand, BalancerResponse};
 use super::log_election::ElectionCommand;
+use super::recovery_control::RecoveryCommand;
 use super::security_control::{SecurityCommand, SecurityResponse};
 use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
 use crate::ids::NodeId;
@@ -23,6 +24,9 @@ pub enum ControllerCommand {
     /// Reports that a voter has no broker role.
     #[doc(hidden)]
     DedicatedController(NodeId),
+    /// Adopts logs after a quorum recovery, or finishes it.
+    #[doc(hidden)]
+    Recovery(RecoveryCommand),
     /// Changes credentials, ACLs, quotas or audit anchors.
     Security(SecurityCommand),
     /// Changes automatic reassignments or maintenance mode.
@@ -60,7 +64,7 @@ impl ControllerCommand {
         let level = match self {
             // A stamp proves that the level was finalized, even if the image was rolled back.
             Self::Stamped(_) => return Ok(()),
-            Self::DedicatedController(_) => FeatureLevel::METADATA_7,
+            Self::DedicatedController(_) | Self::Recovery(_) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
             Self::Election(_) => FeatureLevel::METADATA_7,
         };
@@ -94,6 +98,9 @@ impl Controller {
                     batch.push_internal(InternalRecord::DedicatedController(node))?;
                 }
                 Ok(CommandResponse::Done)
+            }
+            ControllerCommand::Recovery(command) => {
+                self.recovery_command(batch, command).map(|()| CommandResponse::Done)
             }
             ControllerCommand::Security(command) => {
                 self.security_command(batch, command, now).map(CommandResponse::Security)

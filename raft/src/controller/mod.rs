@@ -61,6 +61,8 @@ mod placement;
 mod producer_id_control;
 mod reassignment;
 pub mod reassignment_plan;
+#[doc(hidden)]
+pub mod recovery_control;
 mod request;
 pub mod security_control;
 mod stamp_control;

@@ -383,7 +383,7 @@ pub(super) fn checked_replicas(
 }
 
 /// Kafka's rule for topic names.
-fn check_name(name: &str) -> Result<(), ControllerError> {
+pub(super) fn check_name(name: &str) -> Result<(), ControllerError> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let why = if name.is_empty() {
         "the empty string is not allowed".to_owned()
@@ -400,7 +400,7 @@ fn check_name(name: &str) -> Result<(), ControllerError> {
 }
 
 /// A topic whose metric names would be the same, because both write '.' as '_' there.
-fn colliding_topic<'i>(image: &'i MetadataImage, name: &str) -> Option<&'i str> {
+pub(super) fn colliding_topic<'i>(image: &'i MetadataImage, name: &str) -> Option<&'i str> {
     if !name.contains(['.', '_']) {
         return None;
     }

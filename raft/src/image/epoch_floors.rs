@@ -30,6 +30,15 @@ impl EpochFloors {
         self.by_slot.get(&slot(topic)).copied().unwrap_or(LeaderEpoch(0))
     }
 
+    pub fn highest(&self) -> LeaderEpoch {
+        self.by_slot.values().copied().max().unwrap_or_default()
+    }
+
+    /// For a quorum recovery, which cannot know the names of the topics that it loses.
+    pub fn set_all(&mut self, floor: LeaderEpoch) {
+        self.by_slot = (0..SLOTS).map(|slot| (slot, floor)).collect();
+    }
+
     /// Records the highest leader epoch of a topic that is deleted.
     pub fn raise_above(&mut self, topic: &str, used: LeaderEpoch) {
         let floor = if used.0 < FLOOR_MAX { self.of(topic).0.max(used.0 + 1) } else { 0 };

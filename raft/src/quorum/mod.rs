@@ -16,6 +16,7 @@
 //! | `stall` | logs and reports entries and snapshots that cannot be replicated |
 //! | `formation`, `formation_task` | forms a new cluster exactly once |
 //! | `voters`, `joint_consensus`, `membership` | adds and removes voters; publishes the voter set |
+//! | `recovery` | rewrites the log of a stopped node for new voters |
 //! | `feature_poll` | collects the feature levels that the voters support |
 //! | `standby`, `publication` | observes the log while a controller node has no vote or no leader |
 //! | `log_store`, `storage_thread`, `disk_failure` | openraft's log, on one blocking thread |
@@ -73,6 +74,8 @@ mod publication;
 #[allow(clippy::module_inception)] // the handle is what the room is about
 mod quorum;
 mod raft_handle;
+#[doc(hidden)]
+pub mod recovery;
 mod run;
 #[cfg(any(test, feature = "testing"))]
 pub mod seeded_runtime;

@@ -1,0 +1,254 @@
+//! Rewrites the metadata of a stopped node, so that new voters continue without the old majority.
+//!
+//! [`StoredMetadata::read`] replays a log, and [`Rewrite::write`] stores the result as the first
+//! snapshot of an empty one. The caller swaps the logs. Equal inputs give equal bytes.
+//!
+//! # Invariants
+//!
+//! The source may be older than what the lost voters committed, and brokers and clients remember
+//! that newer state. So:
+//!
+//! 1. **No number is used twice.** The log index (and with it broker epochs), the term, leader
+//!    epochs and producer ids jump further than a cluster advances between two backups. The epoch
+//!    floors jump too, because clients know topics that the source lacks.
+//! 2. **Jumps end on round numbers.** If an earlier recovery was itself lost, this one reuses its
+//!    numbers, and starts at the same index. Brokers of the lost one then count as diverged, not as
+//!    superseded, and stay out until the recovery is repeated.
+//! 3. **Nothing in the source makes a leader.** Every partition loses its leader, ISR and ELR, and
+//!    every broker its epoch. The controller elects by the logs that the brokers report.
+//! 4. **The image is marked as recovering**, so brokers keep the logs that it does not list.
+//!
+//! The mark needs `metadata.version` 7, so the rewrite finalizes that level.
+
+use super::codec::{DecodeError, Encode};
+use super::formation::Standing;
+use super::log_store::meta;
+use super::membership;
+use super::snapshot_store::{SnapshotMetadata, SnapshotStore, SnapshotWriter, VerifiedSnapshot};
+use super::state_machine::offset_of;
+use super::storage::{Durability, LogWrite, MetaKey, QuorumStorage, QuorumStorageError};
+use super::types::{
+    CommittedLeader, LogEntry, LogIndexId, MembershipConfig, QuorumNode, StoredMembershipConfig, VoteValue,
+};
+use crate::delta::MetadataDelta;
+use crate::history::TermId;
+use crate::ids::{BrokerEpoch, ClusterId, LeaderEpoch, MetadataOffset, NodeId};
+use crate::image::{BrokerRegistration, MetadataImage, SnapshotError, TopicImage, read_snapshot, write_snapshot};
+use crate::record::{
+    FeatureLevel, Formation, LeaderRecoveryState, LogRecord, PartitionRegistration, ReplicaList, Voter, decode_entry,
+};
+use openraft::EntryPayload;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+const INDEX_STEP: u64 = 10_000_000_000;
+/// For terms and leader epochs. Kafka gives them 31 bits, which allows about 2,000 recoveries.
+const EPOCH_STEP: u64 = 1_000_000;
+const PRODUCER_ID_STEP: u64 = 1_000_000_000_000;
+const READ_BYTES: usize = 4 << 20;
+
+/// Why metadata could not be read or rewritten.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// The log cannot be read or written.
+    #[error(transparent)]
+    Log(#[from] QuorumStorageError),
+    /// The image in the snapshot cannot be read or written.
+    #[error(transparent)]
+    Image(#[from] SnapshotError),
+    /// The snapshot cannot be read or written.
+    #[error(transparent)]
+    Snapshot(#[from] io::Error),
+    /// The source, the target or the voters do not allow a rewrite.
+    #[error("cannot rewrite the metadata: {0}")]
+    Invalid(&'static str),
+}
+
+/// The metadata in a log on which no quorum is running.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoredMetadata {
+    /// The result of all entries. The empty image if the log has none.
+    pub image: Arc<MetadataImage>,
+    /// The highest term in the log or its vote.
+    pub term: u64,
+    /// How many entries are not known to be committed. They are kept, because they may be.
+    pub uncommitted: u64,
+}
+
+impl StoredMetadata {
+    /// Verifies and replays the snapshot and the log. Writes nothing. Blocks.
+    pub fn read(log: &mut dyn QuorumStorage, snapshots: &dyn SnapshotStore) -> Result<Self, RecoveryError> {
+        let saved = log.load()?;
+        let snapshot = snapshots.current()?.map(VerifiedSnapshot::verify).transpose()?;
+        let mut last = snapshot.as_ref().and_then(|snapshot| snapshot.metadata.last);
+        let image = snapshot.map(|snapshot| read_snapshot(io::BufReader::new(snapshot.body()))).transpose()?;
+        let end_of = |id: Option<LogIndexId>| id.map_or(0, |id| id.index + 1);
+        if end_of(meta(&saved, MetaKey::Purged)?) > end_of(last) {
+            return Err(corrupt("the snapshot of its purged entries is missing").into());
+        }
+        let committed = end_of(meta(&saved, MetaKey::Committed)?).max(end_of(last));
+        let end = saved.log.map_or(0, |(_, last)| last + 1);
+        let mut delta = MetadataDelta::new(Arc::new(image.unwrap_or_default()));
+        'replay: while end_of(last) < end {
+            for bytes in log.read(end_of(last), end, READ_BYTES)? {
+                let entry = LogEntry::from_sealed(&bytes).map_err(|error| unreadable(end_of(last), error))?;
+                if entry.log_id.index != end_of(last) {
+                    return Err(corrupt(format!("entry {} is out of place", entry.log_id.index)).into());
+                }
+                // A crash can come between installing a snapshot and dropping a conflicting tail.
+                if Some(entry.log_id) < last {
+                    break 'replay;
+                }
+                replay(&mut delta, &entry)?;
+                last = Some(entry.log_id);
+            }
+        }
+        let voted = meta::<VoteValue>(&saved, MetaKey::Vote)?.map(|vote| vote.leader_id.term);
+        let term = voted.max(last.map(|id| id.leader_id.term)).unwrap_or(0);
+        Ok(Self { image: Arc::new(delta.apply()), term, uncommitted: end_of(last).saturating_sub(committed) })
+    }
+}
+
+fn replay(delta: &mut MetadataDelta, entry: &LogEntry) -> Result<(), QuorumStorageError> {
+    let offset = offset_of(entry.log_id.index);
+    delta.advance(offset).map_err(corrupt)?;
+    match &entry.payload {
+        EntryPayload::Normal(decision) => {
+            let records = decode_entry(&decision.0).map_err(|error| corrupt(format!("entry {offset}: {error}")))?;
+            let replayed = records.iter().try_for_each(|record| match record {
+                LogRecord::Released(record) => delta.replay(offset, record),
+                LogRecord::Internal(record) => delta.replay_internal(offset, record),
+            });
+            replayed.map_err(corrupt)
+        }
+        EntryPayload::Membership(voters) => delta.replay(offset, &membership::record(voters)).map_err(corrupt),
+        EntryPayload::Blank => Ok(()),
+    }
+}
+
+fn corrupt(what: impl ToString) -> QuorumStorageError {
+    QuorumStorageError::Corrupt(what.to_string())
+}
+
+fn unreadable(index: u64, error: DecodeError) -> QuorumStorageError {
+    match error {
+        DecodeError::TooNew { found, supported } => QuorumStorageError::TooNew { found, supported },
+        other => corrupt(format!("entry {index}: {other}")),
+    }
+}
+
+/// The quorum that a rewritten log belongs to.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Rewrite {
+    /// Each needs a directory id that no log has had. All must rewrite the same source.
+    pub voters: Vec<Voter>,
+    /// Identifies the new history. It must be random, and equal on all `voters`.
+    pub term_id: TermId,
+    /// Makes the result another cluster. It drops the brokers' registrations, with their addresses.
+    pub new_cluster_id: Option<ClusterId>,
+}
+
+impl Rewrite {
+    /// A rewrite that keeps the cluster id.
+    pub fn new(voters: Vec<Voter>, term_id: TermId) -> Self {
+        Self { voters, term_id, new_cluster_id: None }
+    }
+
+    /// Writes the recovered metadata durably to an empty log, and returns it. After an error or a
+    /// crash, the caller discards `log` and `snapshots`. Blocks.
+    pub fn write(
+        &self,
+        source: &StoredMetadata,
+        log: &mut dyn QuorumStorage,
+        snapshots: &dyn SnapshotStore,
+    ) -> Result<Arc<MetadataImage>, RecoveryError> {
+        if !log.load()?.is_empty() || snapshots.current()?.is_some() {
+            return Err(RecoveryError::Invalid("the new log is not empty"));
+        }
+        let first = self.voters.first().ok_or(RecoveryError::Invalid("there is no voter"))?;
+        let old_id = source.image.cluster.cluster_id().ok_or(RecoveryError::Invalid("the log holds no cluster"))?;
+        let cluster_id = self.new_cluster_id.unwrap_or(old_id);
+        let nodes = self.voters.iter().map(|voter| (voter.id, QuorumNode { address: voter.address.clone() }));
+        let nodes: BTreeMap<_, _> = nodes.collect();
+        let voters = MembershipConfig::new(vec![nodes.keys().copied().collect()], nodes);
+        let voters = voters.map_err(|_| RecoveryError::Invalid("the voters are invalid"))?;
+        let image = self.recovered_image(&source.image, cluster_id, &voters)?;
+
+        let term = jump(source.term, EPOCH_STEP)?;
+        let last = LogIndexId { leader_id: CommittedLeader::new(term), index: image.offset.0.cast_unsigned() };
+        let membership = StoredMembershipConfig::new(Some(last), voters);
+        let mut writer =
+            SnapshotWriter::create(snapshots, &SnapshotMetadata { cluster_id, last: Some(last), membership })?;
+        write_snapshot(&image, &mut writer)?;
+        snapshots.promote(&VerifiedSnapshot::verify(writer.finish()?)?.blob)?;
+        let writes = [
+            LogWrite::Put { key: MetaKey::Vote, value: VoteValue::new(term, first.id).to_sealed() },
+            LogWrite::Put { key: MetaKey::Purged, value: last.to_sealed() },
+            LogWrite::Put { key: MetaKey::Committed, value: last.to_sealed() },
+            Standing::Formed(cluster_id).to_write(),
+        ];
+        log.write(&writes, Durability::Synced)?;
+        Ok(Arc::new(image))
+    }
+
+    fn recovered_image(
+        &self,
+        source: &MetadataImage,
+        cluster_id: ClusterId,
+        voters: &MembershipConfig,
+    ) -> Result<MetadataImage, RecoveryError> {
+        let mut image = source.clone();
+        image.offset = MetadataOffset(jump(source.offset.0, INDEX_STEP)?);
+        image.next_producer_id = jump(source.next_producer_id, PRODUCER_ID_STEP)?;
+        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
+        image.features.levels.insert_mut(name.to_owned(), level.max(source.features.level(name)));
+
+        image.cluster.history.begin_recovery(self.term_id, image.offset);
+        image.cluster.formation = Some(Arc::new(Formation { cluster_id, voters: voters.voter_ids().collect() }));
+        image.cluster.voters = membership::voters(voters).into();
+        let kept = source.cluster.brokers().filter(|_| self.new_cluster_id.is_none());
+        image.cluster.brokers = kept.map(|broker| (broker.id(), fenced(broker, image.offset))).collect();
+
+        let epochs = source.topics.partitions().map(|(_, partition)| partition.leader_epoch);
+        let highest = epochs.fold(source.topics.epoch_floors.highest(), Ord::max);
+        let epoch = LeaderEpoch(jump(highest.0, EPOCH_STEP)?);
+        image.topics.epoch_floors.set_all(epoch);
+        for topic in source.topics.iter() {
+            let partitions = topic.partitions.iter().map(|partition| leaderless(partition, epoch)).collect();
+            image.topics.update(Arc::new(TopicImage { name: topic.name.clone(), id: topic.id, partitions }));
+        }
+        Ok(image)
+    }
+}
+
+/// The first multiple of `step` that is at least half a step above `value`.
+fn jump<T: TryInto<u64> + TryFrom<u64>>(value: T, step: u64) -> Result<T, RecoveryError> {
+    let jumped = value.try_into().ok().and_then(|value| value.checked_add(step / 2)?.checked_next_multiple_of(step));
+    jumped.and_then(|jumped| T::try_from(jumped).ok()).ok_or(RecoveryError::Invalid("its epochs are exhausted"))
+}
+
+/// No process has the new epoch, so a broker that is still running must register again.
+fn fenced(broker: &BrokerRegistration, offset: MetadataOffset) -> Arc<BrokerRegistration> {
+    let mut record = broker.record.clone();
+    record.epoch = BrokerEpoch(offset.0);
+    Arc::new(BrokerRegistration { record, registered_at: offset, fenced: true, shutting_down: false })
+}
+
+fn leaderless(partition: &PartitionRegistration, leader_epoch: LeaderEpoch) -> Arc<PartitionRegistration> {
+    Arc::new(PartitionRegistration {
+        leader: NodeId::NONE,
+        leader_epoch,
+        isr: ReplicaList::new(),
+        elr: ReplicaList::new(),
+        last_known_elr: partition.isr.iter().chain(&partition.elr).copied().collect(),
+        recovery_state: LeaderRecoveryState::Recovered,
+        ..partition.clone()
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,133 @@
+use super::*;
+use crate::ids::{DirectoryId, IncarnationId, PartitionEpoch, QuorumNodeId, TopicId};
+use crate::quorum::types::Decision;
+use crate::quorum::{MemoryDisk, MemorySnapshots};
+use crate::record::{Address, MetadataRecord, RegisterBroker, encode_records};
+
+const BROKER: NodeId = NodeId(1);
+
+fn id(index: u64) -> LogIndexId {
+    LogIndexId { leader_id: CommittedLeader::new(3), index }
+}
+
+/// A log below `metadata.version` 7, whose topic is not known to be committed.
+fn old_log(leader_epoch: i32) -> MemoryDisk {
+    let topic_id = TopicId::random();
+    let broker = RegisterBroker {
+        id: BROKER,
+        epoch: BrokerEpoch(1),
+        incarnation: IncarnationId::random(),
+        previous_epoch: BrokerEpoch::UNKNOWN,
+        listeners: Vec::new(),
+        peer_address: Address { host: "old".into(), port: 1 },
+        gossip_address: None,
+        rack: None,
+        features: BTreeMap::new(),
+        directories: Vec::new(),
+        is_controller: true,
+    };
+    let registration = PartitionRegistration {
+        replicas: [BROKER, NodeId(2)][..].into(),
+        directories: [DirectoryId::NONE; 2][..].into(),
+        isr: [BROKER][..].into(),
+        elr: [NodeId(2)][..].into(),
+        last_known_elr: ReplicaList::new(),
+        recovery_state: LeaderRecoveryState::Recovered,
+        leader: BROKER,
+        leader_epoch: LeaderEpoch(leader_epoch),
+        partition_epoch: PartitionEpoch(0),
+        adding: ReplicaList::new(),
+        removing: ReplicaList::new(),
+    };
+    let records = [
+        MetadataRecord::Formation(Formation { cluster_id: ClusterId::random(), voters: Vec::new() }),
+        MetadataRecord::RegisterBroker(broker),
+        MetadataRecord::UnfenceBroker { id: BROKER, epoch: BrokerEpoch(1) },
+        MetadataRecord::Topic { name: "t".into(), id: topic_id },
+        MetadataRecord::Partition { topic_id, partition: 0, registration },
+    ];
+    let mut writes = vec![LogWrite::Put { key: MetaKey::Committed, value: id(2).to_sealed() }];
+    writes.extend((0..).zip(records).map(|(index, record)| {
+        let entry = LogEntry { log_id: id(index), payload: EntryPayload::Normal(Decision(encode_records(&[record]))) };
+        LogWrite::Append { index, entry: entry.to_sealed() }
+    }));
+    let disk = MemoryDisk::new();
+    disk.open().write(&writes, Durability::Synced).unwrap();
+    disk
+}
+
+fn read(disk: &MemoryDisk) -> Result<StoredMetadata, RecoveryError> {
+    StoredMetadata::read(&mut disk.open(), &MemorySnapshots::default())
+}
+
+fn sole_voter() -> Rewrite {
+    let id = QuorumNodeId { node_id: BROKER, directory_id: DirectoryId::random() };
+    Rewrite::new(vec![Voter { id, address: "new:1".into() }], TermId(1))
+}
+
+/// What the new log holds after a power loss.
+fn rewritten(rewrite: &Rewrite, source: &StoredMetadata) -> Result<StoredMetadata, RecoveryError> {
+    let disk = MemoryDisk::new();
+    let snapshots = MemorySnapshots::default();
+    rewrite.write(source, &mut disk.open(), &snapshots)?;
+    disk.crash();
+    assert!(disk.open().load()?.is_of_voter());
+    StoredMetadata::read(&mut disk.open(), &snapshots)
+}
+
+#[test]
+fn each_rewrite_jumps_every_number_and_leaves_no_leader() {
+    let mut source = read(&old_log(7)).unwrap();
+    assert_eq!((source.term, source.uncommitted), (3, 2));
+    for round in 1..=2 {
+        let rewrite = sole_voter();
+        source = rewritten(&rewrite, &source).unwrap();
+        let image = &source.image;
+        assert_eq!(source.term, round * EPOCH_STEP);
+        assert_eq!(image.offset.0 as u64, round * INDEX_STEP);
+        assert_eq!(image.next_producer_id as u64, round * PRODUCER_ID_STEP);
+        let (_, partition) = image.topics.partitions().next().unwrap();
+        assert_eq!(partition.leader_epoch.0 as u64, round * EPOCH_STEP);
+        assert_eq!(image.topics.epoch_floors.of("a lost topic"), partition.leader_epoch);
+        assert!(!partition.has_leader() && partition.isr.is_empty() && partition.elr.is_empty());
+        let broker = image.cluster.broker(BROKER).unwrap();
+        assert!(broker.fenced && broker.epoch().0 == image.offset.0);
+        assert_eq!(image.cluster.voters(), rewrite.voters);
+        assert!(image.cluster.history().is_recovering() && image.features.is_finalized(FeatureLevel::METADATA_7));
+    }
+}
+
+#[test]
+fn a_new_cluster_is_equal_on_each_node_and_knows_no_old_broker() {
+    let source = read(&old_log(0)).unwrap();
+    let rewrite = Rewrite { new_cluster_id: Some(ClusterId::random()), ..sole_voter() };
+    let image = rewritten(&rewrite, &source).unwrap().image;
+    assert_eq!(image, rewritten(&rewrite, &source).unwrap().image);
+    assert_eq!(image.cluster.cluster_id(), rewrite.new_cluster_id);
+    assert!(image.cluster.is_empty() && image.topics.by_name("t").is_some());
+}
+
+#[test]
+fn a_damaged_log_is_an_error_and_never_a_smaller_image() {
+    let purged = LogWrite::Put { key: MetaKey::Purged, value: id(4).to_sealed() };
+    for (damage, cause) in [
+        (vec![LogWrite::Append { index: 3, entry: "\x01garbage".into() }], "entry 3: checksum"),
+        (vec![LogWrite::Purge { upto: 1 }], "entry 0 is missing"),
+        (vec![purged, LogWrite::Purge { upto: 4 }], "snapshot"),
+    ] {
+        let disk = old_log(0);
+        disk.open().write(&damage, Durability::Synced).unwrap();
+        let error = read(&disk).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn an_empty_source_a_used_target_and_exhausted_epochs_are_refused() {
+    let refusal = |disk| rewritten(&sole_voter(), &read(&disk).unwrap()).unwrap_err().to_string();
+    assert!(refusal(MemoryDisk::new()).contains("holds no cluster"));
+    assert!(refusal(old_log(i32::MAX - 1)).contains("exhausted"));
+    let disk = old_log(0);
+    let written = sole_voter().write(&read(&disk).unwrap(), &mut disk.open(), &MemorySnapshots::default());
+    assert!(written.unwrap_err().to_string().contains("not empty"));
+}
