@@ -16,6 +16,7 @@
 use super::aborted_index::AbortedTransaction;
 use super::error::StorageError;
 use super::log_class::LogClass;
+use super::saved_tails::SavedTails;
 use super::time_index::TimeIndexEntry;
 use bytes::Bytes;
 use rookery_raft::ids::{ClusterId, DirectoryId};
@@ -387,6 +388,12 @@ pub trait LogStore: Send + Sync + 'static {
     /// The failure that the last [`reclaim`](Self::reclaim) left for a later one to retry. Blocks.
     #[doc(hidden)]
     fn reclaim_failure(&self) -> Option<String> {
+        None
+    }
+
+    /// Where followers save what they truncate. Without it, those outside the ISR cannot truncate.
+    #[doc(hidden)]
+    fn saved_tails(&self) -> Option<SavedTails> {
         None
     }
 

@@ -11,6 +11,7 @@ use super::log_store::{
     StoreIdentity, StoreOp, StoreWrite, StoredBatch, StoredPartition, WriteCompletion,
 };
 use super::partition_meta::PartitionMeta;
+use super::saved_tails::SavedTails;
 use super::time_index::TimeIndexEntry;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -73,6 +74,7 @@ struct Inner {
     fault: Option<Fault>,
     /// Reads of batches that come back, if they do not all.
     reads_left: Option<usize>,
+    saved_tails: SavedTails,
 }
 
 /// A disk in memory.
@@ -100,6 +102,7 @@ impl MemoryStore {
             queued_bytes_max: usize::MAX,
             fault: None,
             reads_left: None,
+            saved_tails: SavedTails::in_memory(),
         };
         Arc::new(Self {
             identity: StoreIdentity { directory_id, cluster_id },
@@ -233,6 +236,7 @@ impl MemoryStore {
         let mut copy = store.inner.lock();
         copy.data = inner.data.clone();
         copy.before = inner.before.clone();
+        copy.saved_tails = inner.saved_tails.duplicate();
         copy.lose_unsynced(0);
         copy.loss = inner.loss.max(Loss::Unsynced);
         copy.next_id = inner.durable_next_id;
@@ -424,6 +428,10 @@ impl LogStore for MemoryStore {
 
     fn identity(&self) -> StoreIdentity {
         self.identity
+    }
+
+    fn saved_tails(&self) -> Option<SavedTails> {
+        Some(self.inner.lock().saved_tails.clone())
     }
 
     fn loss(&self) -> Loss {

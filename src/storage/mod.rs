@@ -28,6 +28,7 @@
 //! | `journal` | the append-only files that hold commits and their batches |
 //! | `rocksdb` | the store: commit thread, index, recovery, freeing of space; the metadata log |
 //! | `fs` | file system helpers for those two |
+//! | `saved_tails` | files with the records that a follower has truncated |
 //! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |
 //! | [`open_files`] | how many files and connections the process may have open |
 //!
@@ -76,6 +77,7 @@ mod partition_meta;
 pub mod producer_state;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
+pub(crate) mod saved_tails;
 mod store_config;
 pub mod tail_cache;
 pub mod time_index;
@@ -107,6 +109,6 @@ pub use partition_log::{
     RepairError, Scrubbed, TimestampType,
 };
 pub(crate) use partition_log::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
-pub(crate) use partition_log::{LeaderRecords, PeerBatch, Repaired};
+pub(crate) use partition_log::{LeaderRecords, PeerBatch, Repaired, TailCopy, TailCopyError};
 pub use store_config::RocksDbConfig;
 pub(crate) use verification::{CheckedAppendError, MarkerRules, TransactionCheck, Verification, VerificationGuard};

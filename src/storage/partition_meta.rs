@@ -12,6 +12,8 @@ const FORMAT: u8 = 2;
 /// Adds `cleaner`. It is written only if that is not the default, so that a release without
 /// compaction can read every other log.
 const CLEANER_FORMAT: u8 = 3;
+/// Adds `held_from`. It is written only while a log is held, and so from `metadata.version` 7.
+const HELD_FORMAT: u8 = 4;
 
 /// From this offset on the batches are in this class's column family.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,13 +38,19 @@ pub struct PartitionMeta {
     pub extents: Vec<Extent>,
     pub epochs: LeaderEpochCache,
     pub(crate) cleaner: CleanerMeta,
+    /// A leader lacked the committed records from this offset on, so the log must be kept.
+    pub(crate) held_from: Option<i64>,
 }
 
 impl PartitionMeta {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + self.extents.len() * 9 + self.epochs.entries().len() * 12);
-        let has_cleaner = self.cleaner != CleanerMeta::default();
-        out.put_u8(if has_cleaner { CLEANER_FORMAT } else { FORMAT });
+        let format = match self.held_from {
+            Some(_) => HELD_FORMAT,
+            None if self.cleaner != CleanerMeta::default() => CLEANER_FORMAT,
+            None => FORMAT,
+        };
+        out.put_u8(format);
         out.put_u128(self.partition.topic_id.0.as_u128());
         out.put_i32(self.partition.partition);
         out.put_i64(self.log_start);
@@ -60,8 +68,11 @@ impl PartitionMeta {
             out.put_i64(entry.start_offset);
         }
         out.put_u8(self.acks_from_cache.into());
-        if has_cleaner {
+        if format >= CLEANER_FORMAT {
             self.cleaner.encode(&mut out);
+        }
+        if let Some(offset) = self.held_from {
+            out.put_i64(offset);
         }
         out.freeze()
     }
@@ -69,7 +80,7 @@ impl PartitionMeta {
     /// `None` if the bytes are not a partition's metadata of this format.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let input = &mut bytes;
-        let format = input.try_get_u8().ok().filter(|format| (1..=CLEANER_FORMAT).contains(format))?;
+        let format = input.try_get_u8().ok().filter(|format| (1..=HELD_FORMAT).contains(format))?;
         let topic_id = TopicId(Uuid::from_u128(input.try_get_u128().ok()?));
         let partition = TopicIdPartition { topic_id, partition: input.try_get_i32().ok()? };
         let log_start = input.try_get_i64().ok()?;
@@ -87,7 +98,8 @@ impl PartitionMeta {
             entries.push(EpochEntry { epoch, start_offset: input.try_get_i64().ok()? });
         }
         let acks_from_cache = format > 1 && input.try_get_u8().ok()? != 0;
-        let cleaner = if format == CLEANER_FORMAT { CleanerMeta::decode(input)? } else { CleanerMeta::default() };
+        let cleaner = if format >= CLEANER_FORMAT { CleanerMeta::decode(input)? } else { CleanerMeta::default() };
+        let held_from = if format == HELD_FORMAT { Some(input.try_get_i64().ok()?) } else { None };
         let ascending = extents.windows(2).all(|w| w[0].from_offset < w[1].from_offset);
         let epochs = LeaderEpochCache::from_entries(entries)?;
         let sane = input.is_empty() && !extents.is_empty() && ascending && log_start >= 0 && end_floor >= 0;
@@ -101,6 +113,7 @@ impl PartitionMeta {
             extents,
             epochs,
             cleaner,
+            held_from,
         })
     }
 }
@@ -130,7 +143,10 @@ mod tests {
             extents,
             epochs,
             cleaner: CleanerMeta::default(),
+            held_from: None,
         };
+        let held = PartitionMeta { held_from: Some(10), ..meta.clone() };
+        assert_eq!(PartitionMeta::decode(&held.encode()), Some(held));
         let bytes = meta.encode();
         assert_eq!(PartitionMeta::decode(&bytes), Some(meta.clone()));
         assert_eq!(bytes[0], FORMAT);

@@ -53,6 +53,7 @@ mod compaction;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
+mod divergence;
 mod peer_repair;
 mod positions;
 mod producer_memory;
@@ -99,6 +100,7 @@ pub(crate) use append::LeaderRecords;
 pub use append::{AppendInfo, LeaderAppend};
 pub(crate) use compaction::{CleanerBacklog, CleanerBounds, CleanerError, CleanerPass, CleanerPolicy, CleanerStep};
 pub use damage::{Damage, RepairError, Scrubbed};
+pub(crate) use divergence::{TailCopy, TailCopyError};
 pub(crate) use peer_repair::{PeerBatch, Repaired};
 pub use read::{LogRead, ReadLimit};
 pub use rookery_protocol::batch::TimestampType;
@@ -154,6 +156,7 @@ struct LogState {
     start_position: u64,
     end_floor: i64,
     high_watermark: i64,
+    held_from: Option<i64>,
     /// As the topic has it.
     durability: Durability,
     /// When appends count now: the topic's word is on disk first.
@@ -210,6 +213,7 @@ impl LogState {
             start_position: meta.start_position,
             end_floor: meta.end_floor,
             high_watermark: meta.high_watermark,
+            held_from: meta.held_from,
             durability,
             counts_from: durability,
             extents: meta.extents,
@@ -461,6 +465,7 @@ impl PartitionLog {
             extents: state.extents.clone(),
             epochs,
             cleaner: state.cleaner.stored.clone(),
+            held_from: state.held_from,
         }
     }
 

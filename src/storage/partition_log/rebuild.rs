@@ -94,6 +94,7 @@ impl PartitionLog {
             extents: vec![Extent { from_offset: 0, class }],
             epochs: LeaderEpochCache::default(),
             cleaner: CleanerMeta::default(),
+            held_from: None,
         };
         let id = store.allocate_partition();
         Self::with_state(store, id, config, LogState::new(meta, 0), partition)

@@ -109,6 +109,7 @@ impl PartitionLog {
         meta.epochs.truncate_from_end(end);
         meta.end_floor = end;
         meta.high_watermark = meta.high_watermark.min(end);
+        meta.held_from = meta.held_from.filter(|from| *from < end);
         meta.extents = truncated_extents(&state.extents, end);
         ops.push(StoreOp::PutMeta(meta.encode()));
         let needs_snapshot = rebuilt.producers.has_transactions() && state.snapshots.iter().all(|s| s.0 > end);
@@ -120,6 +121,7 @@ impl PartitionLog {
 
         state.epochs = meta.epochs;
         state.extents = meta.extents;
+        state.held_from = meta.held_from;
         state.snapshots.retain(|s| s.0 <= end);
         state.snapshots.extend(snapshot.map(|snapshot| (end, snapshot)));
         state.aborted.truncate(end);
@@ -153,6 +155,7 @@ impl PartitionLog {
         meta.log_start = offset;
         meta.end_floor = offset;
         meta.high_watermark = offset;
+        meta.held_from = None;
         meta.start_position = state.chunk.position();
         meta.extents = vec![Extent { from_offset: offset, class: state.class() }];
         ops.push(StoreOp::PutMeta(meta.encode()));
@@ -163,6 +166,7 @@ impl PartitionLog {
         let lost = state.lower_end(offset);
         state.log_start = offset;
         state.high_watermark = offset;
+        state.held_from = None;
         state.start_position = meta.start_position;
         state.epochs = meta.epochs;
         state.extents = meta.extents;

@@ -38,6 +38,7 @@ use super::{inspection, options, properties};
 use crate::storage::RocksDbConfig;
 use crate::storage::fs::{io_error, sync_parent, write_durably};
 use crate::storage::journal::{Location, Segments};
+use crate::storage::saved_tails::SavedTails;
 use ::rocksdb::{
     AsColumnFamilyRef, ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions,
 };
@@ -523,6 +524,10 @@ impl LogStore for RocksDbStore {
 
     fn identity(&self) -> StoreIdentity {
         self.identity
+    }
+
+    fn saved_tails(&self) -> Option<SavedTails> {
+        Some(SavedTails::in_data_directory(&self.path))
     }
 
     fn loss(&self) -> Loss {

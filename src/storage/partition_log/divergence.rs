@@ -1,0 +1,140 @@
+//! What a log provides when replicas disagree: an outline to compare, a durable hold, and a copy of
+//! its tail. `replica/partition/hold.rs` has the rules.
+
+use super::super::error::StorageError;
+use super::super::leader_epoch_cache::{EpochEntry, OffsetAndEpoch};
+use super::super::log_store::{Durability, StoreOp, StoreWrite};
+use super::super::partition_meta::PartitionMeta;
+use super::super::saved_tails::SavedTails;
+use super::super::saved_tails::format::{END, TailHeader, put_frame};
+use super::{LogState, PartitionLog};
+use smallvec::smallvec;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The synced part of a log, at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LogOutline {
+    /// Ascending. The first may begin at the last deleted record.
+    pub epochs: Vec<EpochEntry>,
+    pub log_start: i64,
+    pub synced_end: i64,
+    /// The stored high watermark, at most `synced_end`.
+    pub high_watermark: i64,
+}
+
+impl PartitionLog {
+    pub(crate) fn outline(&self) -> LogOutline {
+        let state = self.state.lock();
+        let synced_end = state.synced_end;
+        LogOutline {
+            epochs: state.epochs.entries().iter().copied().filter(|entry| entry.start_offset < synced_end).collect(),
+            log_start: state.log_start.min(synced_end),
+            synced_end,
+            high_watermark: state.high_watermark.min(synced_end),
+        }
+    }
+
+    /// The high watermark that is on disk or queued.
+    pub(crate) fn stored_high_watermark(&self) -> i64 {
+        self.state.lock().high_watermark
+    }
+
+    /// If the log is held, the offset from which a leader lacked its records.
+    pub(crate) fn held_from(&self) -> Option<i64> {
+        self.state.lock().held_from
+    }
+
+    /// Queues the hold, with the high watermark that justifies it. A truncation to `from` or below
+    /// ends it. Needs `metadata.version` 7.
+    pub(crate) fn hold(self: &Arc<Self>, from: i64, high_watermark: i64) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        let meta = PartitionMeta { held_from: Some(from), high_watermark, ..self.meta(&state) };
+        self.sync_meta(&mut state, &meta)?;
+        state.held_from = meta.held_from;
+        state.high_watermark = high_watermark;
+        Ok(())
+    }
+
+    /// Ends the hold, if there is one.
+    pub(crate) fn release(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        if state.held_from.take().is_some() {
+            let meta = self.meta(&state);
+            // If the store refuses this, the next checkpoint writes it.
+            let _refused = self.sync_meta(&mut state, &meta);
+        }
+    }
+
+    fn sync_meta(self: &Arc<Self>, state: &mut LogState, meta: &PartitionMeta) -> Result<(), StorageError> {
+        state.check_online()?;
+        let ops = smallvec![StoreOp::PutMeta(meta.encode())];
+        self.submit_write(
+            state,
+            StoreWrite { partition: self.id, durability: Durability::Fsync, ops }.into(),
+            None,
+            None,
+        )
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TailCopyError {
+    #[error("cannot read the log: {0}")]
+    Log(#[from] StorageError),
+    #[error("cannot write the file: {0}")]
+    File(#[from] io::Error),
+}
+
+/// Copies the end of a log to a saved tail. It holds no lock and no open file between its steps.
+pub(crate) struct TailCopy {
+    log: Arc<PartitionLog>,
+    files: SavedTails,
+    header: TailHeader,
+    rest: Range<i64>,
+    written_bytes: usize,
+}
+
+impl TailCopy {
+    pub fn new(log: Arc<PartitionLog>, header: TailHeader) -> Result<Self, TailCopyError> {
+        let files = log.store.saved_tails().ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
+        Ok(Self { rest: header.start_offset..header.end_offset, written_bytes: 0, log, files, header })
+    }
+
+    pub fn written_bytes(&self) -> usize {
+        self.written_bytes
+    }
+
+    /// Copies `max_bytes` or one batch, and needs twice that memory. Returns whether the file is
+    /// complete and durable. Fails if the log's end has moved. After an error, call only
+    /// [`abandon`](Self::abandon). **Blocks.**
+    pub fn step(&mut self, max_bytes: usize) -> Result<bool, TailCopyError> {
+        let batches = {
+            let _removal = self.log.removal.lock();
+            let end = OffsetAndEpoch { offset: self.header.end_offset, epoch: self.header.last_epoch };
+            self.log.state.lock().check_end(end)?;
+            self.log.next_batches(&mut self.rest, max_bytes)?
+        };
+        let is_first = self.written_bytes == 0;
+        let is_last = self.rest.is_empty();
+        let mut bytes = if is_first { self.header.encode() } else { Vec::new() };
+        batches.into_iter().for_each(|stored| put_frame(&mut bytes, &stored.batch));
+        if is_last {
+            put_frame(&mut bytes, END);
+        }
+        self.files.append(&self.header, &bytes, is_first)?;
+        self.written_bytes += bytes.len();
+        if is_last {
+            self.files.complete(&self.header)?;
+        }
+        Ok(is_last)
+    }
+
+    /// Deletes the partial file. **Blocks.**
+    pub fn abandon(&self) {
+        if let Err(error) = self.files.abandon(&self.header) {
+            tracing::debug!(partition = %self.header.id, %error, "failed to delete a partial saved tail");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Saved tails: the records that a follower removed from the end of a log, one file per truncation.
+//!
+//! The files are in `saved-tails/` in the data directory. [`format`] describes their content.
+//!
+//! | file | becomes | when |
+//! |---|---|---|
+//! | `NAME.partial` | `NAME.tail` | all of it is synced |
+//! | `NAME.partial` | deleted | the copy fails, or a crash has left it behind |
+//! | `NAME.tail` | deleted | [`RETENTION_MS`] has passed, or the operator deletes it |
+//!
+//! The name identifies the records, so a copy that is repeated after a crash replaces the first
+//! one. Only one copy of a partition may run at a time. Every method **blocks**.
+
+pub(crate) mod format;
+#[cfg(test)]
+mod tests;
+
+use format::{TailHeader, TailReader};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub(crate) const DIRECTORY: &str = "saved-tails";
+pub(crate) const RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
+const COMPLETE: &str = ".tail";
+const PARTIAL: &str = ".partial";
+
+/// A handle to the saved tails of one store.
+#[derive(Clone)]
+pub struct SavedTails(Files);
+
+#[derive(Clone)]
+enum Files {
+    Directory(PathBuf),
+    Memory(Arc<Mutex<BTreeMap<String, Vec<u8>>>>),
+}
+
+impl SavedTails {
+    pub(crate) fn in_data_directory(path: &Path) -> Self {
+        Self(Files::Directory(path.join(DIRECTORY)))
+    }
+
+    pub(super) fn in_memory() -> Self {
+        Self(Files::Memory(Arc::default()))
+    }
+
+    /// Appends to a partial file and syncs it. The first append discards any earlier content.
+    pub(super) fn append(&self, tail: &TailHeader, bytes: &[u8], is_first: bool) -> io::Result<()> {
+        let name = tail.name() + PARTIAL;
+        if is_first {
+            self.remove(&name)?;
+        }
+        match &self.0 {
+            Files::Directory(directory) => {
+                fs::create_dir_all(directory)?;
+                let mut file = File::options().append(true).create_new(is_first).open(directory.join(name))?;
+                file.write_all(bytes)?;
+                file.sync_data()?;
+            }
+            Files::Memory(files) => files.lock().entry(name).or_default().extend(bytes),
+        }
+        Ok(())
+    }
+
+    /// Durably gives a partial file its final name.
+    pub(super) fn complete(&self, tail: &TailHeader) -> io::Result<()> {
+        let partial = tail.name() + PARTIAL;
+        let complete = tail.name() + COMPLETE;
+        match &self.0 {
+            Files::Directory(directory) => {
+                fs::rename(directory.join(partial), directory.join(complete))?;
+                File::open(directory)?.sync_all()?;
+                // The directory itself may be new.
+                File::open(directory.join(".."))?.sync_all()?;
+            }
+            Files::Memory(files) => {
+                let mut files = files.lock();
+                let content = files.remove(&partial).ok_or(io::ErrorKind::NotFound)?;
+                files.insert(complete, content);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn abandon(&self, tail: &TailHeader) -> io::Result<()> {
+        self.remove(&(tail.name() + PARTIAL))
+    }
+
+    /// Deletes all partial files. No copy may be running.
+    pub(crate) fn remove_partial(&self) -> io::Result<()> {
+        self.names(PARTIAL)?.iter().try_for_each(|name| self.remove(name))
+    }
+
+    /// The names of the complete files, sorted, each with its header or why that is unreadable.
+    pub(crate) fn list(&self) -> io::Result<impl Iterator<Item = (String, io::Result<TailHeader>)>> {
+        Ok(self.names(COMPLETE)?.into_iter().map(|name| {
+            let header = self.open(&name).map(|reader| reader.header);
+            (name, header)
+        }))
+    }
+
+    fn open(&self, name: &str) -> io::Result<TailReader> {
+        match &self.0 {
+            Files::Directory(directory) => TailReader::open(&directory.join(name)),
+            Files::Memory(files) => {
+                let content = files.lock().get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
+                TailReader::new(Box::new(io::Cursor::new(content)))
+            }
+        }
+    }
+
+    /// Deletes a file if it exists.
+    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+        match &self.0 {
+            Files::Directory(directory) => match fs::remove_file(directory.join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            },
+            Files::Memory(files) => drop(files.lock().remove(name)),
+        }
+        Ok(())
+    }
+
+    fn names(&self, suffix: &str) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        match &self.0 {
+            Files::Directory(directory) if !directory.try_exists()? => {}
+            Files::Directory(directory) => {
+                for entry in fs::read_dir(directory)? {
+                    names.extend(entry?.file_name().into_string());
+                }
+            }
+            Files::Memory(files) => names.extend(files.lock().keys().cloned()),
+        }
+        names.retain(|name| name.ends_with(suffix));
+        names.sort();
+        Ok(names)
+    }
+}
+
+#[cfg(test)]
+impl SavedTails {
+    /// The batches in all saved tails of a partition.
+    pub(crate) fn batches(&self, id: rookery_raft::ids::TopicIdPartition) -> Vec<bytes::Bytes> {
+        let mut batches = Vec::new();
+        for (name, _) in self.list().unwrap().filter(|(_, header)| header.as_ref().unwrap().id == id) {
+            let mut reader = self.open(&name).unwrap();
+            batches.extend(std::iter::from_fn(|| reader.next_batch().unwrap()));
+        }
+        batches
+    }
+
+    /// An independent copy of files in memory.
+    pub(super) fn duplicate(&self) -> Self {
+        let Files::Memory(files) = &self.0 else { panic!("only files in memory are duplicated") };
+        Self(Files::Memory(Arc::new(Mutex::new(files.lock().clone()))))
+    }
+}
