@@ -39,6 +39,8 @@ mod switch {
     mistakes! {
         /// The leader counts its own log end instead of its synced end.
         AckBeforeFsync,
+        /// A process with a voter's identity is served without a probe of the voter's address.
+        CloneIsAdmitted,
         /// The offset that a follower wants counts as synced.
         CountUnsynced,
         /// The high watermark moves although the ISR is too small.

@@ -35,9 +35,7 @@ impl QuorumTransport for QuorumLane {
     ) -> BoxFuture<'a, Result<Bytes, TransportError>> {
         async move {
             // What a node registered is newer than what the voters were formed with.
-            if self.pool.book().get(node_id).is_none() {
-                self.pool.book().set(node_id, node.address.as_str(), None);
-            }
+            self.pool.book().set_if_unknown(node_id, &node.address);
             let sent = self.pool.call(node_id, Lane::Control, KIND_QUORUM, vec![request], CALL_MAX).await;
             sent.map_err(|error| match error {
                 PeerError::Closed(_) | PeerError::TimedOut { .. } => TransportError::Lost(error.to_string()),

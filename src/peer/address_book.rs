@@ -1,8 +1,8 @@
 //! Where nodes listen for their peers.
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use rookery_raft::ids::{DirectoryId, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// One node's entry.
@@ -18,7 +18,10 @@ pub struct PeerAddress {
 
 /// Node id → peer address, shared and updatable. A changed entry makes the node's connections stale.
 #[derive(Clone, Default)]
-pub struct AddressBook(Arc<ArcSwap<BTreeMap<NodeId, Arc<PeerAddress>>>>);
+pub struct AddressBook {
+    entries: Arc<ArcSwap<BTreeMap<NodeId, Arc<PeerAddress>>>>,
+    allowed: Arc<ArcSwapOption<BTreeSet<String>>>,
+}
 
 impl AddressBook {
     /// An empty book.
@@ -36,9 +39,31 @@ impl AddressBook {
         self.put(node, PeerAddress { address: address.into(), other, directory_id: None });
     }
 
+    /// Adds an address from stored state, unless the node has one or [`Self::restrict`] forbids it.
+    pub(crate) fn set_if_unknown(&self, node: NodeId, address: &str) {
+        if self.get(node).is_none() && self.allowed.load().as_deref().is_none_or(|allowed| allowed.contains(address)) {
+            self.set(node, address, None);
+        }
+    }
+
+    /// Limits [`Self::set_if_unknown`] to these addresses. `None` allows all.
+    pub(crate) fn restrict(&self, allowed: Option<BTreeSet<String>>) {
+        self.allowed.store(allowed.map(Arc::new));
+    }
+
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.allowed.load().is_some()
+    }
+
+    /// A node's addresses, in the order in which they are dialled.
+    pub(crate) fn addresses(&self, node: NodeId) -> Vec<String> {
+        let Some(entry) = self.get(node) else { return Vec::new() };
+        std::iter::once(&entry.address).chain(&entry.other).map(ToString::to_string).collect()
+    }
+
     fn put(&self, node: NodeId, entry: PeerAddress) {
         let entry = Arc::new(entry);
-        self.0.rcu(|book| {
+        self.entries.rcu(|book| {
             // An equal entry keeps its `Arc`: connections compare the pointer.
             if book.get(&node).is_some_and(|known| **known == *entry) {
                 return book.clone();
@@ -51,7 +76,7 @@ impl AddressBook {
 
     /// Forgets a node: calls to it fail with [`super::PeerError::NoAddress`].
     pub fn remove(&self, node: NodeId) {
-        self.0.rcu(|book| {
+        self.entries.rcu(|book| {
             let mut next = BTreeMap::clone(book);
             next.remove(&node);
             next
@@ -60,11 +85,11 @@ impl AddressBook {
 
     /// One entry.
     pub fn get(&self, node: NodeId) -> Option<Arc<PeerAddress>> {
-        self.0.load().get(&node).cloned()
+        self.entries.load().get(&node).cloned()
     }
 
     /// Every node with an entry, in order.
     pub fn nodes(&self) -> Vec<NodeId> {
-        self.0.load().keys().copied().collect()
+        self.entries.load().keys().copied().collect()
     }
 }

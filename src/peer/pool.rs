@@ -204,18 +204,22 @@ impl PeerPool {
         let Some(entry) = self.0.book.get(node) else {
             return ProbeOutcome::Failed(PeerError::NoAddress(node));
         };
+        self.probe_entry(node, &entry, timeout).await
+    }
+
+    async fn probe_entry(&self, node: NodeId, entry: &PeerAddress, timeout: Duration) -> ProbeOutcome {
         #[cfg(test)]
         if let Some(carrier) = &self.0.carrier {
             let asked = tokio::time::timeout(timeout, carrier.probe(node)).await;
             return asked.unwrap_or(ProbeOutcome::TimedOut);
         }
-        probe::probe(node, &entry, &self.0.identity.current(), &self.0.config, self.0.security.as_ref(), timeout).await
+        probe::probe(node, entry, &self.0.identity.current(), &self.0.config, self.0.security.as_ref(), timeout).await
     }
 
     /// [`PeerPool::probe`] at an address of the caller's, whatever the book says.
     pub async fn probe_at(&self, node: NodeId, address: &str, timeout: Duration) -> ProbeOutcome {
         let entry = PeerAddress { address: address.into(), other: None, directory_id: None };
-        probe::probe(node, &entry, &self.0.identity.current(), &self.0.config, self.0.security.as_ref(), timeout).await
+        self.probe_entry(node, &entry, timeout).await
     }
 
     /// The identity of whichever node listens at `address`; `None` if none responds in time.

@@ -1,5 +1,6 @@
 //! [`NodeContext`]: what the roles of a node share.
 
+use super::addresses::Addresses;
 use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
 use crate::admin::groups::rpc::GroupSummaries;
@@ -13,7 +14,7 @@ use crate::peer::{AddressBook, LocalIdentity, PeerEvents, PeerIdentity, PeerPool
 use crate::replica::{ReplicaLane, Unpackers};
 use crate::security::Security;
 use crate::share::rpc::ShareRouter;
-use rookery_raft::ids::QuorumNodeId;
+use rookery_raft::ids::{DirectoryId, QuorumNodeId};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
@@ -26,7 +27,9 @@ pub struct NodeContext {
     pub clock: NodeClock,
     pub tasks: Tasks,
     pub identity: LocalIdentity,
-    pub addresses: AddressBook,
+    /// The directory ids of this node's earlier metadata logs.
+    pub former_ids: Vec<DirectoryId>,
+    pub addresses: Arc<Addresses>,
     pub peer_events: PeerEvents,
     pub pool: PeerPool,
     pub metadata: MetadataCell,
@@ -80,6 +83,8 @@ impl NodeContext {
             quorum_admin: QuorumAdmin::new(config.node_id, voters, metadata.clone(), pool.clone()),
             unpackers: Unpackers::new(config.limits.memory.unpacking),
             transaction_service: Arc::new(TransactionService::new(config.limits.memory.transaction_coordinator())),
+            addresses: Arc::new(Addresses::new(config.node_id, addresses)),
+            former_ids: Vec::new(),
             config: Arc::new(config),
             security,
             clock,
@@ -88,7 +93,6 @@ impl NodeContext {
             replica_lane: ReplicaLane::default(),
             tasks,
             identity,
-            addresses,
             peer_events,
             pool,
             metadata,

@@ -62,7 +62,7 @@ impl Disk {
 
     /// Opens the metadata log. Fails if the log lost synced data, because such a voter must not
     /// vote again under the same directory id.
-    pub async fn open_quorum_log(&self, directory: &mut DataDirectory) -> Result<QuorumLog, StartError> {
+    pub async fn open_quorum_log(&self, directory: &mut DataDirectory) -> Result<QuorumLog, QuorumStorageError> {
         let mut steps = Steps::default();
         loop {
             let opened = tokio::task::block_in_place(|| QuorumLog::open(directory, MARK_INTERVAL));
@@ -74,7 +74,7 @@ impl Disk {
                 Err(QuorumStorageError::DiskFull(why)) => {
                     self.wait_for_space(&directory.path().join("quorum"), &why, &mut steps).await;
                 }
-                Err(error) => return Err(cannot_open(directory, &error.into())),
+                Err(error) => return Err(error),
             }
         }
     }

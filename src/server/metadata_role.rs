@@ -5,8 +5,9 @@
 
 mod startup;
 
+use super::addresses::Addresses;
 use super::context::NodeContext;
-use super::publishers::Addresses;
+use super::quorum_membership::Rejoin;
 use super::settings;
 use super::tasks::CLOSE_MAX;
 use crate::broker::{
@@ -71,6 +72,7 @@ impl MetadataRole {
         tasks.spawn_vital_on_control("the failure detector", watching);
         tasks.spawn(node.balancer.clone().run(quorum.clone(), config.broker_configs.clone()));
         node.metadata.open(LocalMetadata::Voter { quorum, watch, candidates: candidates(config) });
+        tasks.spawn(Rejoin::new(node).run());
         Ok(Self { metadata: node.metadata.clone(), gossip_seeds, gossip_events })
     }
 
@@ -123,17 +125,16 @@ impl MetadataRole {
     }
 }
 
-fn addresses(node: &NodeContext) -> Addresses {
-    let me = node.config.node_id;
-    let others = node.config.voters.iter().filter(|voter| voter.node_id != me);
-    let others = others.map(|voter| (voter.node_id, voter.address.to_string())).collect();
-    Addresses::new(me, others, node.addresses.clone())
+fn addresses(node: &NodeContext) -> Arc<Addresses> {
+    let listed = node.config.voters.iter().map(|voter| (voter.node_id, voter.address.to_string()));
+    node.addresses.set_listed(listed.collect());
+    node.addresses.clone()
 }
 
 /// In the order in which they see each delta: the broker's come last.
-fn publishers(node: &NodeContext, addresses: Addresses) -> Vec<Arc<dyn MetadataPublisher>> {
+fn publishers(node: &NodeContext, addresses: Arc<Addresses>) -> Vec<Arc<dyn MetadataPublisher>> {
     vec![
-        Arc::new(addresses),
+        addresses,
         node.departures.clone(),
         node.security.sasl.clone(),
         node.security.quotas.clone(),

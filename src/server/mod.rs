@@ -11,6 +11,10 @@
 //! | `metadata_role` | Raft, controller and failure watch, or an observer | except `startup` |
 //! | `broker_role` | replicas, coordinators, handlers, registration | yes |
 //! | `peer_services` | routes the requests of other nodes | yes |
+//! | `addresses`, `voter_admission` | which addresses and processes the node trusts | yes |
+//! | `address_exchange`, `copy_check` | detect a moved or copied directory | no |
+//! | `quorum_membership`, `voter_healing` | restore the vote of an empty metadata log | yes |
+//! | `log_repair` | rebuilds a damaged metadata log | no |
 //! | `drain` | hands leaderships over before a shutdown | yes |
 //! | `disk` | opens the data directory and its stores | no |
 //! | `sockets`, `endpoints` | binds the ports; serves them | no |
@@ -59,6 +63,7 @@
 //! It then stops coordinators, listeners, replicas, the store, gossip, the metadata log, peer
 //! connections and the HTTP API, in that order.
 
+mod addresses;
 mod broker_role;
 mod clock;
 mod connection_bounds;
@@ -75,8 +80,12 @@ pub(crate) mod settings;
 mod store_keeper;
 mod tasks;
 mod vital;
+mod voter_admission;
+mod voter_healing;
 
+mod address_exchange;
 mod controller_watch;
+mod copy_check;
 pub(crate) mod data_runtime;
 mod discovery;
 mod disk;
@@ -85,6 +94,7 @@ mod envelopes;
 mod first_admin;
 mod identity_check;
 mod isr_rejoin;
+mod log_repair;
 mod metadata_stalls;
 mod node;
 mod node_metrics;

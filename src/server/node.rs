@@ -1,7 +1,9 @@
 //! [`Node`]: the order in which a node starts and shuts down.
 
+use super::address_exchange::{AddressExchange, StoredAddresses};
 use super::broker_role::BrokerRole;
 use super::context::NodeContext;
+use super::copy_check::CopyCheck;
 use super::disk::{Disk, close_store, open_directory};
 use super::drain::drain;
 use super::endpoints::HttpApi;
@@ -114,6 +116,7 @@ impl Node {
             let jitter = Arc::new(rand::random::<f64>);
             PeerPool::secured(identity, addresses, peer_config.clone(), events, jitter, peer_security.clone())
         });
+        let exchange = check_addresses(&context, directory).await?;
         let connections = context.peer_events.subscribe();
         let peers = endpoints::serve_peers(&context, ports.peer, peer_config, peer_security)?;
         let disk = Disk::monitor(&context).await?;
@@ -123,6 +126,7 @@ impl Node {
         let http = HttpApi::serve(&context, ports.http, &view);
         on_bound();
         let metadata = MetadataRole::start(&mut context, &disk, directory, connections).await?;
+        context.tasks.spawn(exchange.run());
         let watch = view.controller_watch.clone();
         context.tasks.spawn_on_control(watch.run(
             context.metadata.clone(),
@@ -186,4 +190,21 @@ impl Node {
         }
         tracing::info!("stopped");
     }
+}
+
+/// Refuses a copy of a running node before anything is written, and detects a move.
+async fn check_addresses(node: &NodeContext, directory: &DataDirectory) -> Result<AddressExchange, StartError> {
+    let stored = StoredAddresses::read(directory)?;
+    if let Some(copies) = CopyCheck::new(node) {
+        if let Some(stored) = &stored {
+            copies.check(&stored.peer).await?;
+        }
+        let vital = node.tasks.vital.clone();
+        node.tasks.spawn(async move {
+            if let Err(error) = copies.watch().await {
+                vital.end(error);
+            }
+        });
+    }
+    Ok(AddressExchange::new(node, stored))
 }

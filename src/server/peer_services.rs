@@ -1,6 +1,9 @@
 //! What other nodes ask of this one: who answers which kind of request, on which lane.
 
+use super::address_exchange::{AddressService, KIND_ADDRESSES};
 use super::context::NodeContext;
+use super::voter_admission::VoterAdmission;
+use super::voter_healing::{HealingService, KIND_MAY_REBUILD, KIND_REPLACE_VOTER};
 use crate::admin::audit::rpc::{AuditService, KIND_AUDIT};
 use crate::admin::groups::rpc::KIND_GROUP_SUMMARIES;
 use crate::admin::history::KIND_HISTORY;
@@ -19,8 +22,15 @@ use crate::replica::{KIND_BATCH, KIND_FETCH};
 use crate::share;
 use std::sync::Arc;
 
-/// The one table of them.
+/// Every service. Only a moved node's announcement of its address needs no admission.
 pub fn peer_services(node: &NodeContext) -> PeerServices {
+    let admission = VoterAdmission::new(node);
+    let addresses = Arc::new(AddressService { addresses: node.addresses.clone(), admission: admission.clone() });
+    let guarded = services(node).wrapped(|lane, service| admission.guard(lane, service));
+    guarded.with(Lane::Controller, KIND_ADDRESSES..=KIND_ADDRESSES, addresses)
+}
+
+fn services(node: &NodeContext) -> PeerServices {
     let metadata = &node.metadata;
     let controller = Arc::new(ControllerService::new(Arc::new(metadata.clone())));
     PeerServices::new()
@@ -28,6 +38,7 @@ pub fn peer_services(node: &NodeContext) -> PeerServices {
         .with(Lane::Controller, KIND_CONTROLLER..=KIND_CONTROLLER, controller.clone())
         .with(Lane::Controller, KIND_CHANGE_VOTERS..=KIND_TRANSFER_CONTROLLER, Arc::new(node.quorum_admin.clone()))
         .with(Lane::Controller, KIND_COMMAND..=KIND_COMMAND, controller.clone())
+        .with(Lane::Controller, KIND_MAY_REBUILD..=KIND_REPLACE_VOTER, HealingService::new(node))
         .with(Lane::Heartbeat, KIND_CONTROLLER..=KIND_CONTROLLER, controller)
         .with(Lane::Probe, KIND_FENCING_STATUS..=KIND_FENCING_STATUS, Arc::new(FencingStatusService(metadata.clone())))
         .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))

@@ -1,18 +1,22 @@
-//! The running node's part in `rookery quorum rebuild`; `storage::quorum_rebuild` explains the
-//! whole procedure and why it is safe.
+//! Restores the vote of a node whose metadata log is empty. `storage::quorum_rebuild` explains why
+//! that is safe, and `voter_healing` is the controller's side.
 
-use crate::broker::{ControllerChannel, QuorumAdmin, VoterChange};
+use super::context::NodeContext;
+use super::voter_healing::{KIND_REPLACE_VOTER, ReplaceVoter};
+use crate::broker::{ControllerChannel, Metadata, MetadataCell, QuorumAdmin, VoterChange};
+use crate::peer::{Lane, PeerPool, message};
 use crate::stalls::{Kind, Stalls, Work};
 use crate::storage::quorum_rebuild::record_voters;
-use rookery_raft::controller::{ControllerRequest, ControllerResponse};
+use rookery_raft::controller::{ControllerRequest, ControllerResponse, QuorumDescription};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::record::FeatureLevel;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Between two attempts to write the list of voters.
 const WRITE_RETRY: Duration = Duration::from_secs(10);
@@ -21,6 +25,8 @@ const REJOIN_RETRY: Duration = Duration::from_secs(1);
 /// The first attempts to rejoin normally fail, because the node is still starting.
 const REJOIN_QUIET: Duration = Duration::from_secs(5);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer than the controller waits for a new voter to catch up.
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// What an error about a metadata log that cannot be read ends with.
 pub fn rebuild_advice(data_dir: &Path) -> String {
@@ -35,7 +41,7 @@ pub fn rebuild_advice(data_dir: &Path) -> String {
 pub fn waiting_to_rejoin(node: NodeId) -> String {
     format!(
         "node {node} has no vote yet: its metadata log was rebuilt, and it waits for the other voters to form a \
-         majority and add it again"
+         majority and add it again; if they are lost, run `rookery quorum recover` on an intact voter"
     )
 }
 
@@ -63,21 +69,55 @@ pub async fn keep_voters_recorded(data_dir: PathBuf, mut images: watch::Receiver
     }
 }
 
-/// Restores the vote of a node whose metadata log was rebuilt, as `rookery quorum add` would.
+/// The active controller's view of the quorum.
+pub async fn describe_quorum(channel: &ControllerChannel) -> Result<QuorumDescription, String> {
+    match channel.ask(ControllerRequest::DescribeQuorum, DESCRIBE_TIMEOUT).await {
+        Ok(ControllerResponse::DescribeQuorum(quorum)) => Ok(quorum),
+        Ok(_) => Err("unexpected response to DescribeQuorum".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Replaces the voter that has this node's id and another directory id. Before `metadata.version`
+/// 7, it does so only after a rebuild.
 pub struct Rejoin {
-    pub me: QuorumNodeId,
-    /// The directory ids under which this node had a metadata log before.
-    pub former_ids: Vec<DirectoryId>,
-    pub channel: ControllerChannel,
-    pub admin: QuorumAdmin,
+    me: QuorumNodeId,
+    former_ids: Vec<DirectoryId>,
+    metadata: MetadataCell,
+    channel: ControllerChannel,
+    admin: QuorumAdmin,
+    pool: PeerPool,
 }
 
 impl Rejoin {
-    /// Returns once no former identity of this node is a voter.
-    pub async fn run(self) {
-        if self.former_ids.is_empty() {
-            return;
+    pub fn new(node: &NodeContext) -> Self {
+        Self {
+            me: node.quorum_id(),
+            former_ids: node.former_ids.clone(),
+            metadata: node.metadata.clone(),
+            channel: node.controller_channel(),
+            admin: node.quorum_admin.clone(),
+            pool: node.pool.clone(),
         }
+    }
+
+    pub async fn run(self) {
+        if !self.former_ids.is_empty() {
+            self.rejoin().await;
+        }
+        let mut images = self.metadata.images();
+        while images.wait_for(|image| self.is_missed(image)).await.is_ok() {
+            self.rejoin().await;
+            sleep(REJOIN_RETRY).await;
+        }
+    }
+
+    fn is_missed(&self, image: &MetadataImage) -> bool {
+        image.cluster.voters().iter().any(|voter| voter.id.node_id == self.me.node_id && voter.id != self.me)
+            && image.features.is_finalized(FeatureLevel::METADATA_7)
+    }
+
+    async fn rejoin(&self) {
         let (began, mut warnings) = (Instant::now(), RejoinWarnings::default());
         let mut stall = self.channel.stalls().guard(Work::new(Kind::Metadata, "rejoin the metadata quorum"));
         while let Err(error) = self.attempt().await {
@@ -91,17 +131,27 @@ impl Rejoin {
 
     async fn attempt(&self) -> Result<(), String> {
         // The local image may be old, and a node that an operator has removed must stay removed.
-        let described = self.channel.ask(ControllerRequest::DescribeQuorum, DESCRIBE_TIMEOUT).await;
-        let ControllerResponse::DescribeQuorum(quorum) = described.map_err(|error| error.to_string())? else {
-            return Err("unexpected response to DescribeQuorum".to_owned());
-        };
+        let quorum = describe_quorum(&self.channel).await?;
         let mine: Vec<_> = quorum.voters.iter().filter(|voter| voter.id == self.me.node_id).collect();
         if mine.is_empty() {
             tracing::info!("this node was removed from the voters and does not rejoin the metadata quorum");
+        }
+        if mine.iter().all(|voter| voter.directory == self.me.directory_id) {
+            return Ok(());
+        }
+        let caught_up = timeout(DESCRIBE_TIMEOUT, self.metadata.applied(quorum.committed)).await;
+        caught_up.map_err(|_| "this node is still fetching the metadata")?;
+        if self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7) {
+            let request = message::encode(&ReplaceVoter { former_ids: self.former_ids.clone() });
+            let response =
+                self.pool.call(quorum.leader, Lane::Controller, KIND_REPLACE_VOTER, request, REPLACE_TIMEOUT).await;
+            response.and_then(|body| message::decode(&body)).unwrap_or_else(|error| Err::<(), _>(error.to_string()))?;
         } else if mine.iter().any(|voter| self.former_ids.contains(&voter.directory)) {
             self.admin.change_voters(VoterChange::Add(self.me, None)).await.map_err(|error| error.to_string())?;
-            tracing::info!(voter = %self.me, "the metadata log is rebuilt; this node is a voter again");
+        } else {
+            return Ok(());
         }
+        tracing::info!(voter = %self.me, "the metadata log is rebuilt; this node is a voter again");
         Ok(())
     }
 }

@@ -44,7 +44,12 @@ impl DataDirectory {
         Err(io::Error::other(NO_ENGINE))
     }
 
+    pub fn write_addresses(_: &Path, _: &[u8]) -> io::Result<()> {
+        Err(io::Error::other(NO_ENGINE))
+    }
+
     uncallable! {
+        pub fn read_addresses(&Self) -> io::Result<Option<Vec<u8>>>;
         pub fn path(&Self) -> &Path;
         pub fn voter_id(&Self) -> QuorumNodeId;
         pub fn former_ids(&Self) -> &[DirectoryId];
@@ -128,6 +133,14 @@ pub mod quorum_rebuild {
 
     pub fn rebuild(_: &Path, _: Option<BTreeSet<NodeId>>) -> io::Result<Rebuilt> {
         Err(io::Error::other(NO_ENGINE))
+    }
+
+    pub fn rebuild_locked(directory: &mut super::DataDirectory, _: Option<BTreeSet<NodeId>>) -> io::Result<Rebuilt> {
+        match directory.0 {}
+    }
+
+    pub fn is_impossible(directory: &super::DataDirectory) -> bool {
+        match directory.0 {}
     }
 
     pub fn record_voters(_: &Path, _: &BTreeSet<NodeId>) -> io::Result<()> {

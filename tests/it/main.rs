@@ -82,6 +82,8 @@ mod conflicts;
 #[cfg(feature = "rocksdb")]
 mod containers;
 #[cfg(feature = "rocksdb")]
+mod copies;
+#[cfg(feature = "rocksdb")]
 mod disks;
 #[cfg(feature = "rocksdb")]
 mod exactly_once_admin;

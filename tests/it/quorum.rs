@@ -1,6 +1,6 @@
 //! The metadata quorum on real processes: how it comes into being, what it needs, and how a wiped voter comes back.
 
-use crate::harness::{Cluster, Role, agent, expected};
+use crate::harness::{Cluster, Role, agent, expected, free_ports};
 use std::time::Duration;
 
 /// How each voter answers, in the order of their ids.
@@ -34,7 +34,39 @@ fn the_first_formation_waits_for_every_voter_and_later_a_majority_is_enough() {
 }
 
 #[test]
-fn a_wiped_voter_has_no_vote_until_it_is_replaced_and_then_counts_again() {
+fn a_wiped_voter_heals_once_the_others_have_a_majority_unless_it_was_removed() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
+    cluster.produce("t", 0..100);
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.wipe(2);
+    cluster.launch(2);
+    cluster.until("it tries to rejoin", || {
+        std::fs::read_to_string(cluster.log(2)).ok().filter(|log| log.contains("cannot rejoin the metadata quorum yet"))
+    });
+    assert_eq!(cluster.controller(0), None);
+    cluster.launch(1);
+    cluster.until("it passes the readiness probe", || agent().get(cluster.url(2, "/health/in-sync")).call().ok());
+    let added = cluster.add_voter(2, 0);
+    assert!(added.status.success(), "{added:?}");
+
+    // The majority needs its vote.
+    cluster.wait_in_sync(2);
+    cluster.kill(0);
+    cluster.produce("t", 100..200);
+    assert_eq!(cluster.consume("t"), expected(200));
+    let removed = cluster.quorum(&["remove", "1"], 2);
+    assert!(removed.status.success(), "{removed:?}");
+    cluster.wipe(0);
+    cluster.launch(0);
+    cluster.wait_ready(0);
+    cluster.wait_in_sync(0);
+    assert_eq!(cluster.view(2).unwrap()["quorum"]["voters"].as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     let mut cluster = Cluster::start(3);
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
     cluster.produce("t", 0..1000);
@@ -43,7 +75,15 @@ fn a_wiped_voter_has_no_vote_until_it_is_replaced_and_then_counts_again() {
     let wiped = 2;
     cluster.kill(wiped);
     cluster.wipe(wiped);
+    let listed = cluster.nodes[wiped].peer;
+    let [moved] = free_ports();
+    cluster.nodes[wiped].peer = moved;
     cluster.launch(wiped);
+    // The other nodes keep their voter list.
+    cluster.nodes[wiped].peer = listed;
+    cluster.until("the controller refuses to heal it", || {
+        std::fs::read_to_string(cluster.log(wiped)).ok().filter(|log| log.contains("the address of voter 3"))
+    });
     cluster.wait_for_reason(wiped, "has no vote in the metadata quorum");
     cluster.wait_for_reason(wiped, "`rookery quorum add 3`");
     assert!(std::fs::read_to_string(cluster.log(wiped)).unwrap().contains("`rookery quorum add 3`"));
@@ -101,6 +141,7 @@ fn a_wiped_voter_has_no_vote_until_it_is_replaced_and_then_counts_again() {
     cluster.launch(controller);
     cluster.wait_ready(controller);
     cluster.kill(wiped);
+    cluster.nodes[wiped].peer = moved;
     cluster.launch(wiped);
     cluster.wait_ready(wiped);
     cluster.wait_in_sync(wiped);

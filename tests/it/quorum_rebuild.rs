@@ -49,6 +49,65 @@ fn wait_until_voter(cluster: &mut Cluster, i: usize, rebuilt: &Value) {
     cluster.wait_ready(i);
 }
 
+fn old_logs(cluster: &Cluster, i: usize) -> Vec<PathBuf> {
+    let paths = fs::read_dir(cluster.data_dir(i)).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.to_str().unwrap().contains("quorum.old-")).collect()
+}
+
+#[test]
+fn a_damaged_log_is_kept_aside_and_rebuilt_once_the_others_have_a_majority() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"], "");
+    cluster.produce("single", 0..300);
+    let damaged = cluster.leader("single", "0");
+    assert_eq!(cluster.produce_once(damaged, "single", 0), "NONE");
+    let records = cluster.consume("single");
+    let other = (damaged + 1) % 3;
+    for (rebuilds, file) in ["log/CURRENT", "snapshots/metadata.snapshot"].into_iter().enumerate() {
+        cluster.kill(damaged);
+        cluster.kill(other);
+        fs::write(cluster.data_dir(damaged).join("quorum").join(file), "garbage").unwrap();
+        cluster.launch(damaged);
+        cluster.wait_for_reason(damaged, "once the other voters have a majority");
+        cluster.until("the wait is a stall", || {
+            cluster.metrics(damaged).contains("rookery_stalls{kind=\"metadata\"} 1").then_some(())
+        });
+        assert_eq!(old_logs(&cluster, damaged).len(), rebuilds);
+        cluster.launch(other);
+        (0..3).for_each(|i| cluster.wait_ready(i));
+        let is_kept = |log: &PathBuf| fs::read(log.join(file)).is_ok_and(|content| content == b"garbage");
+        assert!(old_logs(&cluster, damaged).iter().any(is_kept));
+        cluster.wait_in_sync(damaged);
+        assert_eq!(cluster.consume("single"), records);
+    }
+
+    // The command still works on a node that has healed.
+    cluster.kill(damaged);
+    let rebuilt = rebuild(&cluster, damaged, &[]).unwrap();
+    cluster.launch(damaged);
+    wait_until_voter(&mut cluster, damaged, &rebuilt);
+}
+
+#[test]
+fn a_newer_format_or_an_io_error_is_not_rebuilt() {
+    let mut cluster = Cluster::planned(&[Role::Controller; 3]);
+    cluster.launch_all();
+    cluster.kill(2);
+    let snapshot = cluster.data_dir(2).join("quorum/snapshots/metadata.snapshot");
+    fs::write(&snapshot, b"RKSN\x63 and more").unwrap();
+    let error = refusal(&cluster, 2);
+    assert!(error.contains("format 99"), "{error}");
+    fs::remove_file(&snapshot).unwrap();
+
+    let unreadable = cluster.data_dir(2).join("quorum/voter.id");
+    fs::create_dir(&unreadable).unwrap();
+    assert_start_names_the_command(&cluster, 2);
+    fs::remove_dir(&unreadable).unwrap();
+    cluster.launch(2);
+    cluster.wait_ready(2);
+    assert!(old_logs(&cluster, 2).is_empty());
+}
+
 #[test]
 fn a_rebuilt_voter_keeps_unreplicated_partitions_and_votes_again() {
     let mut cluster = Cluster::start(3);
@@ -62,7 +121,6 @@ fn a_rebuilt_voter_keeps_unreplicated_partitions_and_votes_again() {
 
     cluster.kill(damaged);
     fs::write(cluster.data_dir(damaged).join("quorum/log/CURRENT"), "garbage").unwrap();
-    assert_start_names_the_command(&cluster, damaged);
     let rebuilt = rebuild(&cluster, damaged, &[]).unwrap();
     let old_log = PathBuf::from(rebuilt["old_logs"][0].as_str().unwrap());
     assert_eq!(fs::read(old_log.join("log/CURRENT")).unwrap(), b"garbage");

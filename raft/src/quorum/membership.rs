@@ -29,7 +29,8 @@ pub(super) fn without_vote(me: QuorumNodeId) -> String {
     let node = me.node_id;
     format!(
         "node {node} has no vote in the metadata quorum: its directory, {me}, is new, wiped, rebuilt or removed. \
-         It follows as an observer. A voter rejoins by itself after `rookery quorum rebuild`; otherwise \
-         `rookery quorum add {node}` makes it a voter"
+         It follows as an observer. While the others have a majority, a voter at its old address rejoins by itself \
+         (a wiped one needs a finalized upgrade), or `rookery quorum add {node}` makes it a voter. If the majority is \
+         lost, run `rookery quorum recover` on an intact voter"
     )
 }

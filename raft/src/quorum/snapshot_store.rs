@@ -27,8 +27,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const MAGIC: &[u8; 4] = b"RKSN";
-const FORMAT: u8 = 1;
+pub(super) const MAGIC: &[u8; 4] = b"RKSN";
+pub(super) const FORMAT: u8 = 1;
 const TRAILER: u64 = 12;
 /// A membership of a handful of voters is far below this.
 const MAX_METADATA: u32 = 1 << 20;

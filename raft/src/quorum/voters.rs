@@ -92,6 +92,26 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
 
     /// Makes a node a voter, in the place of any identity that it had before. On the active controller only; whether that was needed.
     pub async fn add_voter(&self, new: QuorumNodeId, node: QuorumNode) -> Result<bool, QuorumError> {
+        self.add(new, node, |_| Ok(())).await
+    }
+
+    /// Like [`Self::add_voter`], but fails unless the node id still votes when the change is made.
+    #[doc(hidden)]
+    pub async fn replace_voter(&self, new: QuorumNodeId, node: QuorumNode) -> Result<bool, QuorumError> {
+        let still_votes = |raft: &Raft<Rt>| match intended(raft).0.iter().any(|id| id.node_id == new.node_id) {
+            true => Ok(()),
+            false => Err(QuorumError::Voters(format!("node {} was removed from the voters", new.node_id))),
+        };
+        self.add(new, node, still_votes).await
+    }
+
+    /// `precondition` is checked before each step, while no other change can run.
+    async fn add(
+        &self,
+        new: QuorumNodeId,
+        node: QuorumNode,
+        precondition: impl Fn(&Raft<Rt>) -> Result<(), QuorumError>,
+    ) -> Result<bool, QuorumError> {
         let raft = self.raft_of_active()?;
         let (voters, is_settled) = intended(&raft);
         let known = raft.metrics().borrow_watched().membership_config.get_node(&new).cloned();
@@ -114,6 +134,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         }
         self.check_features(new, &node).await?;
         let one_at_a_time = self.begin(&raft).await?;
+        precondition(&raft)?;
         if has_moved {
             let place = ChangeMembers::SetNodes([(new, node.clone())].into());
             raft.change_membership(place, false).await.map_err(|error| change_failed(&error))?;
@@ -133,7 +154,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             }
         }
         // A level may have been finalized while the learner caught up.
-        if let Err(error) = self.check_features(new, &node).await {
+        if let Err(error) = self.check_features(new, &node).await.and_then(|()| precondition(&raft)) {
             forget_learners(&raft, |id| *id == new).await?;
             return Err(error);
         }

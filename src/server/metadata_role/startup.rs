@@ -9,8 +9,9 @@ use crate::server::discovery::Discovery;
 use crate::server::disk::{Disk, MARK_INTERVAL, cannot_open};
 use crate::server::error::StartError;
 use crate::server::identity_check::IdentityCheck;
+use crate::server::log_repair::open_log;
 use crate::server::quorum_keeper::QuorumKeeper;
-use crate::server::quorum_membership::{Rejoin, keep_voters_recorded};
+use crate::server::quorum_membership::keep_voters_recorded;
 use crate::server::settings;
 use crate::storage::{DataDirectory, QuorumLog};
 use rookery_raft::ids::ClusterId;
@@ -28,7 +29,8 @@ impl MetadataRole {
         directory: &mut DataDirectory,
         connections: broadcast::Receiver<PeerEvent>,
     ) -> Result<Self, StartError> {
-        let mut log = if node.config.is_controller { Some(disk.open_quorum_log(directory).await?) } else { None };
+        let mut log = if node.config.is_controller { Some(open_log(node, disk, directory).await?) } else { None };
+        node.former_ids = directory.former_ids().to_vec();
         if node.config.voters.is_empty() {
             discover_voters(node, disk, directory, log.as_mut()).await?;
         }
@@ -89,13 +91,6 @@ async fn open_voter(
     };
     tasks.control.spawn(tasks.vital.failure("the metadata quorum", keeper.run(tasks.stop_token())));
     tasks.spawn(keep_voters_recorded(config.data_dir.clone(), quorum.images(), node.pool.stalls().clone()));
-    let rejoin = Rejoin {
-        me: node.quorum_id(),
-        former_ids: directory.former_ids().to_vec(),
-        channel: node.controller_channel(),
-        admin: node.quorum_admin.clone(),
-    };
-    tasks.spawn(rejoin.run());
     Ok(role)
 }
 

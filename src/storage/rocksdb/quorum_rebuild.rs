@@ -1,4 +1,5 @@
 //! Replaces the damaged metadata log of a stopped node with an empty one: `rookery quorum rebuild`.
+//! A starting node does the same by itself (`server::log_repair`).
 //!
 //! # Why it is safe
 //!
@@ -116,8 +117,13 @@ pub(super) fn lock(path: &Path) -> Result<DataDirectory, RebuildError> {
     })
 }
 
+/// Whether the directory alone shows that a rebuild could never finish. Blocks.
+pub(crate) fn is_impossible(directory: &DataDirectory) -> bool {
+    !matches!(check(directory, None), Ok(_) | Err(RebuildError::VotersUnknown(_)))
+}
+
 /// Fails if a rebuild could never finish. Returns the directory's cluster. Blocks.
-pub(crate) fn check(directory: &DataDirectory, voters: Option<BTreeSet<NodeId>>) -> Result<ClusterId, RebuildError> {
+fn check(directory: &DataDirectory, voters: Option<BTreeSet<NodeId>>) -> Result<ClusterId, RebuildError> {
     let path = directory.path();
     let cluster_id = directory.cluster_id().filter(|_| directory.has_had(Part::MetadataLog));
     let cluster_id = cluster_id.ok_or_else(|| RebuildError::NoLog(path.to_owned()))?;

@@ -1,0 +1,50 @@
+//! Checks a metadata log and its snapshot before Raft starts, which reports most errors as text.
+
+use super::codec::{DecodeError, Encode};
+use super::formation::Standing;
+use super::log_store::meta;
+use super::snapshot_store::{FORMAT, MAGIC, SnapshotStore, VerifiedSnapshot};
+use super::storage::{MetaKey, QuorumStorage, QuorumStorageError};
+use super::types::{LogEntry, LogIndexId, VoteValue};
+use std::io;
+
+const READ_BYTES: usize = 4 << 20;
+
+/// Verifies every checksum. Damage is `Corrupt` or `Lost`. Changes nothing, and blocks.
+#[doc(hidden)]
+pub fn check_log(log: &mut dyn QuorumStorage, snapshots: &dyn SnapshotStore) -> Result<(), QuorumStorageError> {
+    let saved = log.load()?;
+    meta::<Standing>(&saved, MetaKey::Formation)?;
+    meta::<VoteValue>(&saved, MetaKey::Vote)?;
+    meta::<LogIndexId>(&saved, MetaKey::Committed)?;
+    let purged = meta::<LogIndexId>(&saved, MetaKey::Purged)?;
+    if let Some((mut next, last)) = saved.log {
+        while next <= last {
+            let entries = log.read(next, last.saturating_add(1), READ_BYTES)?;
+            if entries.is_empty() {
+                return Err(QuorumStorageError::Corrupt(format!("entry {next} is missing")));
+            }
+            for entry in entries {
+                LogEntry::from_sealed(&entry).map_err(|error| match error {
+                    DecodeError::TooNew { found, supported } => QuorumStorageError::TooNew { found, supported },
+                    other => QuorumStorageError::Corrupt(format!("entry {next}: {other}")),
+                })?;
+                next += 1;
+            }
+        }
+    }
+    let Some(blob) = snapshots.current().map_err(snapshot_error)? else {
+        return purged.map_or(Ok(()), |_| Err(QuorumStorageError::Lost("its snapshot is missing".into())));
+    };
+    match blob.read_at(0, MAGIC.len() + 1).map_err(snapshot_error)?.strip_prefix(MAGIC) {
+        Some(&[found]) if found > FORMAT => Err(QuorumStorageError::TooNew { found, supported: FORMAT }),
+        _ => VerifiedSnapshot::verify(blob).map(drop).map_err(snapshot_error),
+    }
+}
+
+fn snapshot_error(error: io::Error) -> QuorumStorageError {
+    match error.kind() {
+        io::ErrorKind::InvalidData => QuorumStorageError::Corrupt(error.to_string()),
+        _ => QuorumStorageError::Io(format!("snapshot: {error}")),
+    }
+}

@@ -1,0 +1,214 @@
+//! Detects that a node has moved, and confirms addresses with the voters (see `addresses`).
+//!
+//! `DIR/addresses.json` keeps the result across restarts. It is written in the background: until
+//! then, a restart compares the same old file with the settings and detects the same move.
+
+use super::addresses::{ADDRESS_BYTES_MAX, Addresses, Trust};
+use super::context::NodeContext;
+use super::error::StartError;
+use super::voter_admission::VoterAdmission;
+use crate::broker::{Metadata, MetadataCell};
+use crate::config::ServerConfig;
+use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
+use crate::stalls::{Kind, Work};
+use crate::storage::{DataDirectory, blocking};
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use rookery_raft::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// On [`Lane::Controller`].
+pub const KIND_ADDRESSES: u16 = 0x780;
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// The content of `addresses.json`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StoredAddresses {
+    /// The node's advertised peer address.
+    pub peer: String,
+    /// The voters or bootstrap servers of its settings.
+    controllers: BTreeSet<String>,
+    /// The addresses of [`Trust::Only`].
+    confirmed: Option<BTreeSet<String>>,
+}
+
+impl StoredAddresses {
+    /// A damaged file counts as a move from an unknown address. Blocks.
+    pub fn read(directory: &DataDirectory) -> Result<Option<Self>, StartError> {
+        let content = directory.read_addresses().map_err(|error| StartError::Directory(error.to_string()))?;
+        Ok(content.map(|content| {
+            serde_json::from_slice(&content).unwrap_or_else(|error| {
+                tracing::warn!(%error, "addresses.json is damaged; assuming that this node has moved");
+                Self::default()
+            })
+        }))
+    }
+
+    /// The trust of a node that starts with these settings on a directory that holds `stored`.
+    fn trust_after(&self, stored: Option<&Self>) -> Trust {
+        let Some(stored) = stored else { return Trust::Undecided(self.controllers.clone()) };
+        if stored.peer != self.peer || stored.controllers.is_disjoint(&self.controllers) {
+            tracing::info!(from = stored.peer, to = self.peer, "this node or its controllers have moved");
+            return Trust::Only(self.controllers.clone());
+        }
+        stored.confirmed.as_ref().map_or(Trust::Metadata, |confirmed| Trust::Only(confirmed | &self.controllers))
+    }
+}
+
+/// The configured voters or bootstrap servers. Call it before discovery fills in the voters.
+pub fn controller_addresses(config: &ServerConfig) -> BTreeSet<String> {
+    let voters = config.voters.iter().map(|voter| voter.address.clone());
+    voters.chain(config.bootstrap_servers()).map(|address| address.to_string()).collect()
+}
+
+#[derive(Serialize, Deserialize)]
+struct AddressRequest {
+    /// The sender's advertised peer address.
+    address: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct AddressResponse {
+    /// `None` if the responder trusts the metadata.
+    confirmed: Option<Vec<String>>,
+}
+
+/// Serves [`KIND_ADDRESSES`].
+pub struct AddressService {
+    pub addresses: Arc<Addresses>,
+    pub admission: Arc<VoterAdmission>,
+}
+
+impl PeerService for AddressService {
+    fn call(&self, from: PeerIdentity, _kind: u16, body: Bytes) -> ServiceFuture<'_> {
+        Box::pin(async move {
+            let AddressRequest { address } = message::decode(&body)?;
+            if address.len() > ADDRESS_BYTES_MAX {
+                return Err(message::invalid("the address is too long"));
+            }
+            self.admission.note_move(&from, &address);
+            self.addresses.confirm(vec![address]);
+            Ok(message::encode(&AddressResponse { confirmed: self.addresses.confirmed() }))
+        })
+    }
+}
+
+/// The task that sends [`KIND_ADDRESSES`] and writes `addresses.json`.
+pub struct AddressExchange {
+    config: Arc<ServerConfig>,
+    addresses: Arc<Addresses>,
+    metadata: MetadataCell,
+    pool: PeerPool,
+    configured: StoredAddresses,
+    stored: Option<StoredAddresses>,
+}
+
+impl AddressExchange {
+    /// Sets the node's trust, so it must be called before the peer listener starts.
+    pub fn new(node: &NodeContext, stored: Option<StoredAddresses>) -> Self {
+        let config = node.config.clone();
+        let peer = config.peer_advertised.to_string();
+        let configured = StoredAddresses { peer, controllers: controller_addresses(&config), confirmed: None };
+        node.addresses.set_trust(configured.trust_after(stored.as_ref()));
+        Self {
+            config,
+            addresses: node.addresses.clone(),
+            metadata: node.metadata.clone(),
+            pool: node.pool.clone(),
+            configured,
+            stored,
+        }
+    }
+
+    pub async fn run(mut self) {
+        let mut stall = self.pool.stalls().guard(Work::new(Kind::Storage, "write addresses.json"));
+        let mut pause = PAUSE_MIN;
+        loop {
+            if self.pool.book().is_restricted() || self.is_registered_elsewhere() {
+                self.exchange().await;
+            }
+            match self.store().await {
+                Ok(()) => stall.succeeded(),
+                Err(error) => stall.failed(error),
+            }
+            sleep(PAUSE_MIN).await;
+            let has_changed = timeout(pause, self.addresses.changed.notified()).await.is_ok();
+            pause = if has_changed { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
+        }
+    }
+
+    /// Such a voter must announce its address before it can register (`voter_admission`).
+    fn is_registered_elsewhere(&self) -> bool {
+        let image = self.metadata.image();
+        let broker = image.cluster.broker(self.config.node_id).filter(|_| self.config.is_controller);
+        broker.is_some_and(|broker| broker.record.peer_address.to_string() != self.configured.peer)
+    }
+
+    async fn exchange(&self) {
+        let probes = self.addresses.candidates().into_iter().map(|(address, caller)| async move {
+            if self.pool.identify(&address, RESPONSE_MAX).await.is_some_and(|found| found.incarnation == caller) {
+                self.addresses.confirm(vec![address]);
+            }
+        });
+        let requests = self.addresses.voters().into_iter().map(|voter| self.exchange_with(voter));
+        join(join_all(probes), join_all(requests)).await;
+    }
+
+    async fn exchange_with(&self, voter: NodeId) {
+        let request = message::encode(&AddressRequest { address: self.configured.peer.clone() });
+        let response = self.pool.call(voter, Lane::Controller, KIND_ADDRESSES, request, RESPONSE_MAX).await;
+        match response.and_then(|body| message::decode(&body)) {
+            Ok(AddressResponse { confirmed: Some(addresses) }) => self.addresses.confirm(addresses),
+            // An earlier release always trusts the metadata.
+            Ok(AddressResponse { confirmed: None }) | Err(PeerError::UnknownKind(_)) => {
+                self.addresses.set_trust(Trust::Metadata);
+            }
+            Err(error) => tracing::debug!(%error, "cannot confirm addresses with a voter"),
+        }
+    }
+
+    async fn store(&mut self) -> std::io::Result<()> {
+        let confirmed = match self.addresses.trust() {
+            Trust::Undecided(_) => return Ok(()),
+            Trust::Metadata => None,
+            Trust::Only(confirmed) => Some(confirmed),
+        };
+        let current = StoredAddresses { confirmed, ..self.configured.clone() };
+        if self.stored.as_ref() != Some(&current) {
+            let path = self.config.data_dir.clone();
+            let content = serde_json::to_vec_pretty(&current)?;
+            blocking(move || DataDirectory::write_addresses(&path, &content)).await.transpose()?;
+            self.stored = Some(current);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_drops_the_confirmed_addresses_and_a_restart_keeps_them() {
+        let set = |names: &str| names.chars().map(String::from).collect::<BTreeSet<_>>();
+        let at = |peer: &str, controllers| StoredAddresses {
+            peer: peer.into(),
+            controllers: set(controllers),
+            confirmed: None,
+        };
+        let original = at("a", "bc");
+        let moved = StoredAddresses { confirmed: Some(set("bcd")), ..original.clone() };
+        assert_eq!(at("a", "bx").trust_after(Some(&original)), Trust::Metadata);
+        assert_eq!(at("a", "bx").trust_after(Some(&moved)), Trust::Only(set("bcdx")));
+        for stored in [original, moved, StoredAddresses::default()] {
+            assert_eq!(at("x", "bc").trust_after(Some(&stored)), Trust::Only(set("bc")));
+            assert_eq!(at("a", "xy").trust_after(Some(&stored)), Trust::Only(set("xy")));
+        }
+    }
+}

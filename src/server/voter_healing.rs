@@ -1,0 +1,120 @@
+//! Serves a voter that has lost its metadata log, from `metadata.version` 7.
+//!
+//! | request | sent by | served by |
+//! |---|---|---|
+//! | [`KIND_MAY_REBUILD`] | `log_repair`, before it gives up a damaged log | any controller |
+//! | [`KIND_REPLACE_VOTER`] | `quorum_membership`, for an empty log | the active controller |
+//!
+//! An empty log has a new directory id, so it forgets no vote (KIP-853). It replaces the old
+//! identity by an ordinary membership change, which a majority of the old voters must commit.
+//!
+//! Invariants: healing never changes the set of node ids that vote. An empty disk gets a vote only
+//! at the voter's recorded or configured address, so a mistyped `node.id` displaces no voter.
+
+use super::addresses::Addresses;
+use super::context::NodeContext;
+use super::quorum_membership::describe_quorum;
+use super::voter_admission::responder;
+use crate::broker::{ControllerChannel, LocalMetadata, Metadata, MetadataCell};
+use crate::peer::{PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
+use bytes::Bytes;
+use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
+use rookery_raft::quorum::QuorumNode;
+use rookery_raft::record::FeatureLevel;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// On the controller lane. No body; the response is a [`MayRebuild`].
+pub const KIND_MAY_REBUILD: u16 = 0x781;
+/// On the controller lane. A [`ReplaceVoter`]; the response is a `Result<(), String>`.
+pub const KIND_REPLACE_VOTER: u16 = 0x782;
+/// A healthy voter responds to many heartbeats within this time.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+pub enum MayRebuild {
+    /// The other voters are a healthy majority. Lists all voters.
+    Yes(Vec<NodeId>),
+    NoMajority,
+    /// The responder has no metadata at the required level.
+    Unsupported,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ReplaceVoter {
+    /// The directory ids of the sender's earlier metadata logs.
+    pub former_ids: Vec<DirectoryId>,
+}
+
+pub struct HealingService {
+    metadata: MetadataCell,
+    addresses: Arc<Addresses>,
+    channel: ControllerChannel,
+    pool: PeerPool,
+}
+
+impl HealingService {
+    pub fn new(node: &NodeContext) -> Arc<Self> {
+        Arc::new(Self {
+            metadata: node.metadata.clone(),
+            addresses: node.addresses.clone(),
+            channel: node.controller_channel(),
+            pool: node.pool.clone(),
+        })
+    }
+
+    async fn may_rebuild(&self, node: NodeId) -> MayRebuild {
+        if !self.metadata.image().features.is_finalized(FeatureLevel::METADATA_7) {
+            return MayRebuild::Unsupported;
+        }
+        let Ok(quorum) = describe_quorum(&self.channel).await else { return MayRebuild::NoMajority };
+        let others = quorum.voters.iter().filter(|voter| voter.id != node);
+        let healthy = others.filter(|voter| voter.heard.is_some_and(|silence| silence < SILENCE_MAX)).count();
+        if healthy * 2 <= quorum.voters.len() {
+            return MayRebuild::NoMajority;
+        }
+        MayRebuild::Yes(quorum.voters.iter().map(|voter| voter.id).collect())
+    }
+
+    async fn replace(&self, from: PeerIdentity, request: ReplaceVoter) -> Result<(), String> {
+        let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() else {
+            return Err("the controller changed".to_owned());
+        };
+        let node = from.node_id;
+        let image = quorum.image();
+        let old = image.cluster.voters().iter().find(|voter| voter.id.node_id == node);
+        let old = old.ok_or_else(|| format!("node {node} is not a voter"))?;
+        // A rebuilt log is on the voter's own disk, so its registered address counts too.
+        let is_same_disk = request.former_ids.contains(&old.id.directory_id);
+        let listed = self.addresses.listed(node);
+        let mut is_in_place = false;
+        for address in self.pool.book().addresses(node) {
+            if !is_in_place && (is_same_disk || address == old.address || Some(&address) == listed.as_ref()) {
+                is_in_place = responder(&self.pool, node, &address).await == Some(from.incarnation);
+            }
+        }
+        if !is_in_place {
+            return Err(format!(
+                "this node does not respond at {}, the address of voter {node}; if it replaces that voter, run \
+                 `rookery quorum add {node} --peer HOST:PORT`",
+                listed.as_ref().unwrap_or(&old.address)
+            ));
+        }
+        let new = QuorumNodeId { node_id: node, directory_id: from.directory_id };
+        let replaced = quorum.replace_voter(new, QuorumNode { address: old.address.clone() }).await;
+        replaced.map(drop).map_err(|error| error.to_string())
+    }
+}
+
+impl PeerService for HealingService {
+    fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
+        Box::pin(async move {
+            if kind == KIND_MAY_REBUILD {
+                return Ok(message::encode(&self.may_rebuild(from.node_id).await));
+            }
+            let request = message::decode(&body)?;
+            Ok(message::encode(&self.replace(from, request).await))
+        })
+    }
+}
