@@ -65,6 +65,7 @@ mod formation;
 mod formation_task;
 mod joint_consensus;
 mod lease;
+mod log_check;
 pub(crate) mod log_store;
 mod membership;
 pub mod memory_storage;
@@ -99,6 +100,8 @@ pub use config::QuorumConfig;
 pub use error::{LeaderHint, QuorumError};
 pub use formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
 pub use formation_task::FormationStatus;
+#[doc(hidden)]
+pub use log_check::check_log;
 pub use memory_storage::{MemoryDisk, MemoryStorage};
 pub use observer::{MetadataObserver, ObserverConfig, ObserverStatus};
 pub use quorum::{MetadataQuorum, QuorumParts};
