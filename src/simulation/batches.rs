@@ -30,7 +30,7 @@ pub(crate) fn batch(producer_id: i64, sequence: i32, value: u64) -> Bytes {
 }
 
 /// What a stored batch holds.
-fn parse(batch: &Bytes) -> Record {
+pub(super) fn parse(batch: &Bytes) -> Record {
     let offset = i64::from_be_bytes(batch[0..8].try_into().expect("a header"));
     let epoch = i32::from_be_bytes(batch[12..16].try_into().expect("a header"));
     let value = u64::from_be_bytes(batch[HEADER..HEADER + 8].try_into().expect("a value"));

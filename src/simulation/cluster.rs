@@ -17,6 +17,7 @@
 //! | `directed` | short runs that lead straight to a rare state |
 //! | `balancing` | runs in which the balancer heals, and maintenance mode |
 //! | `rollback` | runs in which disks return to earlier states |
+//! | `recovery` | runs with undetectable rollbacks or a lost majority, and their remedies |
 //! | `cloning` | a run in which a node exists twice |
 //! | `watch` | the invariants |
 //! | `tests` | the runs |
@@ -33,6 +34,7 @@ mod machine;
 mod offsets;
 mod operator;
 mod queues;
+pub(super) mod recovery;
 pub(super) mod rollback;
 pub(super) mod schedules;
 #[cfg(test)]
@@ -113,6 +115,8 @@ struct World {
     clone: Option<Machine>,
     /// Earlier states of all disks, oldest first, if this run collects them.
     disk_copies: Option<Vec<Machine>>,
+    /// A rollback was undetectable, so a replica may hold its log.
+    may_hold: bool,
     network: Network,
     peer_delays: PeerDelays,
     producers: Vec<Producer>,
@@ -188,6 +192,7 @@ impl World {
             machines: Vec::new(),
             clone: None,
             disk_copies: None,
+            may_hold: false,
             network,
             peer_delays: PeerDelays::default(),
             producers: Vec::new(),

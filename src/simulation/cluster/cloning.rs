@@ -72,7 +72,6 @@ impl World {
 }
 
 #[test]
-#[ignore = "needs the protections against rollbacks"]
 fn a_clone_neither_joins_nor_disturbs_the_cluster() {
     every_seed(seeds(3, 10), cloned);
 }

@@ -147,6 +147,11 @@ impl Machine {
         is_open.then_some(partition)
     }
 
+    /// Whether its replica keeps a diverged log and does not fetch.
+    pub fn holds(&self, id: TopicIdPartition) -> bool {
+        self.open_replica(id).is_some_and(|replica| replica.log().held_from().is_some())
+    }
+
     /// Looks at a log. To be called whenever the process has lived on: nothing is cut away and written again in one millisecond.
     pub fn look_at(&mut self, id: TopicIdPartition) {
         let Some(partition) = self.open_replica(id) else {

@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// Who has no vote is taken in: its disk was wiped, or it was removed.
+    /// Adds a node that is not among the voters. A wiped voter must regain its vote by itself.
     fn see_that_it_votes(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         let directory_id = DirectoryId(Uuid::from_u128(machine.directory));
@@ -99,6 +99,7 @@ impl World {
             // While its earlier disk is listed beside it the change is half done, and the voters of before have to be a majority, too.
             Voting::Without if votes && voters.iter().filter(|voter| voter.id.node_id == me.node_id).count() > 1 => {}
             Voting::Without if votes => machine.voting = Voting::Votes,
+            Voting::Without if voters.iter().any(|voter| voter.id.node_id == me.node_id) => {}
             Voting::Without if self.now.is_multiple_of(200) => {
                 let Some(process) = machine.process.as_mut() else { return };
                 if process.quorum().is_some_and(|quorum| quorum.no_vote().is_some()) {

@@ -153,25 +153,21 @@ impl World {
 }
 
 #[test]
-#[ignore = "needs the protections against rollbacks"]
 fn a_disk_that_is_rolled_back_while_the_others_run_loses_nothing() {
     super::tests::these_see(seeds(3, 4), alone, &["rollbacks"]);
 }
 
 #[test]
-#[ignore = "needs the protections against rollbacks"]
 fn a_disk_that_is_rolled_back_while_all_nodes_are_down_loses_nothing() {
     super::tests::these_see(seeds(4, 2), outage, &["rollbacks"]);
 }
 
 #[test]
-#[ignore = "needs the protections against rollbacks"]
 fn the_newest_of_three_disks_of_different_ages_wins() {
     super::tests::these_see(seeds(3, 10), different_ages, &["rollbacks"]);
 }
 
 #[test]
-#[ignore = "needs the protections against rollbacks"]
 fn older_metadata_deletes_no_log() {
     every_seed(seeds(1, 20), older_metadata);
 }

@@ -26,12 +26,25 @@ impl World {
             self.look_at_candidates()?;
         }
         if self.now.is_multiple_of(500) {
-            for machine in &self.machines {
-                let Some((logs, process)) = machine.kept_out.as_ref().zip(machine.process.as_ref()) else { continue };
-                kept_out(machine.id, process.handlers().is_some(), logs, &durable(&machine.store))?;
-            }
-            for id in self.partitions.keys() {
+            self.check_logs()?;
+        }
+        Ok(())
+    }
+
+    fn check_logs(&self) -> Result<(), Violation> {
+        for machine in &self.machines {
+            let Some((logs, process)) = machine.kept_out.as_ref().zip(machine.process.as_ref()) else { continue };
+            kept_out(machine.id, process.handlers().is_some(), logs, &durable(&machine.store))?;
+        }
+        // Both sides of a metadata fork use the same leader epochs, until a recovery merges them.
+        let is_recovering = self.history.newest().is_some_and(|image| image.cluster.history().is_recovering());
+        for id in self.partitions.keys() {
+            if !is_recovering {
                 logs_match(&self.logs(*id))?;
+            }
+            if let Some(machine) = self.machines.iter().find(|machine| !self.may_hold && machine.holds(*id)) {
+                let what = format!("{} holds partition {}; {}", machine.id, id.partition, self.describe());
+                return Err(Violation::new("needless_hold", what));
             }
         }
         Ok(())
@@ -124,7 +137,7 @@ impl World {
         partitions: &[PartitionTransition],
     ) -> Result<(), Violation> {
         self.seen.add("unclean_elections");
-        if !self.wishes.unclean_was_allowed {
+        if !self.wishes.unclean_was_allowed && !image.cluster.history().is_recovering() {
             return Err(Violation::new("unclean", "an unclean election that nobody has allowed".to_owned()));
         }
         for transition in partitions {

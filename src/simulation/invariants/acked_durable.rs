@@ -1,8 +1,8 @@
 use super::{Record, Violation};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What was acknowledged, by value.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct AckedDurable(BTreeMap<u64, i64>);
 
 impl AckedDurable {
@@ -23,6 +23,21 @@ impl AckedDurable {
     pub(super) fn retained(mut self, holds: impl Fn(i64, u64) -> bool) -> Self {
         self.0.retain(|value, offset| holds(*offset, *value));
         self
+    }
+
+    /// Only those among `records`, which may come from several logs.
+    pub(crate) fn among(self, records: &[Record]) -> Self {
+        let stored: BTreeSet<(i64, u64)> = records.iter().map(|(offset, _, value)| (*offset, *value)).collect();
+        self.retained(|offset, value| stored.contains(&(offset, value)))
+    }
+
+    /// After histories diverged, each must be among `records`: those of all logs and saved tails.
+    pub(crate) fn all_kept(&self, records: &[Record]) -> Result<(), Violation> {
+        let kept = self.clone().among(records);
+        match self.0.iter().find(|(value, _)| !kept.0.contains_key(*value)) {
+            Some((value, offset)) => broken(format!("value {value} at {offset} is in no log and no saved tail")),
+            None => Ok(()),
+        }
     }
 
     /// A log that is to hold all of it.
