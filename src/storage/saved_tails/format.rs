@@ -6,6 +6,7 @@
 //! it was read, so a reader must check each batch too.
 
 use bytes::{BufMut, Bytes};
+use rookery_protocol::checksum::crc32c;
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -61,7 +62,7 @@ impl TailHeader {
 
 pub(crate) fn put_frame(out: &mut Vec<u8>, payload: &[u8]) {
     out.put_u32(payload.len() as u32);
-    out.put_u32(crc32c::crc32c(payload));
+    out.put_u32(crc32c(payload));
     out.extend(payload);
 }
 
@@ -115,7 +116,7 @@ fn read_frame(input: &mut impl Read, bytes_max: u32) -> io::Result<Vec<u8>> {
         return Err(invalid("the file is damaged: a length is too large"));
     }
     let payload = read(length)?;
-    if crc32c::crc32c(&payload) != checksum {
+    if crc32c(&payload) != checksum {
         return Err(invalid("the file is damaged: a checksum does not match"));
     }
     Ok(payload)
