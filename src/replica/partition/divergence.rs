@@ -9,17 +9,18 @@
 //! 1. A log keeps the epoch of the last record that it deleted, so that a position at its log start
 //!    can be compared. A log lacks it if it restarted empty, or if an earlier release trimmed it.
 //! 2. A follower counts only at a position that was compared, or with an empty log at the leader's
-//!    log start, where it forgets its open transactions. Otherwise it restarts there
+//!    log start, after [`drop_uncompared_transactions`]. Otherwise it restarts there
 //!    ([`is_unverifiable`]). It holds no record at or above that offset, so it loses none.
 //! 3. Exempt is a follower in the ISR or ELR, or one that already counts in this leader epoch. Only
 //!    an unclean election changes committed history, and it leaves no such follower. It must not
 //!    restart: elected during the copy, it would use offsets again.
 //! 4. A consumer is never sent back to an offset below the log start.
 
+use super::RoleState;
 use crate::replica::error::ReplicaError;
 use crate::replica::message::{DivergingEpoch, FetchPartition};
-use crate::storage::{LogOffsets, OffsetAndEpoch, PartitionLog};
-use rookery_raft::ids::LeaderEpoch;
+use crate::storage::{LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
+use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 /// Where a reader's log leaves this one: its last epoch is missing here, or ends before `wanted`.
 pub(super) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: LeaderEpoch) -> Option<DivergingEpoch> {
@@ -64,4 +65,19 @@ pub(super) fn is_unverifiable(log: &PartitionLog, asked: &FetchPartition) -> boo
     } else {
         asked.wanted == log_start && log_start > 0 && log.epoch_of(log_start - 1).is_none()
     }
+}
+
+/// Drops the open transactions of a follower outside the ISR whose log is empty and has no epoch.
+/// The leader may lack them, and then no marker ever ends them. Call this before a fetch sends the
+/// position: the follower can join the ISR and be elected without handling the response.
+pub(super) fn drop_uncompared_transactions(role: &RoleState) -> Result<(), StorageError> {
+    if role.is_in_isr || role.leader == NodeId::NONE {
+        return Ok(());
+    }
+    let (offsets, end) = role.log.position();
+    let is_uncompared = end.epoch == LeaderEpoch::NONE && offsets.log_start == end.offset;
+    if is_uncompared && role.log.oldest_transaction_started_ms().is_some() {
+        role.log.truncate_fully_and_start_at(end.offset, end)?;
+    }
+    Ok(())
 }

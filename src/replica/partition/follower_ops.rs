@@ -14,6 +14,7 @@
 //! * [`Partition::follow_log_start`] touches no end. The leader has deleted what lies below the start it has told, for good, and none of it is at
 //!   or above this replica's high watermark: late, it does what the next answer would have done.
 
+use super::divergence::drop_uncompared_transactions;
 use super::{Partition, Role, RoleState, position};
 use crate::planted::planted;
 use crate::replica::error::ReplicaError;
@@ -93,6 +94,7 @@ impl Partition {
         }
         let end = role.log.truncate_to(end, asked, self.context.clock.wall_ms())?;
         self.activate().high_watermark.truncate_to(end);
+        drop_uncompared_transactions(&role)?;
         tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, from = asked.offset, to = end, "truncated to the leader's log");
         Ok(position(&role.log))
     }

@@ -151,11 +151,10 @@ impl Partition {
             }
             // An empty log continues under any state, but its producers outlive their records. A
             // transaction whose marker never arrives would hold back the last stable offset.
-            let is_uncompared = end.epoch == LeaderEpoch::NONE && !role.is_in_isr;
-            if (is_uncompared || leader != CompactionState::default())
+            if leader != CompactionState::default()
                 && role.log.offsets().log_start == end.offset
                 && role.log.oldest_transaction_started_ms().is_some()
-                && (is_uncompared || !can_continue(role.log.compaction_state(), end.offset, leader))
+                && !can_continue(role.log.compaction_state(), end.offset, leader)
             {
                 role.log.truncate_fully_and_start_at(end.offset, end)?;
                 asked.epoch = LeaderEpoch::NONE;

@@ -380,10 +380,15 @@ impl Partition {
             self.readers.tell();
             return Ok(Applied::Nothing);
         }
+        let dropped = divergence::drop_uncompared_transactions(&role);
+        if dropped.is_err() {
+            role.role = Role::Offline;
+        }
         let position = position(&role.log);
         let waiting = self.stop_leading(Some(state.leader_epoch));
         drop(role);
         self.let_go(waiting);
+        dropped?;
         Ok(Applied::Follows { leader: state.leader, leader_epoch: state.leader_epoch, position })
     }
 

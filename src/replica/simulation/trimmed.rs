@@ -82,8 +82,12 @@ impl Metadata {
         let partition = &follower.partition;
         let epoch = self.state.leader_epoch;
         let mut fetcher = self.fetcher(id, follower);
-        for _ in 0..10 {
+        for fetch in 1..=10 {
             let slot = leader.service.begin(&fetcher.next_request(Duration::ZERO).unwrap()).unwrap();
+            // Once proposed, it can join the ISR and be elected without handling any response.
+            if leader.partition.pending_proposal().is_some() && has_transaction(follower) && !has_transaction(leader) {
+                return Err(format!("fetch {fetch} counts with a transaction that the leader does not have"));
+            }
             let Collected::Answer(partitions) = leader.service.collect(&slot, usize::MAX, true, true) else {
                 unreachable!("a forced response");
             };
@@ -105,6 +109,10 @@ impl Metadata {
         }
         Err("the follower repeats its fetch".into())
     }
+}
+
+fn has_transaction(replica: &Lone) -> bool {
+    replica.partition.log().oldest_transaction_started_ms().is_some()
 }
 
 fn write(leader: &Lone, batches: i64, is_transactional: bool) {
