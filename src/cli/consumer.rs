@@ -10,7 +10,7 @@ use super::group_offsets::Place;
 use super::member::{Assignment, Member};
 use super::output::say;
 use super::record_output::Printer;
-use super::tries::Tries;
+use super::tries::{Hopeless, Tries, is_hopeless};
 use crate::client::{ClientError, EARLIEST, IsolationLevel, LATEST, NAMED_TOPICS_VERSION_MAX, unpack_fetched};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::batch::RecordBatches;
@@ -196,7 +196,9 @@ impl Consumer {
             }
             let mut failure = None;
             for leader in leaders {
-                failure = self.poll(leader, member.is_some()).await.err().or(failure);
+                if let Err(error) = self.poll(leader, member.is_some()).await {
+                    record_failure(&mut failure, error);
+                }
                 if !self.settle(member).await? || self.is_done() {
                     return Ok(());
                 }
@@ -247,7 +249,7 @@ impl Consumer {
         let mut text = Vec::new();
         let mut offsets = BTreeMap::new();
         let mut out_of_range = Vec::new();
-        let mut result = Ok(());
+        let mut failure = None;
         for topic in response.responses {
             for data in topic.partitions {
                 let id = TopicPartition { topic: topic.topic.as_str().into(), partition: data.partition_index };
@@ -258,6 +260,12 @@ impl Consumer {
                     continue;
                 }
                 if data.error_code == ErrorCode::None.code() && data.diverging_epoch.end_offset >= 0 {
+                    if self.selection.start == Start::Committed {
+                        let cause = format!("{id} was recreated or truncated below offset {}", cursor.offset);
+                        let error = Hopeless(format!("{cause}, and auto.offset.reset is none"));
+                        record_failure(&mut failure, error.into());
+                        continue;
+                    }
                     cursor.truncate(&data.diverging_epoch);
                     say(format_args!("warning: {id} was recreated or truncated; continuing at {}", cursor.offset));
                     offsets.insert(id, cursor.offset);
@@ -278,7 +286,10 @@ impl Consumer {
                         let read = batches.map_while(Result::ok).take_while(|b| b.base_offset() < fetched.next_offset);
                         cursor.epoch = read.last().map_or(cursor.epoch, |batch| batch.header().partition_leader_epoch);
                     }
-                    Err(error) => result = Err(error.context(format!("cannot fetch {id} at offset {}", cursor.offset))),
+                    Err(error) => {
+                        let context = format!("cannot fetch {id} at offset {}", cursor.offset);
+                        record_failure(&mut failure, error.context(context));
+                    }
                 }
             }
         }
@@ -290,7 +301,7 @@ impl Consumer {
         for (id, old) in out_of_range {
             self.reset(id, leader, old).await?;
         }
-        result
+        failure.map_or(Ok(()), Err)
     }
 
     /// Replaces a group's offset that is out of range.
@@ -341,6 +352,13 @@ impl Consumer {
                 self.cursors.entry(id).and_modify(|cursor| cursor.leader = leader);
             }
         }
+    }
+}
+
+/// Keeps the latest error, unless it would hide one that ends the command.
+fn record_failure(failure: &mut Option<anyhow::Error>, error: anyhow::Error) {
+    if !failure.as_ref().is_some_and(is_hopeless) {
+        *failure = Some(error);
     }
 }
 

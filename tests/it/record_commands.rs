@@ -120,10 +120,14 @@ struct Member {
 
 impl Member {
     fn start(cluster: &Cluster) -> Self {
+        Self::with_offset_reset(cluster, "earliest")
+    }
+
+    fn with_offset_reset(cluster: &Cluster, policy: &str) -> Self {
         let [log, config] = [(); 2].map(|()| NamedTempFile::new().unwrap());
         // The session outlasts the test, so only LeaveGroup can remove the member.
-        let settings = "group.id=g\nauto.offset.reset=earliest\nheartbeat.interval.ms=50\nsession.timeout.ms=600000";
-        std::fs::write(&config, settings).unwrap();
+        let settings = "group.id=g\nheartbeat.interval.ms=50\nsession.timeout.ms=600000";
+        std::fs::write(&config, format!("{settings}\nauto.offset.reset={policy}")).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
         command.args(["consume", "t", "-b", &cluster.bootstrap(), "--command-config"]).arg(config.path());
         let process = command.stdout(Stdio::piped()).stderr(log.reopen().unwrap()).spawn().unwrap();
@@ -193,6 +197,25 @@ fn a_consumer_reads_a_recreated_topic_from_its_start() {
     run(&cluster, "produce t -p 0", "c\nd\ne\nf");
     member.signal("-CONT");
     assert_eq!(member.read(4), "c\nd\n");
+}
+
+#[test]
+fn a_consumer_without_a_reset_policy_fails_when_its_topic_is_recreated() {
+    let cluster = start();
+    assert_eq!(run(&cluster, "consume t -g g -e", ""), "");
+    run(&cluster, "produce t -p 0", "a\nb");
+    let mut member = Member::with_offset_reset(&cluster, "none");
+    assert_eq!(member.read(4), "a\nb\n");
+    member.signal("-STOP");
+    run(&cluster, "topic delete t", "");
+    run(&cluster, "topic create t --partitions 2", "");
+    run(&cluster, "produce t -p 0", "c\nd\ne\nf");
+    member.signal("-CONT");
+    assert_eq!(member.read(1), "");
+    assert!(!member.process.wait().unwrap().success());
+    let log = std::fs::read_to_string(&member.log).unwrap();
+    assert!(log.contains("t-0 was recreated or truncated below offset 2, and auto.offset.reset is none"), "{log}");
+    assert!(!log.contains("timed out"), "{log}");
 }
 
 #[test]
