@@ -8,8 +8,8 @@
 //!   coordinators see `elections.rs`; this node's handlers get an image after the shards do.
 //! - No offset is accepted or listed for another topic than the one that has its name now.
 //!
-//! Released versions stored no topic id for a commit with its own retention (OffsetCommit 2 to 4).
-//! After a load, such an offset belongs to whichever topic has its name.
+//! Below `metadata.version` 6, a commit with its own retention (OffsetCommit 2 to 4) stores no
+//! topic id. After a load, such an offset belongs to whichever topic has its name.
 
 use super::records::OffsetAndMetadata;
 use super::shard::GroupShard;

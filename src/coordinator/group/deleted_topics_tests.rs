@@ -7,13 +7,17 @@ use crate::coordinator::CoordinatorError;
 use crate::coordinator::batch::{LogBatch, encode_transactional_batch};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_raft::ids::TopicId;
-use rookery_raft::record::MetadataRecord;
+use rookery_raft::record::{FeatureLevel, MetadataRecord};
 
 const PRODUCER: i64 = 7;
 
 impl Fixture {
     fn topic_id(&self, topic: &str) -> TopicId {
         self.cluster.image.topics.id_of(topic).unwrap()
+    }
+
+    fn finalize(&mut self, feature: FeatureLevel) {
+        self.publish(&[MetadataRecord::FeatureLevel { name: feature.name.into(), level: feature.level }]);
     }
 
     fn commit_request(&self, topic: &str, offset: i64) -> OffsetCommitRequest {
@@ -35,10 +39,14 @@ impl Fixture {
         self.bench.image = self.cluster.image.clone();
     }
 
-    fn listed_offsets(&mut self) -> Vec<i64> {
+    fn listed_topics(&mut self) -> Vec<types::FetchedTopic> {
         let all = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable: false };
         let Ok(GroupResponse::FetchOffsets(topics)) = self.bench.ask(GroupRequest::FetchOffsets(all)) else { panic!() };
-        topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.offset).collect()
+        topics
+    }
+
+    fn listed_offsets(&mut self) -> Vec<i64> {
+        self.listed_topics().iter().flat_map(|topic| &topic.partitions).map(|partition| partition.offset).collect()
     }
 
     fn replay_batch(&mut self, bytes: &bytes::Bytes) {
@@ -128,6 +136,7 @@ fn an_offset_with_its_own_retention_is_dropped_when_its_name_is_gone_or_changes_
     // Released versions stored no topic id with it.
     for (has_id, recreates, fails_over) in [(false, false, true), (false, true, false), (true, true, true)] {
         let mut f = Fixture::new(&[]);
+        f.finalize(FeatureLevel::METADATA_6);
         let mut request = OffsetCommitRequest { retention_ms: Some(1 << 40), ..f.commit_request("a", 5) };
         if !has_id {
             request.topics[0].topic_id = rookery_raft::ids::TopicId::NONE;
@@ -143,6 +152,22 @@ fn an_offset_with_its_own_retention_is_dropped_when_its_name_is_gone_or_changes_
             f.bench.settle();
         }
         assert!(f.bench.event_loop.live_keys().is_empty());
+    }
+}
+
+#[test]
+fn an_offset_with_its_own_retention_stores_no_topic_id_until_the_upgrade_is_finalized() {
+    for (level, retention_ms, has_id) in [
+        (FeatureLevel::METADATA_5, None, true),
+        (FeatureLevel::METADATA_5, Some(1 << 40), false),
+        (FeatureLevel::METADATA_6, Some(1 << 40), true),
+    ] {
+        let mut f = Fixture::new(&[]);
+        f.finalize(level);
+        let request = OffsetCommitRequest { retention_ms, ..f.commit_request("a", 5) };
+        f.bench.ask(GroupRequest::CommitOffsets(request)).unwrap();
+        f.bench.fail_over(false);
+        assert_eq!(f.listed_topics()[0].topic_id, if has_id { f.topic_id("a") } else { TopicId::NONE });
     }
 }
 

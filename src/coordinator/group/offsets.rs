@@ -11,6 +11,7 @@ use crate::coordinator::{CoordinatorError, Now, Output, RequestId};
 use crate::planted::planted;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
+use rookery_raft::record::FeatureLevel;
 use std::collections::BTreeSet;
 
 type Out = Output<GroupChange, GroupResponse>;
@@ -76,6 +77,8 @@ impl GroupShard {
         self.commit_keeps_session(now, &commit, out);
         // An offset far in the past or future must not overflow; nobody means more than an age.
         let expire_unix_ms = commit.retention_ms.map(|ms| now.unix_ms.saturating_add(ms.max(0)));
+        // With its own retention, an offset has no topic id in the released format (`records.rs`).
+        let stores_topic_id = expire_unix_ms.is_none() || self.image.features.is_finalized(FeatureLevel::METADATA_6);
         let group_id = self.groups.shared_id(&commit.group_id);
         let mut result = Vec::with_capacity(commit.topics.len());
         for topic in commit.topics {
@@ -90,7 +93,8 @@ impl GroupShard {
                     errors.push((number, Some(CoordinatorError::InvalidCommitOffsetSize)));
                     continue;
                 }
-                let value = offset_of(partition, topic.topic_id, now, expire_unix_ms);
+                let topic_id = if stores_topic_id { topic.topic_id } else { TopicId::NONE };
+                let value = offset_of(partition, topic_id, now, expire_unix_ms);
                 self.write_offset(&group_id, &topic.name, number, Some(value), out);
                 errors.push((number, None));
             }

@@ -1,5 +1,5 @@
 //! The records of `__consumer_offsets`: Kafka's schemas (`OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey`,
-//! `GroupMetadataValue`), byte for byte.
+//! `GroupMetadataValue`), with one extension.
 //!
 //! | type in the key | record | value versions read | written, as Kafka 4.3 does |
 //! |---|---|---|---|
@@ -7,8 +7,8 @@
 //! | 2 | a classic group | 0–4 | key 2; value 3 |
 //! | 3 and above | other group types | see `modern/records.rs` | unknown types are kept |
 //!
-//! Version 1 of an offset has no field for the topic id, so the id follows the value. Kafka and all
-//! released versions ignore such bytes.
+//! The extension: version 1 of an offset has no field for the topic id, so the id follows the value
+//! once `metadata.version` 6 is finalized. Kafka ignores such bytes.
 //!
 //! From version 4 on a value has tagged fields: unknown ones are skipped, so that a newer broker may add some (KIP-915).
 
