@@ -34,9 +34,20 @@ static QUOTAS: Mutex<Vec<Weak<DiskQuota>>> = Mutex::new(Vec::new());
 /// Callers ask for every piece of a file, so the directory's size may be that of a recent scan.
 pub(crate) fn space_of(path: &Path) -> io::Result<FileSystemSpace> {
     let space = FileSystemSpace::of(path)?;
+    Ok(quota_of(path)?.map_or(space, |quota| quota.limit(space, || quota.recent_size())))
+}
+
+/// Makes the next [`space_of`] scan the data directory that contains `path`. Blocks.
+pub(crate) fn discard_scan(path: &Path) -> io::Result<()> {
+    if let Some(quota) = quota_of(path)? {
+        *quota.scanned.lock() = None;
+    }
+    Ok(())
+}
+
+fn quota_of(path: &Path) -> io::Result<Option<Arc<DiskQuota>>> {
     let path = path.canonicalize()?;
-    let quota = QUOTAS.lock().iter().filter_map(Weak::upgrade).find(|quota| path.starts_with(&quota.directory));
-    Ok(quota.map_or(space, |quota| quota.limit(space, || quota.recent_size())))
+    Ok(QUOTAS.lock().iter().filter_map(Weak::upgrade).find(|quota| path.starts_with(&quota.directory)))
 }
 
 /// The quota of one data directory. All methods block.
@@ -69,6 +80,12 @@ impl DiskQuota {
         let bytes = allocated_bytes(directory) + free;
         *quota.known.lock() = Some(Known { bytes, probed_at: Instant::now() });
         quota
+    }
+
+    /// Scans the directory, and keeps the result as if the scan had been very slow.
+    #[cfg(test)]
+    pub fn scan_slowly(&self) {
+        *self.scanned.lock() = Some((allocated_bytes(&self.directory), Instant::now() + Duration::from_secs(3600)));
     }
 
     pub fn is_known(&self) -> bool {

@@ -37,7 +37,7 @@ mod selection;
 mod tables;
 mod walk;
 
-use super::super::disk_quota::space_of;
+use super::super::disk_quota::{discard_scan, space_of};
 use super::super::disk_space::SpacePressure;
 use super::super::error::StorageError;
 use super::super::log_class::LogClass;
@@ -273,6 +273,8 @@ impl<'a> Pass<'a> {
         if awaits_draining {
             files.set_aside(|file| self.history.draining.contains(file.id));
         }
+        // The budget must include what this pass has freed: a segment that exceeds it is postponed.
+        discard_scan(self.engine.index.path()).map_err(io_error)?;
         if let Some(mut portion) = files.choose(self.free()?, self.pressure, &mut self.history.backlog) {
             // The files that the cleaner empties meanwhile stay until the next pass.
             if self.is_cleaner_busy {

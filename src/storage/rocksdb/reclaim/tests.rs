@@ -122,6 +122,21 @@ fn relocation_and_staging_use_only_what_a_quota_leaves() {
 }
 
 #[test]
+fn relocation_uses_the_quota_that_was_freed_since_the_last_scan() {
+    let shared = Shared::new();
+    let removed = shared.temp.path().join("removed");
+    fs::write(&removed, vec![1; 32 * MIB as usize]).unwrap();
+    let quota = DiskQuota::leaving(shared.temp.path(), 0);
+    quota.scan_slowly();
+    fs::remove_file(removed).unwrap();
+    shared.store.set_space_pressure(SHORT);
+    shared.store.reclaim().unwrap();
+    assert_eq!(shared.store.reclaim_failure(), None);
+    assert_eq!(shared.megabytes(), 2);
+    shared.assert_all_is_kept();
+}
+
+#[test]
 fn expected_deletions_postpone_relocation_for_one_pass_unless_space_is_short() {
     for (pressure, is_postponed) in [(AMPLE, true), (SHORT, false)] {
         let shared = Shared::new();
