@@ -17,6 +17,7 @@ use super::live::LiveState;
 use super::producers::{ProducerLease, Producers};
 use super::{NodeActions, NodeServices, NodeView, Problem};
 use crate::balancer::Balancer;
+use crate::broker::ControllerChannel;
 use crate::client::ClientError;
 use crate::envelope::{HTTP_LISTENER, Origin};
 use crate::peer::PeerPool;
@@ -169,6 +170,11 @@ impl Caller {
     /// Reaches the delivery state of share groups on the partition leaders.
     pub fn share_router(&self) -> Result<&Arc<ShareRouter>, Problem> {
         Ok(&self.services()?.share_router)
+    }
+
+    /// Reaches the active controller, without checking an ACL.
+    pub fn controller(&self) -> Result<&ControllerChannel, Problem> {
+        Ok(&self.services()?.controller)
     }
 
     pub fn balancer(&self) -> Result<&Balancer, Problem> {

@@ -1,10 +1,12 @@
 //! Leaders elected by hand: `POST /admin/v1/leaders/elect`, which is Kafka's ElectLeaders.
 //!
-//! An unclean election can lose acknowledged records for ever: it takes the name of a topic, and happens only where there is no leader.
+//! An unclean election can lose acknowledged records, so the request must name a topic. It replaces
+//! a present leader only if it also names the partition and the broker, which ElectLeaders cannot.
 
 use super::kafka::Kafka;
 use super::named::{self, topic};
 use super::{Api, Caller, Problem};
+use crate::broker::ChannelError;
 use crate::client::check;
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -12,7 +14,9 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::elect_leaders::TopicPartitions;
 use rookery_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use rookery_raft::ids::NodeId;
+use rookery_raft::controller::log_election::ElectionCommand;
+use rookery_raft::controller::{ControllerCommand, ControllerError};
+use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
@@ -38,9 +42,12 @@ struct LeadersToElect {
     topic: Option<String>,
     /// Only this partition. Requires `topic`.
     partition: Option<i32>,
-    /// Elect any available replica for partitions without a leader. Records that the new leader
+    /// Elect the best available log for partitions without a leader. Records that the new leader
     /// lacks are lost permanently. Requires `topic`.
     unclean: bool,
+    /// Elect this broker, even if the partition has a leader. The other replicas truncate their
+    /// logs to match it. Requires `topic`, `partition` and `unclean`.
+    broker: Option<i32>,
 }
 
 impl LeadersToElect {
@@ -136,6 +143,10 @@ async fn elect_leaders(
     body: Result<Json<LeadersToElect>, JsonRejection>,
 ) -> Result<Json<ElectionOutcome>, Problem> {
     let Json(asked) = body?;
+    if let Some(broker) = asked.broker {
+        let elected = elect_broker(&caller, asked, NodeId(broker)).await?;
+        return Ok(Json(ElectionOutcome { elected: vec![elected], refused: Vec::new() }));
+    }
     let before = caller.image();
     let answer = caller.kafka().ask_any(&asked.request(&before)?).await?;
     // Why the whole request was refused stands with each partition that was named.
@@ -144,6 +155,27 @@ async fn elect_leaders(
     let mut outcome = ElectionOutcome::of(answer, asked.partition.is_some());
     tell_leaders(caller.kafka(), &before, &mut outcome.elected).await;
     Ok(Json(outcome))
+}
+
+async fn elect_broker(caller: &Caller, request: LeadersToElect, leader: NodeId) -> Result<ElectedPartition, Problem> {
+    let LeadersToElect { topic: Some(name), partition: Some(number), unclean: true, .. } = request else {
+        return Err(Problem::bad_request("broker: requires `topic`, `partition` and `unclean`"));
+    };
+    let image = caller.image();
+    let topic = topic(&image, &name)?;
+    named::partition(topic, number)?;
+    let partition = TopicIdPartition { topic_id: topic.id, partition: number };
+    let command = ControllerCommand::Election(ElectionCommand::Choose { partition, leader });
+    match caller.controller()?.command(command, Duration::from_millis(TIMEOUT_MS as u64)).await {
+        Ok(_) => Ok(ElectedPartition { topic: name, partition: number, leader: Some(leader.0) }),
+        Err(ChannelError::Refused(ControllerError::InvalidRequest(why))) => Err(Problem::bad_request(why)),
+        Err(ChannelError::Refused(ControllerError::UnsupportedVersion(why))) => Err(Problem::conflict(why)),
+        Err(ChannelError::Refused(ControllerError::EligibleLeadersNotAvailable)) => {
+            let why = format!("broker {leader} cannot lead: it is fenced or stopping, or its disk or log has failed");
+            Err(Problem::conflict(why).kafka(ErrorCode::EligibleLeadersNotAvailable))
+        }
+        Err(error) => Err(Problem::unavailable(error.to_string())),
+    }
 }
 
 /// Says who leads, once this node has heard of it.

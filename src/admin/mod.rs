@@ -97,7 +97,7 @@ pub use time::parse_rfc3339;
 pub(crate) use upgrade::{UpgradeState, UpgradeStatus};
 
 use crate::balancer::Balancer;
-use crate::broker::VoterChange;
+use crate::broker::{ControllerChannel, VoterChange};
 use crate::envelope::EnvelopeSender;
 use crate::peer::PeerPool;
 use crate::replica::Unpackers;
@@ -199,6 +199,7 @@ pub(crate) struct NodeServices {
     pub group_summaries: Arc<groups::rpc::GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,
+    pub controller: ControllerChannel,
     pub topic_configs: Arc<TopicConfigs>,
     pub history: history::History,
     pub live: live::LiveState,

@@ -1,10 +1,11 @@
 //! `rookery topic elect`: a leader by hand (ElectLeaders).
 //!
 //! An unclean election prints what may be lost. It then needs `--accept-data-loss` or a
-//! confirmation on a terminal.
+//! confirmation on a terminal. ElectLeaders cannot name a broker, so `--broker` uses the HTTP API.
 
 use super::client::{KafkaClient, check};
 use super::confirm::{Confirm, abridged};
+use super::http::{CHANGE_MAX, HttpAddress, checked_url};
 use super::output::{OutputArgument, say};
 use super::tries::NotThere;
 use anyhow::{Result, bail};
@@ -26,7 +27,8 @@ const TIMEOUT_MS: i32 = 30_000;
 Examples:
   rookery topic elect orders                 elect the preferred replicas, if they are in sync
   rookery topic elect orders 3 --unclean     show what partition 3 may lose; on a terminal, prompt
-  rookery topic elect orders 3 --unclean --accept-data-loss")]
+  rookery topic elect orders 3 --unclean --accept-data-loss
+  rookery topic elect orders 3 --unclean --broker 2    keep the history that broker 2 has")]
 pub struct ElectArguments {
     /// Topic name
     topic: String,
@@ -35,7 +37,13 @@ pub struct ElectArguments {
     /// For partitions without a leader, elect a replica that may lack acknowledged records
     #[arg(long)]
     unclean: bool,
-    /// Accept that records held only by offline replicas may be lost permanently
+    /// Elect this broker, even if the partition has a leader; the other replicas adopt its log
+    #[arg(long, value_name = "ID", requires_all = ["unclean", "partition"])]
+    broker: Option<i32>,
+    /// HTTP API of any node, for --broker [default: found through --bootstrap]
+    #[arg(long, value_name = "URL", value_parser = checked_url, requires = "broker")]
+    http: Option<String>,
+    /// Accept that records which the new leader lacks may be lost permanently
     #[arg(long, requires = "unclean")]
     accept_data_loss: bool,
     #[command(flatten)]
@@ -46,7 +54,19 @@ pub struct ElectArguments {
 
 /// Elect, and say who leads then.
 pub async fn run(arguments: ElectArguments) -> Result<()> {
-    let ElectArguments { topic, partition, unclean, accept_data_loss, output, cluster } = arguments;
+    let ElectArguments { topic, partition, unclean, broker, http, accept_data_loss, output, cluster } = arguments;
+    if let Some((number, broker)) = partition.zip(broker) {
+        let loss = format!(
+            "broker {broker} would lead {topic}-{number}, and the other replicas would drop all records that it lacks, \
+             even acknowledged ones"
+        );
+        confirm_loss(vec![loss], accept_data_loss)?;
+        let request = json!({ "topic": topic, "partition": number, "unclean": true, "broker": broker });
+        let http = admin_api(http, cluster);
+        tokio::task::spawn_blocking(move || http.post("/admin/v1/leaders/elect", &request, CHANGE_MAX)).await??;
+        let elected = json!({ "topic": topic, "partitions": [{ "partition": number, "leader": broker }] });
+        return output.show(&elected, || format!("{topic}-{number}: leader {broker}"));
+    }
     let mut client = cluster.client();
     let partitions = partitions(&mut client, &topic).await?;
     let count = partitions.len();
@@ -63,15 +83,26 @@ pub async fn run(arguments: ElectArguments) -> Result<()> {
         return output.show(&nothing, || format!("{what} {well}: nothing to do"));
     }
     if unclean {
-        let losses = abridged(needing.iter().map(|p| what_may_be_lost(&topic, p)));
-        let confirm = Confirm::unless(accept_data_loss);
-        confirm.ask(losses, "Elect unclean leaders?")?;
-        if !accept_data_loss && !confirm.prompts() {
-            bail!("nothing was changed: to run the unclean election, repeat the command with --accept-data-loss");
-        }
+        confirm_loss(abridged(needing.iter().map(|p| what_may_be_lost(&topic, p))), accept_data_loss)?;
     }
     let numbers: Vec<i32> = needing.iter().map(|p| p.partition_index).collect();
     elect(&mut client, &topic, numbers, unclean, output).await
+}
+
+fn confirm_loss(losses: Vec<String>, is_accepted: bool) -> Result<()> {
+    let confirm = Confirm::unless(is_accepted);
+    confirm.ask(losses, "Elect unclean leaders?")?;
+    if !is_accepted && !confirm.prompts() {
+        bail!("nothing was changed: to run the unclean election, repeat the command with --accept-data-loss");
+    }
+    Ok(())
+}
+
+/// Ignores ROOKERY_HTTP, which could name another cluster than the other elections reach.
+fn admin_api(flag: Option<String>, cluster: super::ClusterAddress) -> HttpAddress {
+    let properties = cluster.properties.clone();
+    let from_file = properties.http_url.clone().filter(|_| properties.bootstrap.as_ref() == Some(&cluster.bootstrap));
+    flag.or(from_file).map_or_else(|| HttpAddress::through(cluster), |url| HttpAddress::new(&url, &properties.security))
 }
 
 async fn elect(

@@ -98,6 +98,7 @@ impl HttpApi {
             group_summaries: node.group_summaries.clone(),
             share_router: node.share_router.clone(),
             balancer: node.balancer.clone(),
+            controller: node.controller_channel(),
             topic_configs: config.topic_configs.clone(),
             history: node.history.clone(),
             live: LiveState::new(config.node_id, gossip),

@@ -5,6 +5,7 @@ use super::{HealthCheck, list};
 use crate::admin::why::{Scene, broker_troubles, regain_vote};
 use crate::broker::VoterState;
 use rookery_raft::ids::NodeId;
+use rookery_raft::record::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The readiness and the warnings of the responding node.
@@ -70,7 +71,9 @@ pub fn brokers(scene: &Scene) -> HealthCheck {
 /// What is wrong with a partition, worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
+    NoCompleteReplica,
     NoLeader,
+    Electing,
     LeaderFails,
     BelowMinIsr,
     UnderReplicated,
@@ -79,7 +82,9 @@ enum Fault {
 impl Fault {
     fn describe(self) -> &'static str {
         match self {
+            Fault::NoCompleteReplica => "have no leader and no replica that is known to be complete",
             Fault::NoLeader => "have no leader",
+            Fault::Electing => "have no leader until the controller has compared their logs",
             Fault::LeaderFails => "have a leader that is unreachable or refuses writes",
             Fault::BelowMinIsr => "are below min.insync.replicas and refuse acks=all",
             Fault::UnderReplicated => "are under-replicated",
@@ -93,6 +98,8 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
     // Until a controller fences them, dead brokers stay leaders and ISR members in the metadata.
     let unreachable: BTreeSet<NodeId> = brokers().filter(|id| scene.is_unreachable(*id)).collect();
     let bad_disks: BTreeSet<NodeId> = brokers().filter(|id| scene.bad_disk(*id).is_some()).collect();
+    let serving: BTreeSet<NodeId> = brokers().filter(|id| broker_troubles(scene, *id).is_empty()).collect();
+    let compares_logs = image.features.is_finalized(FeatureLevel::METADATA_7);
     let mut total = 0;
     let mut faults: BTreeMap<Fault, Vec<(&str, i32)>> = BTreeMap::new();
     for topic in image.topics.iter_by_name() {
@@ -100,6 +107,10 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
             total += 1;
             let in_sync = p.isr.iter().filter(|id| !unreachable.contains(id)).count();
             let fault = match () {
+                () if p.isr.is_empty() && p.elr.is_empty() => Fault::NoCompleteReplica,
+                () if !p.has_leader() && compares_logs && p.elr.iter().any(|id| serving.contains(id)) => {
+                    Fault::Electing
+                }
                 () if !p.has_leader() => Fault::NoLeader,
                 () if unreachable.contains(&p.leader) || bad_disks.contains(&p.leader) => Fault::LeaderFails,
                 () if scene.unconfirmed(p).is_some() => Fault::LeaderFails,
@@ -121,7 +132,11 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
         faults.iter().map(|(fault, affected)| format!("{} of {total} {}", affected.len(), fault.describe())).collect();
     let topics: BTreeSet<&str> = faults.values().flatten().map(|(topic, _)| *topic).collect();
     let topics = Vec::from_iter(topics);
+    let mut repair = format!("`rookery why partition {topic} {number}` shows the cause");
+    if faults.contains_key(&Fault::NoCompleteReplica) && scene.undecidable().is_none() {
+        repair += &format!("; `rookery topic elect {topic} --unclean` elects a running replica, and may lose records");
+    }
     HealthCheck::new("partitions", status, format!("{}: {}", counts.join(", "), list(&topics)))
-        .with_repair(format!("`rookery why partition {topic} {number}` shows the cause"))
+        .with_repair(repair)
         .with_topics(&topics)
 }

@@ -6,9 +6,10 @@ use super::{Scene, Why};
 use crate::admin::Problem;
 use crate::admin::events::{because, set, transition};
 use crate::admin::stalls::ClusterStalls;
+use rookery_raft::controller::log_election::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
 use rookery_raft::ids::{DirectoryId, NodeId, TopicIdPartition};
 use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
-use rookery_raft::record::{Finding, LeaderRecoveryState, PartitionRegistration};
+use rookery_raft::record::{FeatureLevel, Finding, LeaderRecoveryState, PartitionRegistration};
 
 /// Why a partition is as it is.
 pub fn partition(scene: &Scene, topic: &str, number: i32) -> Result<Why, Problem> {
@@ -105,6 +106,10 @@ impl Asked<'_> {
             .then(|| format!("broker {replica} no longer has the data directory {directory} that held the replica"))
     }
 
+    fn compares_logs(&self) -> bool {
+        self.p.replicas.len() > 1 && self.scene.image.features.is_finalized(FeatureLevel::METADATA_7)
+    }
+
     fn without_leader(&self) -> Why {
         let (scene, p) = (self.scene, self.p);
         let mut chain = Chain::default();
@@ -127,12 +132,25 @@ impl Asked<'_> {
         for replica in &given_up {
             said.extend(self.trouble(&mut chain, *replica));
         }
+        let can_lead = |id: &NodeId| {
+            let broker = scene.image.cluster.broker(*id).zip(p.directory_of(*id));
+            broker.is_some_and(|(broker, directory)| broker.is_active() && broker.can_host(directory))
+        };
+        let absent: Vec<NodeId> = rest.iter().copied().filter(|id| !can_lead(id)).collect();
+        if self.compares_logs() && !p.last_known_elr.is_empty() {
+            let replicas = set(&p.last_known_elr);
+            chain.now(format!("replicas {replicas} are not eligible: they lagged, lost data or have an older disk"));
+        }
         let (waiting_for, what_to_do) = if holders.is_empty() {
-            chain.now("no remaining replica has all committed records: the replicas lost data or their disks");
+            chain.now(match scene.image.cluster.history().is_recovering() {
+                true => "after a quorum recovery, no replica is known to have all committed records",
+                false => "no remaining replica has all committed records: the replicas lost data or their disks",
+            });
             said.push("no remaining replica has all committed records".to_owned());
             let lost = format!("{unclean} elects a remaining replica, which loses committed records");
             let lost = match given_up.is_empty() {
-                true => lost,
+                true if absent.is_empty() || !self.compares_logs() => lost,
+                true => format!("{lost}; if possible, first start brokers {}, which may have more", set(&absent)),
                 false => format!(
                     "{lost}; first start one of brokers {}, or start one of brokers {} with an empty data directory",
                     set(&rest),
@@ -140,6 +158,15 @@ impl Asked<'_> {
                 ),
             };
             ("an unclean election".to_owned(), lost)
+        } else if self.compares_logs() && holders.iter().any(can_lead) {
+            said.push("the controller compares the replicas' logs, in case a disk was rolled back".to_owned());
+            let brokers = set(if absent.is_empty() { &rest } else { &absent });
+            let advice = format!(
+                "wait: the election takes up to {} s if a broker is down, and {} s if one is starting",
+                WAIT_FOR_ABSENT.as_secs(),
+                WAIT_FOR_RUNNING.as_secs()
+            );
+            (format!("brokers {brokers} to report their logs"), advice)
         } else {
             chain.now(format!("only replicas {} have all committed records", set(&holders)));
             let names = holders.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(" or ");
@@ -160,7 +187,7 @@ impl Asked<'_> {
         said.extend(troubles);
         said.push(format!("waiting for {waiting_for}"));
         let answer = chain.answer(scene, self.subject(), said.join("; "), self.last());
-        Why { waiting_for: Some(waiting_for), what_to_do: Some(what_to_do), ..answer }
+        Why { waiting_for: Some(waiting_for), what_to_do: scene.quorum_to_mend().or(Some(what_to_do)), ..answer }
     }
 
     /// Where its replicas move, what holds that up, and what it waits for.
