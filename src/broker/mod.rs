@@ -21,6 +21,7 @@ mod failure_watch;
 mod internal_growth;
 mod lifecycle;
 pub(crate) mod links;
+pub(crate) mod log_reports;
 mod metadata;
 mod producer_ids;
 mod quorum_admin;

@@ -13,6 +13,7 @@ use super::settings;
 use super::store_keeper::StoreKeeper;
 use super::tasks::{CLOSE_MAX, TaskGroup};
 use crate::broker::links::LinkMonitor;
+use crate::broker::log_reports::LogReporter;
 use crate::broker::topics::InternalTopic;
 use crate::broker::{Broker, BrokerState, ControllerChannel, Lifecycle, Metadata, ProducerIds, Registration};
 use crate::coordinator::group::GroupCoordinator;
@@ -45,6 +46,8 @@ pub struct BrokerParts {
     pub space: Arc<dyn Room>,
     /// The file in which the scrub records its progress.
     pub scrub_progress: Option<PathBuf>,
+    /// The file that `rookery restore` has left, if it exists.
+    pub restore_marker: Option<PathBuf>,
     pub rng: StdRng,
 }
 
@@ -70,7 +73,7 @@ pub struct BrokerRole {
 impl BrokerRole {
     /// Starts the broker, which then registers with the controller in the background.
     pub fn start(node: &NodeContext, parts: BrokerParts) -> Result<Self, StartError> {
-        let BrokerParts { cluster_id, logs, log_config, space, scrub_progress, mut rng } = parts;
+        let BrokerParts { cluster_id, logs, log_config, space, scrub_progress, restore_marker, mut rng } = parts;
         let NodeContext { config, tasks, .. } = node;
         let group_budget = settings::state_budget(config, StateKind::Groups)?;
         let producer_budget = settings::state_budget(config, StateKind::Producers)?;
@@ -126,6 +129,7 @@ impl BrokerRole {
         tasks.spawn_vital("the producer id counter", producers.clone().run(replicas.clone(), tasks.stop_token()));
         let links = LinkMonitor::new(broker.clone(), replicas.links(), node.pool.clone());
         tasks.spawn_vital("the link monitor", links.run(tasks.stop_token()));
+        wiring.start_log_reporter(restore_marker);
         wiring.start_store_keeper(log_config);
         let state = wiring.start_lifecycle(cluster_id);
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone())
@@ -259,6 +263,18 @@ impl<'a> Wiring<'a> {
         node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone());
         node.tasks.spawn(resume_dead_letters(groups.clone(), node.share_router.clone(), node.metadata.images()));
         shares
+    }
+
+    fn start_log_reporter(&self, restore_marker: Option<PathBuf>) {
+        let reporter = LogReporter {
+            replicas: self.replicas.clone(),
+            metadata: Arc::new(self.node.metadata.clone()),
+            channel: self.channel.clone(),
+            registration: self.registration.subscribe(),
+            restore_marker,
+        };
+        let running = self.node.tasks.stop_token().run_until_cancelled_owned(reporter.run());
+        self.node.tasks.spawn_vital("the log reporter", async move { running.await.unwrap_or_default() });
     }
 
     fn start_store_keeper(&self, logs: LogConfig) {

@@ -11,6 +11,7 @@ use super::room::{Room, Steps, until_there_is_room};
 use super::settings;
 use super::space_watch::SpaceWatch;
 use super::tasks::CLOSE_MAX;
+use crate::broker::log_reports::{RESTORE_MARKER, announce_start};
 use crate::config::ServerConfig;
 use crate::replica::Clock;
 use crate::storage::disk_space::Watermarks;
@@ -94,7 +95,10 @@ impl Disk {
         };
         let store = RocksDbStore::closed(directory, rocksdb).map_err(|e| StartError::Directory(e.to_string()))?;
         let log_config = settings::logs(&node.config);
-        let logs = self.open_logs(node, &store, &log_config).await?;
+        let logs = tokio::select! {
+            logs = self.open_logs(node, &store, &log_config) => logs?,
+            never = announce_start(node.controller_channel(), node.config.node_id) => match never {},
+        };
         self.space.count(store.clone());
         let in_doubt = logs.in_doubt().len();
         if store.log_lost() {
@@ -115,6 +119,7 @@ impl Disk {
             log_config,
             space: self.space.clone(),
             scrub_progress: Some(node.config.data_dir.join("scrub.json")),
+            restore_marker: Some(node.config.data_dir.join(RESTORE_MARKER)).filter(|path| path.exists()),
             rng: StdRng::from_seed(rand::random()),
         })
     }

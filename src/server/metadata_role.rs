@@ -62,7 +62,7 @@ impl MetadataRole {
             snapshots: parts.snapshots,
             transport: Arc::new(QuorumLane::new(pool.clone())),
             publishers: publishers(node, addresses),
-            controller: Controller::new(settings::controller(config), parts.controller_seed),
+            controller: Controller::new(settings::controller(config), parts.controller_seed).comparing_logs(),
         });
         let quorum = TokioContext::new(starting, tasks.control.clone()).await?;
         let (gossip_events, gossip_receiver) = mpsc::channel(GOSSIP_EVENTS);

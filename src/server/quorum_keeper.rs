@@ -109,7 +109,7 @@ impl QuorumKeeper {
         let (path, mark_interval, known) = (self.path.clone(), self.mark_interval, self.synced.clone());
         let opened = tokio::task::spawn_blocking(move || QuorumLog::reopen(&path, mark_interval, known)).await;
         let log = opened.map_err(|e| QuorumStorageError::Io(e.to_string()))??;
-        let controller = Controller::new(self.controller.clone(), rand::random());
+        let controller = Controller::new(self.controller.clone(), rand::random()).comparing_logs();
         match self.quorum.reopen(Box::new(log), controller).await {
             Ok(()) => Ok(()),
             Err(QuorumError::Storage(error)) => Err(error),

@@ -291,6 +291,7 @@ impl SimulatedNode {
             log_config,
             space: start.room.clone(),
             scrub_progress: None,
+            restore_marker: None,
             rng: StdRng::seed_from_u64(start.seed),
         };
         let broker = self.broker.get_or_init(|| BrokerRole::start(context, parts).expect("the settings are valid"));

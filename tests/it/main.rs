@@ -108,6 +108,7 @@ mod kafka_settings;
 #[cfg(feature = "rocksdb")]
 mod listeners;
 #[cfg(feature = "rocksdb")]
+mod log_elections;
 mod manual;
 #[cfg(feature = "rocksdb")]
 mod memory;

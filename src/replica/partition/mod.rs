@@ -10,6 +10,7 @@
 //! | `follower_read` | when a follower may serve consumers |
 //! | `idle` | when periodic work may skip this replica |
 //! | `links` | reactions to partial network failures |
+//! | `log_report` | what the controller compares to elect a leader |
 //! | `offset_lookup`, `offset_spec`, `time_search` | ListOffsets and OffsetForLeaderEpoch |
 //! | `transactions` | markers, verification guards, and the oldest open transaction |
 //! | [`purgatory`] | produces that wait for the high watermark |
@@ -65,6 +66,7 @@ pub(super) mod horizon;
 mod idle;
 pub mod leader_ops;
 mod links;
+mod log_report;
 mod offset_lookup;
 pub(super) mod offset_spec;
 pub mod purgatory;
@@ -142,6 +144,8 @@ pub(super) struct RoleState {
     pub partition_epoch: PartitionEpoch,
     pub leader: NodeId,
     is_in_isr: bool,
+    /// Since the store was opened. If so, the log cannot be from an older disk.
+    has_been_in_isr: bool,
     /// The eligible leader replicas (KIP-966).
     elr: Box<[NodeId]>,
     /// Terms up to this one cannot be led (any more) by this replica: it led them before its store failed, or an
@@ -229,6 +233,7 @@ impl Partition {
                 leader: NodeId::NONE,
                 resigned: log.latest_epoch().map(|entry| entry.epoch),
                 is_in_isr: false,
+                has_been_in_isr: false,
                 elr: Box::default(),
                 closed: false,
                 given_up: None,
@@ -343,6 +348,7 @@ impl Partition {
         (role.leader_epoch, role.partition_epoch) = (state.leader_epoch, state.partition_epoch);
         role.leader = state.leader;
         role.is_in_isr = state.isr.contains(&self.context.node);
+        role.has_been_in_isr |= role.is_in_isr;
         role.elr = elr.into();
         if role.closed {
             return Ok(Applied::Waits);
@@ -487,6 +493,7 @@ impl Partition {
         role.resigned = role.resigned.max(log.latest_epoch().map(|entry| entry.epoch));
         role.log = Arc::clone(&log);
         role.closed = false;
+        role.has_been_in_isr = false;
         role.given_up = None;
         let waiting = self.stop_leading(None);
         {
