@@ -48,3 +48,39 @@ fn snapshot_error(error: io::Error) -> QuorumStorageError {
         _ => QuorumStorageError::Io(format!("snapshot: {error}")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quorum::types::CommittedLeader;
+    use crate::quorum::{Durability, LogWrite, MemoryDisk, MemorySnapshots};
+
+    fn id(index: u64) -> LogIndexId {
+        LogIndexId { leader_id: CommittedLeader::new(1), index }
+    }
+
+    fn check(writes: &[LogWrite]) -> Result<(), QuorumStorageError> {
+        let mut log = MemoryDisk::new().open();
+        log.write(writes, Durability::Synced).unwrap();
+        check_log(&mut log, &MemorySnapshots::default())
+    }
+
+    #[test]
+    fn damage_is_distinguished_from_a_newer_format() {
+        let with_middle_entry = |edit: fn(&mut [u8])| {
+            check(&[0, 1, 2].map(|index| {
+                let mut entry =
+                    LogEntry { log_id: id(index), payload: openraft::EntryPayload::Blank }.to_sealed().to_vec();
+                if index == 1 {
+                    edit(&mut entry);
+                }
+                LogWrite::Append { index, entry: entry.into() }
+            }))
+        };
+        assert_eq!(with_middle_entry(|_| {}), Ok(()));
+        assert!(matches!(with_middle_entry(|entry| entry[6] ^= 1), Err(QuorumStorageError::Corrupt(_))));
+        assert!(matches!(with_middle_entry(|entry| entry[0] = 99), Err(QuorumStorageError::TooNew { .. })));
+        let purged = LogWrite::Put { key: MetaKey::Purged, value: id(5).to_sealed() };
+        assert!(matches!(check(&[purged]), Err(QuorumStorageError::Lost(_))));
+    }
+}
