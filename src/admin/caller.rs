@@ -15,6 +15,7 @@ use super::history::History;
 use super::kafka::{Brokers, Kafka};
 use super::live::LiveState;
 use super::producers::{ProducerLease, Producers};
+use super::recovery::rpc::RecoveryService;
 use super::{NodeActions, NodeServices, NodeView, Problem};
 use crate::balancer::Balancer;
 use crate::broker::ControllerChannel;
@@ -184,6 +185,10 @@ impl Caller {
     /// Reads the groups of any coordinator, without checking an ACL.
     pub fn group_summaries(&self) -> Result<&GroupSummaries, Problem> {
         Ok(&self.services()?.group_summaries)
+    }
+
+    pub fn recovery(&self) -> Result<&RecoveryService, Problem> {
+        Ok(&self.services()?.recovery)
     }
 
     pub fn history(&self) -> Result<&History, Problem> {

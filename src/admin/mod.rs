@@ -22,6 +22,7 @@
 //! | `/admin/v1/reassignments`, `/admin/v1/brokers/{id}` | `moves` | reassignments and drains |
 //! | `/admin/v1/{,blocking-}transactions` | `transactions` | open and hanging transactions |
 //! | `/admin/v1/audit` | `audit` | the audit logs of all nodes |
+//! | `/admin/v1/quorum/recovery` | `recovery` | unknown logs after a quorum recovery; its end |
 //! | `/admin/v1/upgrade` | `upgrade` | the state of an upgrade, and its finalization |
 //! | `/admin/v1/{login,logout,whoami}` | `access` | sessions |
 //! | `/admin/v1/{users,quotas,acls,security}` | `security` | users, quotas and access checks |
@@ -70,6 +71,7 @@ mod producers;
 mod queues;
 mod quorum;
 mod record_reader;
+pub(crate) mod recovery;
 pub(crate) mod security;
 mod segment;
 pub(crate) mod stalls;
@@ -94,6 +96,7 @@ pub(crate) use moves::PartitionToMove;
 pub use problem::Problem;
 pub use segment::segment;
 pub use time::parse_rfc3339;
+pub(crate) use time::rfc3339;
 pub(crate) use upgrade::{UpgradeState, UpgradeStatus};
 
 use crate::balancer::Balancer;
@@ -196,6 +199,7 @@ pub(crate) struct NodeServices {
     pub security: Arc<Security>,
     pub envelopes: Arc<EnvelopeSender>,
     pub peers: PeerPool,
+    pub recovery: recovery::rpc::RecoveryService,
     pub group_summaries: Arc<groups::rpc::GroupSummaries>,
     pub share_router: Arc<ShareRouter>,
     pub balancer: Balancer,

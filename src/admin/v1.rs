@@ -10,7 +10,7 @@ use super::transactions::{self, BlockingTransactions};
 use super::why::{self, GroupState, Why};
 use super::{
     Api, BrokerSummary, Caller, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections,
-    health, quorum, storage, upgrade,
+    health, quorum, recovery, storage, upgrade,
 };
 use crate::broker::VoterChange;
 use crate::client::ClientError;
@@ -58,6 +58,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(storage::routes())
         .merge(elections::routes())
         .merge(transactions::routes())
+        .merge(recovery::routes())
         .merge(upgrade::routes())
 }
 

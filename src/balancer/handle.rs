@@ -49,6 +49,8 @@ const VOTER_SILENCE_MAX: Duration = Duration::from_secs(1);
 pub(crate) enum BalancerError {
     #[error("the balancer is not available yet: upgrade all nodes, then run `rookery cluster finalize-upgrade`")]
     NotFinalized,
+    #[error("the balancer is suspended until `rookery quorum recover --finish`")]
+    Recovering,
     #[error("broker {0} is not registered")]
     UnknownBroker(NodeId),
     #[error("the plan is stale: {0}")]
@@ -183,6 +185,9 @@ impl Balancer {
     ) -> Result<T, BalancerError> {
         if !self.0.metadata.image().features.is_finalized(FeatureLevel::METADATA_5) {
             return Err(BalancerError::NotFinalized);
+        }
+        if self.0.metadata.image().cluster.history().is_recovering() {
+            return Err(BalancerError::Recovering);
         }
         let began = Instant::now();
         loop {

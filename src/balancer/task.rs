@@ -48,6 +48,10 @@ impl Balancer {
         }
         loop {
             let Ok(term) = leadership.wait_for(|now| now.active).await.map(|now| now.term) else { return };
+            // A recovery begins only while the controllers are stopped.
+            if images.wait_for(|image| !image.cluster.history().is_recovering()).await.is_err() {
+                return;
+            }
             let engine = Arc::new(Mutex::new(Engine::new(configs.clone(), quorum.image(), Duration::ZERO)));
             let task = Task { balancer: self.clone(), quorum: quorum.clone(), engine, began: Instant::now() };
             // If a panic stopped the node, the same input would stop each controller in turn.

@@ -4,8 +4,9 @@ use super::confirm::Confirm;
 use super::http::{HttpAddress, Refusal, rows, text};
 use super::output::{OutputArgument, table};
 use super::quorum_rebuild::{self, RebuildArguments};
+use super::quorum_recover::{self, QuorumRecoverArguments};
 use super::upgrade::{self, FinalizeArguments};
-use crate::admin::why::regain_vote;
+use crate::admin::why::{REGAIN_MAJORITY, regain_vote};
 use crate::admin::{UpgradeState, VoterToAdd, VoterToRemove};
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -51,7 +52,8 @@ Examples:
   rookery quorum add 4 --peer n4:9192
   rookery quorum remove 1             show the remaining fault tolerance, and prompt on a terminal
   rookery quorum transfer             move leadership before stopping the active controller
-  rookery quorum rebuild --data-dir DIR    on a stopped voter whose metadata log is damaged")]
+  rookery quorum rebuild --data-dir DIR    on a stopped voter whose metadata log is damaged
+  rookery quorum recover --data-dir DIR --dry-run    if most voters are lost for good")]
 pub struct QuorumArguments {
     #[command(subcommand)]
     command: QuorumCommand,
@@ -100,6 +102,7 @@ enum QuorumCommand {
         address: HttpAddress,
     },
     Rebuild(RebuildArguments),
+    Recover(Box<QuorumRecoverArguments>),
 }
 
 /// Runs the subcommand, or shows the cluster if there is none.
@@ -183,6 +186,10 @@ fn voters(view: &Value) -> String {
     said += &format!("; {majority}");
     if !away.is_empty() {
         said += &format!("\n             unreachable: {}", away.join(" "));
+    }
+    if quorum["has_majority"] != true {
+        said.extend(wiped.iter().map(|node| format!("\n             without a vote: {node}")));
+        return format!("{said}\n             {REGAIN_MAJORITY}");
     }
     for node in wiped {
         said += &format!("\n             without a vote: {node} ({})", regain_vote(&node));
@@ -348,6 +355,7 @@ pub fn quorum(arguments: &QuorumArguments) -> Result<()> {
             output.show(&controller, || format!("node {} is the active controller", text(&controller["node_id"])))
         }
         QuorumCommand::Rebuild(arguments) => quorum_rebuild::run(arguments),
+        QuorumCommand::Recover(arguments) => quorum_recover::run(arguments),
     }
 }
 
@@ -378,6 +386,7 @@ mod tests {
         assert!(said.contains("controller   1, as last known"), "{said}");
         assert!(said.contains("1 of 3: 2; NO MAJORITY"), "{said}");
         assert!(said.contains("unreachable: 1"), "{said}");
+        assert!(said.contains("quorum recover") && !said.contains("quorum add"), "{said}");
         let said = summary(&quorum(&[], None));
         assert!(said.contains("voters       unknown to this node"), "{said}");
         let mut view = quorum(&["no vote", "unreachable"], Some(false));

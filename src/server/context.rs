@@ -5,6 +5,7 @@ use super::tasks::Tasks;
 use super::{LatePublishers, NodeClock, settings};
 use crate::admin::groups::rpc::GroupSummaries;
 use crate::admin::history::History;
+use crate::admin::recovery::rpc::RecoveryService;
 use crate::balancer::Balancer;
 use crate::broker::{ControllerChannel, Departures, MetadataCell, QuorumAdmin};
 use crate::config::ServerConfig;
@@ -103,6 +104,15 @@ impl NodeContext {
     /// This node's id in the metadata quorum.
     pub fn quorum_id(&self) -> QuorumNodeId {
         QuorumNodeId { node_id: self.config.node_id, directory_id: self.identity.current().directory_id }
+    }
+
+    /// Reports this node's metadata and unknown logs for a quorum recovery.
+    pub(super) fn recovery_service(&self) -> RecoveryService {
+        RecoveryService {
+            metadata: self.metadata.clone(),
+            replicas: self.replica_lane.clone(),
+            node: self.config.node_id,
+        }
     }
 
     /// A channel to the active controller.

@@ -100,6 +100,7 @@ impl HttpApi {
             balancer: node.balancer.clone(),
             controller: node.controller_channel(),
             topic_configs: config.topic_configs.clone(),
+            recovery: node.recovery_service(),
             history: node.history.clone(),
             live: LiveState::new(config.node_id, gossip),
         };

@@ -75,6 +75,7 @@ mod metadata_role;
 mod peer_services;
 mod publishers;
 mod pulse;
+mod recovery_guard;
 mod room;
 pub(crate) mod settings;
 mod store_keeper;

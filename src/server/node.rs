@@ -12,7 +12,7 @@ use super::metadata_role::MetadataRole;
 use super::sockets::{EarlyPorts, Sockets};
 use super::tasks::CLOSE_MAX;
 use super::view::View;
-use super::{endpoints, first_admin, security_tasks, sockets};
+use super::{endpoints, first_admin, recovery_guard, security_tasks, sockets};
 use crate::config::ServerConfig;
 use crate::gossip::Gossip;
 use crate::peer::{PeerIdentity, PeerPool, PeerServer};
@@ -142,6 +142,7 @@ impl Node {
         let context = &self.context;
         let cluster_id = self.metadata.wait_for_cluster(context).await;
         directory.bind_cluster(cluster_id).map_err(|e| StartError::Directory(e.to_string()))?;
+        recovery_guard::start(context).await?;
         first_admin::ensure(context).await?;
         if context.config.is_broker {
             let parts = self.disk.open_broker(context, directory, cluster_id).await?;

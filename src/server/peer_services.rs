@@ -7,6 +7,7 @@ use super::voter_healing::{HealingService, KIND_MAY_REBUILD, KIND_REPLACE_VOTER}
 use crate::admin::audit::rpc::{AuditService, KIND_AUDIT};
 use crate::admin::groups::rpc::KIND_GROUP_SUMMARIES;
 use crate::admin::history::KIND_HISTORY;
+use crate::admin::recovery::rpc::{KIND_METADATA_STATE, RECOVERY_KINDS};
 use crate::admin::security::status::{KIND_SECURITY_STATUS, SecurityStatusService};
 use crate::admin::stalls::rpc::{KIND_STALLS, StallService};
 use crate::balancer;
@@ -53,6 +54,8 @@ fn services(node: &NodeContext) -> PeerServices {
         .with(Lane::Replication, KIND_STALLS..=KIND_STALLS, Arc::new(StallService(node.pool.stalls().clone())))
         .with(Lane::Replication, KIND_VERIFY..=KIND_MARKER, node.transaction_service.clone())
         .with(Lane::Replication, balancer::KINDS, Arc::new(node.balancer.clone()))
+        .with(Lane::Control, KIND_METADATA_STATE..=KIND_METADATA_STATE, Arc::new(node.recovery_service()))
+        .with(Lane::Replication, RECOVERY_KINDS, Arc::new(node.recovery_service()))
         .with(Lane::Replication, KIND_HISTORY..=KIND_HISTORY, Arc::new(node.history.clone()))
         .with(Lane::Replication, share::rpc::KINDS, node.share_router.clone())
 }

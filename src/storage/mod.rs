@@ -88,7 +88,7 @@ mod without_rocksdb;
 #[cfg(feature = "rocksdb")]
 pub use self::rocksdb::{DataDirectory, QuorumLog, RocksDbStore, SyncedCommit};
 #[cfg(feature = "rocksdb")]
-pub(crate) use self::rocksdb::{commit_on_this_thread, exit_process, quorum_rebuild};
+pub(crate) use self::rocksdb::{commit_on_this_thread, exit_process, quorum_rebuild, quorum_recover};
 #[cfg(not(feature = "rocksdb"))]
 pub(crate) use self::without_rocksdb::*;
 pub use aborted_index::AbortedTransaction;

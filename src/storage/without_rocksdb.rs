@@ -51,6 +51,7 @@ impl DataDirectory {
     uncallable! {
         pub fn read_addresses(&Self) -> io::Result<Option<Vec<u8>>>;
         pub fn path(&Self) -> &Path;
+        pub fn directory_id(&Self) -> DirectoryId;
         pub fn voter_id(&Self) -> QuorumNodeId;
         pub fn former_ids(&Self) -> &[DirectoryId];
         pub fn cluster_id(&Self) -> Option<ClusterId>;
@@ -145,6 +146,48 @@ pub mod quorum_rebuild {
 
     pub fn record_voters(_: &Path, _: &BTreeSet<NodeId>) -> io::Result<()> {
         Err(io::Error::other(NO_ENGINE))
+    }
+}
+
+pub mod quorum_recover {
+    use super::{Arc, ClusterId, DataDirectory, NO_ENGINE, Path, io};
+    use rookery_raft::image::MetadataImage;
+    use rookery_raft::quorum::recovery::StoredMetadata;
+    use std::path::PathBuf;
+
+    pub type RecoverError = io::Error;
+
+    pub fn lock(_: &Path) -> io::Result<(DataDirectory, ClusterId)> {
+        Err(io::Error::other(NO_ENGINE))
+    }
+
+    pub fn read(directory: &DataDirectory) -> io::Result<StoredMetadata> {
+        match directory.0 {}
+    }
+
+    pub fn rewrite(
+        directory: &mut DataDirectory,
+        _: &StoredMetadata,
+        _: String,
+        _: Option<ClusterId>,
+    ) -> io::Result<()> {
+        match directory.0 {}
+    }
+
+    pub fn resume(directory: &mut DataDirectory) -> io::Result<bool> {
+        match directory.0 {}
+    }
+
+    pub fn admit(directory: &mut DataDirectory, _: ClusterId) -> io::Result<()> {
+        match directory.0 {}
+    }
+
+    pub fn old_logs(directory: &DataDirectory) -> Vec<PathBuf> {
+        match directory.0 {}
+    }
+
+    pub fn last_known(directory: &DataDirectory) -> Option<Arc<MetadataImage>> {
+        match directory.0 {}
     }
 }
 

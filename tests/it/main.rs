@@ -124,6 +124,7 @@ mod queues;
 mod quorum;
 #[cfg(feature = "rocksdb")]
 mod quorum_rebuild;
+mod quorum_recover;
 #[cfg(feature = "rocksdb")]
 mod quotas;
 #[cfg(feature = "rocksdb")]

@@ -54,13 +54,14 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
     Some(match (method, route) {
         ("GET", "whoami") | ("POST", "login" | "logout") => Session,
         ("GET", "cluster" | "brokers" | "events" | "health" | "quorum" | "storage" | "scrub" | "log/level")
-        | ("GET", "reassignments" | "upgrade" | "blocking-transactions" | "security")
+        | ("GET", "reassignments" | "upgrade" | "blocking-transactions" | "security" | "quorum/recovery")
         | ("GET", "balancer" | "balancer/plan" | "brokers/{broker}/can-stop" | "brokers/{broker}/replicas")
         | ("GET", "why/partitions/{topic}/{partition}" | "why/brokers/{broker}" | "why/balancer") => DIAGNOSTIC,
         ("GET", "live" | "history") => DIAGNOSTIC,
         ("GET", "history/topics" | "history/groups" | "history/partitions") => FILTERED,
         ("GET", "why/groups/{group}") => AsNode(&[Cluster(Describe), Group(Describe)]),
         ("POST", "quorum/add" | "quorum/remove" | "quorum/transfer" | "scrub" | "leaders/elect")
+        | ("POST", "quorum/recovery/adopt" | "quorum/recovery/finish")
         | ("POST", "upgrade/finalize" | "blocking-transactions/abort" | "reassignments/replication-factor")
         | ("POST", "brokers/{broker}/drain" | "brokers/{broker}/restore" | "balancer/mode" | "balancer/apply")
         | ("POST" | "DELETE", "reassignments" | "reassignments/throttle" | "brokers/{broker}/maintenance")

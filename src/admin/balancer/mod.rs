@@ -30,7 +30,9 @@ impl From<BalancerError> for Problem {
     fn from(error: BalancerError) -> Self {
         let detail = error.to_string();
         match error {
-            BalancerError::NotFinalized | BalancerError::StalePlan(_) => Self::conflict(detail),
+            BalancerError::NotFinalized | BalancerError::Recovering | BalancerError::StalePlan(_) => {
+                Self::conflict(detail)
+            }
             BalancerError::UnknownBroker(_) => Self::not_found(detail).kafka(ErrorCode::BrokerIdNotRegistered),
             BalancerError::Invalid(_) => Self::bad_request(detail),
             BalancerError::Unavailable(_) => Self::unavailable(detail),

@@ -9,13 +9,14 @@ mod availability;
 mod balancer;
 pub(super) mod compaction;
 pub(super) mod queues;
+mod recovery;
 mod stalls;
 mod tolerance;
 mod transactions;
 
 use super::stalls::ClusterStalls;
 use super::transactions::BlockingTransactions;
-use super::why::Scene;
+use super::why::{REGAIN_MAJORITY, Scene};
 use super::{Api, Caller};
 use axum::Json;
 use rookery_raft::ids::NodeId;
@@ -52,7 +53,7 @@ pub enum HealthStatus {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
-    /// `min ISR`, `transactions`, `stalls`, `queues` or `balancer`.
+    /// `min ISR`, `transactions`, `stalls`, `queues`, `recovery` or `balancer`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,
@@ -73,6 +74,14 @@ impl HealthCheck {
         Self { repair: Some(repair.into()), ..self }
     }
 
+    /// Withholds a repair that changes metadata, while it would fail.
+    fn needing_controller(self, scene: &Scene) -> Self {
+        match self.repair.is_some() && scene.undecidable().is_some() {
+            true => self.with_repair("repair the voters first"),
+            false => self,
+        }
+    }
+
     fn with_topics(self, topics: &[&str]) -> Self {
         Self { topics: topics.iter().take(TOPICS_MAX).map(|topic| (*topic).to_owned()).collect(), ..self }
     }
@@ -91,11 +100,16 @@ pub struct ClusterHealth {
 
 impl ClusterHealth {
     fn of(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_voters: &[NodeId]) -> Self {
-        let mut checks =
-            vec![node, availability::voters(scene, lagging_voters), availability::brokers(scene), partitions];
+        let is_formed = scene.image.cluster.formation().is_some();
+        let mut voters = availability::voters(scene, lagging_voters);
+        if is_formed && scene.has_lost_majority() {
+            voters = voters.with_repair(REGAIN_MAJORITY);
+        }
+        let mut checks = vec![node, voters, availability::brokers(scene), partitions];
         // A node without metadata would pass these checks for lack of topics.
-        if scene.image.cluster.formation().is_some() {
-            checks.extend(tolerance::checks(scene));
+        if is_formed {
+            let risks = tolerance::checks(scene).into_iter().chain(recovery::check(&scene.image));
+            checks.extend(risks.map(|check| check.needing_controller(scene)));
         }
         let status = checks.iter().map(|check| check.status).fold(HealthStatus::Healthy, Ord::max);
         Self { status, node_id: scene.node.0, checks }

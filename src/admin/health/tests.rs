@@ -65,6 +65,20 @@ fn voters_that_respond_also_need_a_controller_a_vote_and_a_current_log() {
 }
 
 #[test]
+fn without_a_majority_no_repair_needs_a_controller() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[2]);
+    scenario.kill(2);
+    let mut scene = scenario.scene(&[]);
+    scene.voters.extend([2, 3].map(|id| (NodeId(id), VoterState::NoVote)));
+    assert_eq!(repair(&scene, "voters"), REGAIN_MAJORITY);
+    assert_eq!(repair(&scene, "replication"), "repair the voters first");
+    for why in [why::broker(&scene, NodeId(2)), why::broker(&scene, NodeId(3)), why::partition(&scene, "t", 0)] {
+        assert!(why.unwrap().what_to_do.unwrap().starts_with(REGAIN_MAJORITY));
+    }
+}
+
+#[test]
 fn a_partition_whose_leader_has_a_full_disk_is_not_healthy() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[2]);

@@ -68,7 +68,10 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
         () if is_undecidable.is_some() => (Some("the metadata quorum".to_owned()), scene.quorum_to_mend()),
         () if broker.fenced && !has_just_registered(scene, id) => (
             Some(format!("broker {id} to register again, or to send heartbeats")),
-            Some(format!("start broker {id}, or check why the controller cannot reach {place}")),
+            Some(format!(
+                "start broker {id}, or check why the controller cannot reach {place}; if it is running, `rookery \
+                 health` on that node shows why it does not join"
+            )),
         ),
         () if broker.fenced => (Some(format!("broker {id} to apply the metadata log up to its registration")), None),
         () if broker.shutting_down => (Some("partition leadership to move to other brokers".to_owned()), None),
@@ -77,6 +80,7 @@ pub fn broker(scene: &Scene, id: NodeId) -> Result<Why, Problem> {
         }
         () => (None, Some(format!("check the disk and the server log of broker {id}"))),
     };
+    let what_to_do = scene.quorum_to_mend().or(what_to_do);
     let mut answer = chain.answer(scene, format!("broker {id}"), summary, last);
     if healthy && scene.voters.get(&id) == Some(&VoterState::NoVote) {
         answer.summary += "; but it has no vote in the metadata quorum: its metadata log was replaced";

@@ -83,10 +83,15 @@ pub struct Reason {
     pub text: String,
 }
 
-/// Advice for a voter that responds under a new directory id. Other nodes cannot distinguish a
-/// replaced disk from a rebuilt metadata log, so it covers both.
+/// Advice for a quorum without a majority, in which no voter can be added.
+pub(crate) const REGAIN_MAJORITY: &str = "start more voters with their data directories, or restore the network to \
+    them; if most of those directories are lost for good, stop a voter that has one and run `rookery quorum recover \
+    --data-dir DIR --dry-run`";
+
+/// Advice for a voter that responds under a new directory id, while the others have a majority.
+/// Below `metadata.version` 7, only a rebuilt log rejoins by itself.
 pub(crate) fn regain_vote(node: impl Display) -> String {
-    format!("`rookery quorum add {node}` if its disk was replaced; after `rookery quorum rebuild` it rejoins by itself")
+    format!("`rookery quorum add {node}` restores its vote, unless it rejoins by itself first")
 }
 
 impl Scene {
@@ -133,9 +138,8 @@ impl Scene {
 
     /// What to do where nothing can be decided.
     fn quorum_to_mend(&self) -> Option<String> {
-        self.has_lost_majority().then(|| {
-            "start more voters of the metadata quorum: `rookery quorum status` shows which are unreachable".to_owned()
-        })
+        self.has_lost_majority()
+            .then(|| format!("{REGAIN_MAJORITY}; `rookery quorum status` shows which voters are missing"))
     }
 
     /// What speaks against a node, in words. Gossip on a node that is alone accuses nobody: the voters are asked, too.

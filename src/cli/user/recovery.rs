@@ -6,20 +6,16 @@
 use super::NewPassword;
 use crate::cli::client::CLIENT_ID;
 use crate::cli::confirm::{Confirm, abridged};
-use crate::cli::exit::WrongUsage;
+use crate::cli::operator_pool::{OPERATOR, operator_pool};
 use crate::cli::output::OutputArgument;
 use crate::client::acls::{self, Acl, Filter, RESOURCE_TYPES};
 use crate::client::{ClientConfig, ClientError, Connections, users};
 use crate::envelope::{EnvelopeSender, Origin};
-use crate::peer::{AddressBook, LocalIdentity, PeerConfig, PeerEvents, PeerIdentity, PeerPool, PeerSecurity};
 use crate::principal::Principal;
-use crate::security::PeerMode;
-use crate::security::secret::ClusterSecret;
 use anyhow::Result;
 use clap::Args;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
-use rookery_raft::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
 use rookery_raft::record::ResourceType;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,8 +23,6 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The peer handshake needs a node id that is not negative and differs from the broker's.
-const OPERATOR: NodeId = NodeId(i32::MAX);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -78,28 +72,12 @@ pub async fn run(
 }
 
 async fn connect(peer: &str, secret_file: &Path) -> Result<Connections> {
-    let secret = ClusterSecret::load(secret_file).map_err(|why| WrongUsage(format!("--secret-file: {why}")))?;
+    let pool = operator_pool(Some(secret_file))?;
     // The audit log records the local address of a connection to the broker.
     let tcp = timeout(CONNECT_TIMEOUT, TcpStream::connect(peer)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
     let local = tcp
         .and_then(|tcp| tcp.local_addr())
         .map_err(|error| ClientError::Unreachable(format!("cannot connect to {peer}: {error}")))?;
-    let identity = LocalIdentity::new(PeerIdentity {
-        cluster_id: None,
-        node_id: OPERATOR,
-        directory_id: DirectoryId::random(),
-        incarnation: IncarnationId::random(),
-        broker_epoch: BrokerEpoch::UNKNOWN,
-    });
-    let security = Some(PeerSecurity::new(secret, PeerMode::Require)?);
-    let pool = PeerPool::secured(
-        identity,
-        AddressBook::new(),
-        PeerConfig::default(),
-        PeerEvents::new(),
-        Arc::new(rand::random::<f64>),
-        security,
-    );
     let Some(node) = pool.identify(peer, CONNECT_TIMEOUT).await else {
         anyhow::bail!("{peer} is not a peer port, or does not have this cluster secret");
     };

@@ -32,6 +32,7 @@
 //! | `index`, `changes` | applies the index changes of many commits at once; their encoding |
 //! | `reclaim` | frees the space of deleted batches |
 //! | `quorum_log` | `QuorumLog`: the metadata log, in a RocksDB of its own |
+//! | `quorum_recover` | swaps in a recovered metadata log on a stopped node |
 //! | `quorum_rebuild` | replaces a damaged metadata log on a stopped node |
 //! | `witness` | decides before an open whether synced data is missing |
 //! | `wal_scan` | reads commit numbers from the metadata log's write-ahead log |
@@ -84,6 +85,7 @@ mod options;
 mod properties;
 mod quorum_log;
 pub(crate) mod quorum_rebuild;
+pub(crate) mod quorum_recover;
 mod reclaim;
 mod store;
 mod summary;

@@ -34,6 +34,8 @@ use std::time::{Duration, Instant};
 const FORMAT: u8 = 1;
 const FORMAT_KEY: &[u8] = b"f";
 pub(super) const VOTER_ID: &str = "voter.id";
+/// Where `quorum_recover` prepares the next log.
+pub(super) const RECOVERED: &str = "quorum.recovered";
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
 
 /// The number of the last commit of a metadata log that was synced by this process.
@@ -41,10 +43,14 @@ const WRITE_BUFFER_BYTES: usize = 16 << 20;
 pub struct SyncedCommit(Arc<AtomicU64>);
 
 /// Fails unless the database that was once created in `quorum` is still there.
-fn expect_database(quorum: &Path) -> Result<(), QuorumStorageError> {
+pub(super) fn expect_database(quorum: &Path) -> Result<(), QuorumStorageError> {
     let current = quorum.join("log").join("CURRENT");
     match current.try_exists() {
         Ok(true) => Ok(()),
+        // Not `Lost`, which a node repairs by rebuilding its log.
+        Ok(false) if !quorum.exists() && quorum.with_file_name(RECOVERED).exists() => Err(QuorumStorageError::Io(
+            "a recovery was interrupted; run `rookery quorum recover` again to complete it".to_owned(),
+        )),
         Ok(false) => Err(QuorumStorageError::Lost(format!("{} is missing", current.display()))),
         Err(error) => Err(QuorumStorageError::Io(format!("{}: {error}", current.display()))),
     }
@@ -52,7 +58,7 @@ fn expect_database(quorum: &Path) -> Result<(), QuorumStorageError> {
 
 /// Fails unless the log in `quorum` belongs to the voter that `directory.json` names. With another
 /// log, that voter would forget its votes and the entries it has acknowledged.
-fn expect_own_log(quorum: &Path, directory: &DataDirectory) -> Result<(), QuorumStorageError> {
+pub(super) fn expect_own_log(quorum: &Path, directory: &DataDirectory) -> Result<(), QuorumStorageError> {
     let file = quorum.join(VOTER_ID);
     let owner = match std::fs::read(&file) {
         Ok(text) => String::from_utf8_lossy(&text)

@@ -1,0 +1,15 @@
+//! Reports an unfinished quorum recovery.
+
+use super::{HealthCheck, HealthStatus};
+use rookery_raft::image::MetadataImage;
+
+/// `at risk`, because the disks fill up until it is finished.
+pub fn check(image: &MetadataImage) -> Option<HealthCheck> {
+    image.cluster.history().is_recovering().then(|| {
+        let found = "a quorum recovery is unfinished, so retention, compaction and the balancer are suspended";
+        HealthCheck::new("recovery", HealthStatus::AtRisk, found).with_repair(
+            "when all surviving nodes are back, `rookery quorum recover --finish --dry-run` lists the logs that \
+             `rookery quorum recover --finish` deletes",
+        )
+    })
+}

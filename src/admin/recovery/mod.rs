@@ -1,0 +1,153 @@
+//! `/admin/v1/quorum/recovery`: lists and adopts the logs that recovered metadata lacks, and
+//! finishes the recovery. Starting one is an offline command (`cli::quorum_recover`).
+
+pub(crate) mod rpc;
+
+use super::{Api, Caller, Problem};
+use crate::broker::ChannelError;
+use axum::Json;
+use axum::extract::rejection::JsonRejection;
+use futures_util::future::join_all;
+use rookery_raft::controller::ControllerCommand;
+use rookery_raft::controller::recovery_control::RecoveryCommand;
+use rookery_raft::ids::{NodeId, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(recovery_status))
+        .routes(routes!(adopt_logs))
+        .routes(routes!(finish_recovery))
+}
+
+/// What finishing a quorum recovery would delete or leave undone.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub(crate) struct RecoveryStatus {
+    /// Whether a recovery is unfinished. If not, the other fields are empty.
+    pub in_progress: bool,
+    /// The logs that the metadata does not assign to their brokers, by topic.
+    pub unknown_logs: Vec<UnknownLogs>,
+    /// The brokers that did not list their logs.
+    pub unchecked_brokers: Vec<i32>,
+    /// The number of partitions without a leader.
+    pub offline_partitions: usize,
+}
+
+/// The unknown logs of one topic.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct UnknownLogs {
+    pub topic_id: String,
+    /// Null if the metadata lacks the topic.
+    pub topic: Option<String>,
+    pub partitions: Vec<i32>,
+    /// The brokers that have any of the logs.
+    pub brokers: Vec<i32>,
+    /// The size of all copies.
+    pub bytes: u64,
+}
+
+/// The unknown logs to turn into partitions.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LogsToAdopt {
+    pub topic_id: String,
+    /// The name of the topic.
+    pub topic: String,
+}
+
+#[derive(Default)]
+struct TopicLogs {
+    holders: BTreeMap<i32, BTreeSet<NodeId>>,
+    bytes: u64,
+}
+
+/// The unknown logs of all brokers, and the brokers that did not respond.
+async fn collect(caller: &Caller) -> Result<(BTreeMap<TopicId, TopicLogs>, Vec<i32>), Problem> {
+    let local = caller.recovery()?;
+    let peers = caller.peers()?;
+    let brokers: Vec<NodeId> = caller.image().cluster.brokers().map(|broker| broker.id()).collect();
+    let requests = brokers.into_iter().map(|id| async move {
+        (id, if id == local.node { local.unknown_logs().await } else { rpc::unknown_logs(peers, id).await })
+    });
+    let mut topics = BTreeMap::<TopicId, TopicLogs>::new();
+    let mut unchecked = Vec::new();
+    for (broker, logs) in join_all(requests).await {
+        unchecked.extend(logs.is_err().then_some(broker.0));
+        for log in logs.unwrap_or_default() {
+            let topic = topics.entry(log.id.topic_id).or_default();
+            topic.holders.entry(log.id.partition).or_default().insert(broker);
+            topic.bytes = topic.bytes.saturating_add(log.bytes);
+        }
+    }
+    Ok((topics, unchecked))
+}
+
+/// Get the state of a quorum recovery, with the logs that finishing it deletes
+#[utoipa::path(get, path = "/admin/v1/quorum/recovery", responses((status = 200, body = RecoveryStatus)))]
+async fn recovery_status(caller: Caller) -> Result<Json<RecoveryStatus>, Problem> {
+    let image = caller.image();
+    if !image.cluster.history().is_recovering() {
+        return Ok(Json(RecoveryStatus::default()));
+    }
+    let (topics, unchecked_brokers) = collect(&caller).await?;
+    let unknown_logs = topics.into_iter().map(|(id, logs)| UnknownLogs {
+        topic_id: id.to_string(),
+        topic: image.topics.by_id(id).map(|topic| topic.name.to_string()),
+        partitions: logs.holders.keys().copied().collect(),
+        brokers: Vec::from_iter(logs.holders.values().flatten().map(|id| id.0).collect::<BTreeSet<_>>()),
+        bytes: logs.bytes,
+    });
+    Ok(Json(RecoveryStatus {
+        in_progress: true,
+        unknown_logs: unknown_logs.collect(),
+        unchecked_brokers,
+        offline_partitions: image.topics.partitions().filter(|(_, partition)| !partition.has_leader()).count(),
+    }))
+}
+
+/// Create a topic, or further partitions of one, from logs that the recovered metadata lacks
+#[utoipa::path(
+    post,
+    path = "/admin/v1/quorum/recovery/adopt",
+    request_body = LogsToAdopt,
+    responses((status = 200, body = LogsToAdopt))
+)]
+async fn adopt_logs(
+    caller: Caller,
+    body: Result<Json<LogsToAdopt>, JsonRejection>,
+) -> Result<Json<LogsToAdopt>, Problem> {
+    let Json(request) = body?;
+    let topic_id: TopicId = request.topic_id.parse().map_err(|_| Problem::bad_request("topic_id is not a topic id"))?;
+    let (mut topics, unchecked) = collect(&caller).await?;
+    // Its logs would be left out of the topic.
+    if let Some(broker) = unchecked.into_iter().find(|id| caller.image().cluster.is_active(NodeId(*id))) {
+        return Err(Problem::unavailable(format!("broker {broker} did not list its logs; try again")));
+    }
+    let holders = topics.remove(&topic_id).unwrap_or_default().holders;
+    if !holders.is_empty() || caller.image().topics.id_of(&request.topic) != Some(topic_id) {
+        submit(&caller, RecoveryCommand::Adopt { topic_id, name: request.topic.clone(), holders }).await?;
+    }
+    Ok(Json(request))
+}
+
+/// Finish a quorum recovery: delete unknown logs, and resume retention, compaction and the balancer
+#[utoipa::path(post, path = "/admin/v1/quorum/recovery/finish", responses((status = 200, body = RecoveryStatus)))]
+async fn finish_recovery(caller: Caller) -> Result<Json<RecoveryStatus>, Problem> {
+    submit(&caller, RecoveryCommand::Finish).await?;
+    Ok(Json(RecoveryStatus::default()))
+}
+
+async fn submit(caller: &Caller, command: RecoveryCommand) -> Result<(), Problem> {
+    match caller.controller()?.command(ControllerCommand::Recovery(command), CONTROLLER_TIMEOUT).await {
+        Ok(_) => Ok(()),
+        Err(ChannelError::Refused(error)) => Err(Problem::conflict(error.to_string())),
+        Err(error) => Err(Problem::unavailable(error.to_string())),
+    }
+}

@@ -1,0 +1,60 @@
+//! The steps on the recovered cluster: `--adopt` and `--finish`.
+
+use super::QuorumRecoverArguments;
+use super::plan::list;
+use crate::admin::recovery::{LogsToAdopt, RecoveryStatus};
+use crate::cli::http::CHANGE_MAX;
+use crate::cli::output::counted;
+use anyhow::Result;
+use serde_json::json;
+
+const ROUTE: &str = "/admin/v1/quorum/recovery";
+
+pub fn adopt(arguments: &QuorumRecoverArguments, logs: &LogsToAdopt) -> Result<()> {
+    let adopted = arguments.address.post(&format!("{ROUTE}/adopt"), logs, CHANGE_MAX)?;
+    arguments.output.show(&adopted, || {
+        format!("adopted the logs as topic {}; check its configs, partition count and replicas", logs.topic)
+    })
+}
+
+pub fn finish(arguments: &QuorumRecoverArguments) -> Result<()> {
+    let QuorumRecoverArguments { address, output, confirm, dry_run, .. } = arguments;
+    let mut status: RecoveryStatus = serde_json::from_value(address.get(ROUTE)?)?;
+    if !status.in_progress {
+        return output.show(&status, || "no recovery is in progress: nothing to do".to_owned());
+    }
+    if *dry_run {
+        return output.show(&status, || effects(&status).join("\n"));
+    }
+    confirm.ask(effects(&status), "Finish the recovery?")?;
+    address.post(&format!("{ROUTE}/finish"), &json!({}), CHANGE_MAX)?;
+    status.in_progress = false;
+    output.show(&status, || "the recovery is finished".to_owned())
+}
+
+fn effects(status: &RecoveryStatus) -> Vec<String> {
+    let mut lines = vec!["finishing resumes retention, compaction and the balancer".to_owned()];
+    lines.extend(status.unknown_logs.iter().map(|logs| {
+        format!(
+            "it deletes {} of topic id {} ({}): partitions {} on brokers {}",
+            counted(logs.bytes, "byte"),
+            logs.topic_id,
+            logs.topic.as_deref().unwrap_or("name unknown"),
+            list(&logs.partitions),
+            list(&logs.brokers)
+        )
+    }));
+    if !status.unknown_logs.is_empty() {
+        lines
+            .push("to keep a topic or its added partitions, run `rookery quorum recover --adopt TOPIC_ID=NAME`".into());
+    }
+    if !status.unchecked_brokers.is_empty() {
+        let brokers = list(&status.unchecked_brokers);
+        lines.push(format!("brokers {brokers} did not respond; they delete their unknown logs when they return"));
+    }
+    if status.offline_partitions > 0 {
+        let partitions = counted(status.offline_partitions, "partition");
+        lines.push(format!("{partitions} without a leader will need `rookery topic elect --unclean`"));
+    }
+    lines
+}

@@ -1,0 +1,90 @@
+//! Stops a node whose metadata was replaced by `rookery quorum recover` on another node.
+//!
+//! | this node | why it stops | it returns by |
+//! |---|---|---|
+//! | has a metadata log from before the recovery | old voters could elect a second controller | `--join` |
+//! | has run replicas on metadata from before it | the new image does not continue the old one | a restart |
+//!
+//! Every log of a recovered quorum begins at the recovery's offset, so one that ends below it is
+//! old. A controller polls the other voters before its broker starts, and then periodically. Old
+//! voters that reach no recovered node cannot be detected.
+
+use super::context::NodeContext;
+use super::error::StartError;
+use crate::admin::recovery::rpc;
+use crate::broker::{LocalMetadata, Metadata, MetadataQuorum};
+use crate::config::ServerConfig;
+use crate::peer::PeerPool;
+use futures_util::future::join_all;
+use rookery_raft::ids::{MetadataOffset, NodeId};
+use rookery_raft::image::MetadataImage;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Checks the metadata log once, and spawns the tasks that keep checking.
+pub async fn start(node: &NodeContext) -> Result<(), StartError> {
+    watch_replicas(node);
+    let Some(LocalMetadata::Voter { quorum, .. }) = node.metadata.get() else { return Ok(()) };
+    check_log(&node.config, quorum, &node.pool).await?;
+    let config = node.config.clone();
+    let quorum = quorum.clone();
+    let pool = node.pool.clone();
+    let vital = node.tasks.vital.clone();
+    node.tasks.spawn(async move {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if let Err(error) = check_log(&config, &quorum, &pool).await {
+                return vital.end(error);
+            }
+        }
+    });
+    Ok(())
+}
+
+async fn check_log(config: &ServerConfig, quorum: &MetadataQuorum, pool: &PeerPool) -> Result<(), StartError> {
+    let log_end = quorum.status().log_end;
+    if log_end.0 < 0 {
+        return Ok(());
+    }
+    let image = quorum.image();
+    let mut others: BTreeSet<NodeId> = config.voters.iter().map(|voter| voter.node_id).collect();
+    others.extend(image.cluster.voters().iter().map(|voter| voter.id.node_id));
+    others.remove(&config.node_id);
+    let states = join_all(others.into_iter().map(|id| rpc::state(pool, id, POLL_TIMEOUT))).await;
+    let newest = states.into_iter().flatten().map(|state| state.recovered_at).fold(recovered_at(&image), Ord::max);
+    if !predates(log_end, newest) {
+        return Ok(());
+    }
+    Err(StartError::Refused(format!(
+        "the metadata quorum was recovered without this node; `rookery quorum recover --join --data-dir {}` moves \
+         its old metadata log aside and keeps its partition data",
+        config.data_dir.display()
+    )))
+}
+
+fn watch_replicas(node: &NodeContext) {
+    let mut images = node.metadata.images();
+    let replicas = node.replica_lane.clone();
+    let vital = node.tasks.vital.clone();
+    node.tasks.spawn(async move {
+        while images.changed().await.is_ok() {
+            let recovery = recovered_at(&images.borrow_and_update());
+            if replicas.manager().is_some_and(|replicas| predates(replicas.image().offset, recovery)) {
+                let why = "the metadata quorum was recovered while this node was running; start it again";
+                return vital.end(StartError::Vital { task: "the replica manager", why: why.to_owned() });
+            }
+        }
+    });
+}
+
+fn recovered_at(image: &MetadataImage) -> Option<MetadataOffset> {
+    image.cluster.history().recovery().map(|recovery| recovery.offset)
+}
+
+fn predates(offset: MetadataOffset, recovery: Option<MetadataOffset>) -> bool {
+    offset.0 >= 0 && Some(offset) < recovery
+}
