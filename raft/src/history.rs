@@ -103,6 +103,12 @@ impl History {
         }
     }
 
+    /// The term id of the first decision at or after `offset`, if the history has it.
+    pub(crate) fn term_id_at(&self, offset: MetadataOffset) -> Option<TermId> {
+        let head = self.head.filter(|head| offset <= head.offset && self.trimmed < Some(offset))?;
+        Some(self.ended.range(offset..).next().map_or(head.term_id, |(_, id)| *id))
+    }
+
     /// The last recovery, finished or not.
     pub fn recovery(&self) -> Option<Recovery> {
         self.recovery

@@ -103,6 +103,18 @@ mod switch {
         DiscardedHistoryCounts,
         /// A clean election ranks all replicas by last epoch and log end.
         ElectionRanksAllReplicas,
+        /// A restarted voter votes and accepts entries before its poll has ended.
+        VoteDuringPoll,
+        /// A restarted voter does not adopt the terms that the others report.
+        PollIgnoresTerms,
+        /// A restarted voter supports candidates that lack a reported log.
+        PollIgnoresLogs,
+        /// A voter accepts Raft requests of any history.
+        SkipLineageCheck,
+        /// A voter compares only the entries that it knows to be committed.
+        SkipTermIdsOfTail,
+        /// An observer fetches without its stamp.
+        FetchWithoutStamp,
         /// The balancer's move is accepted at any partition epoch.
         SkipPartitionEpochOfMove,
         /// An operator's reassignment leaves the balancer's mark unchanged.

@@ -12,7 +12,7 @@ use rookery_raft::control_runtime::until_tick;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, LogProgress, QuorumDescription};
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,7 +29,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 pub struct ControllerWatch {
     last: Arc<Mutex<LastPoll>>,
     /// The commit offset in the first response since this node started.
-    first_committed: Arc<OnceLock<MetadataOffset>>,
+    first_committed: Arc<Mutex<Option<MetadataOffset>>>,
 }
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl ControllerWatch {
 
     /// Whether `image` has everything that was committed before this node started.
     pub fn has_caught_up(&self, image: &MetadataImage) -> bool {
-        self.first_committed.get().is_some_and(|committed| image.offset >= *committed)
+        self.first_committed.lock().is_some_and(|committed| image.offset >= committed)
     }
 
     /// Polls until the future is dropped.
@@ -79,7 +79,9 @@ impl ControllerWatch {
             if let Ok(ControllerResponse::DescribeQuorum(quorum)) = response {
                 self.last.lock().lagging_voters = lagging_voters(&quorum, committed);
                 committed = quorum.committed;
-                self.first_committed.get_or_init(|| committed);
+                // The offset falls if the quorum returns with another history.
+                let mut first = self.first_committed.lock();
+                *first = Some(first.map_or(committed, |first| first.min(committed)));
             }
             if last_warning.take().is_some() {
                 let seconds = last_response.elapsed().as_secs();

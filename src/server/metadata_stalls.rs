@@ -4,6 +4,14 @@ use crate::broker::{LocalMetadata, MetadataCell};
 use crate::stalls::{Kind, StallGuard, Stalls, Work};
 use std::collections::BTreeMap;
 
+/// Why this node stays out of the quorum after a disk rollback, and the remedy.
+pub(super) fn exclusion(metadata: &MetadataCell) -> Option<String> {
+    match metadata.get()? {
+        LocalMetadata::Voter { quorum, .. } => quorum.exclusion(),
+        LocalMetadata::Observer { observer, .. } => observer.exclusion(),
+    }
+}
+
 /// The stalls that are being reported. Dropping this ends them.
 #[derive(Default)]
 pub(super) struct MetadataStalls(BTreeMap<Work, StallGuard>);
@@ -11,18 +19,19 @@ pub(super) struct MetadataStalls(BTreeMap<Work, StallGuard>);
 impl MetadataStalls {
     /// Reports the current stalls, and ends the others.
     pub(super) fn update(&mut self, metadata: &MetadataCell, stalls: &Stalls) {
-        let current: Vec<_> = match metadata.get() {
+        let mut current: Vec<_> = match metadata.get() {
             None => Vec::new(),
             Some(LocalMetadata::Voter { quorum, .. }) => {
                 let work = |peer| Work::new(Kind::Metadata, "replicate the metadata log").with_peer(peer);
-                quorum.replication_stalls().into_iter().map(|stall| (work(stall.peer), stall)).collect()
+                quorum.replication_stalls().into_iter().map(|stall| (work(stall.peer), stall.to_string())).collect()
             }
             // An observer tries one voter after the other, so its stall has no single peer.
             Some(LocalMetadata::Observer { observer, .. }) => {
                 let work = || Work::new(Kind::Metadata, "fetch the metadata log");
-                observer.replication_stall().into_iter().map(|stall| (work(), stall)).collect()
+                observer.replication_stall().into_iter().map(|stall| (work(), stall.to_string())).collect()
             }
         };
+        current.extend(exclusion(metadata).map(|why| (Work::new(Kind::Metadata, "follow the metadata quorum"), why)));
         self.0.retain(|reported, _| current.iter().any(|(work, _)| work == reported));
         for (work, stall) in current {
             self.0.entry(work).or_insert_with_key(|work| stalls.guard(work.clone())).failed(stall);

@@ -5,6 +5,7 @@ use super::context::NodeContext;
 use super::controller_watch::{ControllerWatch, catch_up};
 use super::disk::Disk;
 use super::isr_rejoin::IsrRejoin;
+use super::metadata_stalls::exclusion;
 use super::node_metrics;
 use super::quorum_membership::waiting_to_rejoin;
 use super::room::Room;
@@ -196,7 +197,7 @@ impl View {
 
 impl NodeView for View {
     fn not_ready(&self) -> Vec<String> {
-        let mut reasons = Vec::new();
+        let mut reasons = Vec::from_iter(exclusion(&self.metadata));
         if let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get()
             && let Some(failure) = quorum.failure()
         {

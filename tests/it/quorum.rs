@@ -1,5 +1,7 @@
 //! The metadata quorum on real processes: how it comes into being, what it needs, and how a wiped voter comes back.
 
+mod rollbacks;
+
 use crate::harness::{Cluster, Role, agent, expected, free_ports};
 use std::time::Duration;
 

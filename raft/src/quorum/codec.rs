@@ -142,6 +142,10 @@ impl Reader {
     pub(crate) fn rest(&mut self) -> Bytes {
         std::mem::take(&mut self.bytes)
     }
+    /// An optional last value, which earlier formats omit.
+    pub(crate) fn trailer<T: Encode>(self) -> Result<Option<T>, DecodeError> {
+        (!self.bytes.is_empty()).then(|| T::from_bytes(self.bytes)).transpose()
+    }
     pub(crate) fn finish(self) -> Result<(), DecodeError> {
         if self.bytes.is_empty() { Ok(()) } else { Err(DecodeError::Trailing(self.bytes.len())) }
     }

@@ -21,9 +21,11 @@
 
 use super::codec::{DecodeError, Encode};
 use super::disk_failure::DiskFailure;
+use super::lineage::{Lineage, LogTerms};
 use super::storage::{Durability, LogWrite, MetaKey, QuorumStorage, QuorumStorageError, SavedState};
 use super::storage_thread::{StorageExecution, StorageThread};
 use super::types::{LogEntry, LogIndexId, TypeConfig, VoteValue};
+use crate::image::MetadataImage;
 use crate::limits::REPLICATION_BATCH_BYTES;
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -51,6 +53,7 @@ struct View {
     first: u64,
     cache: BTreeMap<u64, (LogEntry, usize)>,
     cached_bytes: usize,
+    terms: LogTerms,
 }
 
 impl View {
@@ -67,6 +70,7 @@ impl View {
             self.first = entry.log_id.index;
         }
         self.last = Some(entry.log_id);
+        self.terms.append(&entry);
         self.cached_bytes += bytes;
         self.cache.insert(entry.log_id.index, (entry, bytes));
         while self.cached_bytes > CACHE_BYTES && self.cache.len() > 1 {
@@ -82,6 +86,7 @@ impl View {
 
     fn truncate(&mut self, last: Option<LogIndexId>) {
         let from = last.map_or(0, |id| id.index + 1);
+        self.terms.truncate(from);
         let removed = self.cache.split_off(&from);
         self.cached_bytes -= removed.values().map(|(_, bytes)| bytes).sum::<usize>();
         self.last = self.last.min(last).max(self.purged);
@@ -91,6 +96,7 @@ impl View {
         while self.cache.first_key_value().is_some_and(|(index, _)| *index <= upto.index) {
             self.evict_first();
         }
+        self.terms.purge(upto);
         self.purged = Some(upto).max(self.purged);
         self.last = self.last.max(Some(upto));
         self.first = self.first.max(upto.index + 1);
@@ -125,7 +131,7 @@ impl<Rt> Clone for LogStore<Rt> {
 }
 
 impl<Rt> LogStore<Rt> {
-    /// Takes over an open storage.
+    /// Takes over an open storage. Reads every entry, to find the terms and their ids.
     pub(crate) async fn open(
         storage: Box<dyn QuorumStorage>,
         execution: StorageExecution,
@@ -134,10 +140,19 @@ impl<Rt> LogStore<Rt> {
         let (storage, saved) = StorageThread::start(storage, execution, failure).await?;
         let purged: Option<LogIndexId> = meta(&saved, MetaKey::Purged)?;
         let mut last = purged;
-        if let Some((_, index)) = saved.log {
-            let entry = storage.read(index, index + 1, READ_BYTES).await?.pop();
-            let entry = entry.ok_or_else(|| corrupt(format!("the last entry {index} is missing")))?;
-            last = Some(decode_entry(index, &entry)?.log_id);
+        let mut terms = LogTerms::default();
+        purged.into_iter().for_each(|purged| terms.purge(purged));
+        let mut unread = saved.log.map_or(0..0, |(first, last)| first..last + 1);
+        while !unread.is_empty() {
+            let stored = storage.read(unread.start, unread.end, READ_BYTES).await?;
+            if stored.is_empty() {
+                return Err(corrupt(format!("entry {} is missing", unread.start)));
+            }
+            for (bytes, index) in stored.iter().zip(&mut unread) {
+                let entry = decode_entry(index, bytes)?;
+                terms.append(&entry);
+                last = Some(entry.log_id);
+            }
         }
         let first = saved.log.map_or_else(|| purged.map_or(0, |id| id.index + 1), |(first, _)| first);
         let view = View {
@@ -148,6 +163,7 @@ impl<Rt> LogStore<Rt> {
             first,
             cache: BTreeMap::new(),
             cached_bytes: 0,
+            terms,
         };
         let log = Self { view: Arc::new(Mutex::new(view)), storage, runtime: PhantomData };
         Ok((log, saved))
@@ -156,6 +172,24 @@ impl<Rt> LogStore<Rt> {
     /// Saves a single value that is not openraft's; on disk when it returns.
     pub(crate) async fn put(&self, key: MetaKey, value: Bytes) -> Result<(), QuorumStorageError> {
         self.storage.write(vec![LogWrite::Put { key, value }], Durability::Synced).await
+    }
+
+    /// The vote on disk.
+    pub(super) fn vote(&self) -> Option<VoteValue> {
+        self.view.lock().vote
+    }
+
+    pub(super) fn last(&self) -> Option<LogIndexId> {
+        self.view.lock().last
+    }
+
+    /// The lineage of this log, without a history. `applied` is the state machine's image.
+    pub(super) fn lineage(&self, applied: &MetadataImage) -> Lineage {
+        let view = self.view.lock();
+        // A snapshot can be newer than the stored commit index, and briefly newer than the log.
+        let applied_index = u64::try_from(applied.offset.0).ok().filter(|index| *index < view.end());
+        let committed = view.committed.max(view.purged).map(|id| id.index).max(applied_index);
+        Lineage { spans: view.terms.spans(applied.cluster.history()), committed, history: None }
     }
 
     /// The disk under the log.

@@ -13,6 +13,8 @@
 //! | `controller_task` | the only writer of records, while this node is the active controller |
 //! | `state_machine`, `snapshot_store` | applies committed entries; builds and installs snapshots |
 //! | `lease`, `election_backoff` | heartbeats, the leader's lease, delays between elections |
+//! | `rollback_guard`, `restart_poll` | checks Raft requests; polls the voters after a restart |
+//! | `lineage`, `divergence` | compares two logs by their term ids; reports a fork |
 //! | `stall` | logs and reports entries and snapshots that cannot be replicated |
 //! | `formation`, `formation_task` | forms a new cluster exactly once |
 //! | `voters`, `joint_consensus`, `membership` | adds and removes voters; publishes the voter set |
@@ -37,11 +39,14 @@
 //! 5. **At most one controller is active**, except during a leadership transfer, in which the old
 //!    one no longer responds to requests (`lease`).
 //! 6. **An entry that cannot be replayed stops the node**; [`MetadataQuorum::failure`] says why.
+//! 7. **A restarted voter polls the others before it votes or accepts entries** (`restart_poll`).
+//! 8. **A node's images form one history.** It accepts no entry or snapshot from a log that lacks
+//!    its committed entries, unless an operator has recovered that log (`rollback_guard`).
 //!
 //! A voter that loses synced entries but keeps its identity (a disk that ignores syncs, a restored
-//! backup) violates invariant 2. The leader that detects this logs an error and sends the entries
-//! again (`allow_log_reversion`). Any later leader would resend them anyway, and until then they
-//! would have one copy fewer and the voter would have no metadata.
+//! backup) violates invariant 2. Invariants 7 and 8 limit the damage, from `metadata.version` 7
+//! on. A leader that detects the loss logs an error and resends the entries
+//! (`allow_log_reversion`).
 //!
 //! A restarted leader must win a new election, because it has lost the controller's soft state
 //! (`enable_leader_restore` is off). A leader that cannot reach a majority stops serving requests,
@@ -58,6 +63,7 @@ mod config;
 mod controller_task;
 mod description;
 mod disk_failure;
+mod divergence;
 mod election_backoff;
 mod error;
 mod feature_poll;
@@ -65,6 +71,7 @@ mod formation;
 mod formation_task;
 mod joint_consensus;
 mod lease;
+mod lineage;
 mod log_check;
 pub(crate) mod log_store;
 mod membership;
@@ -77,6 +84,8 @@ mod quorum;
 mod raft_handle;
 #[doc(hidden)]
 pub mod recovery;
+mod restart_poll;
+mod rollback_guard;
 mod run;
 #[cfg(any(test, feature = "testing"))]
 pub mod seeded_runtime;

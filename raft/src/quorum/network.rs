@@ -4,8 +4,12 @@
 //! therefore have limits of our own ([`RpcTimeouts`]): an append may take a while. For heartbeats openraft has the last word (see `lease`).
 
 use super::codec::DecodeError;
+use super::divergence::Fork;
 use super::election_backoff::ElectionBackoff;
 use super::formation::Report;
+use super::lineage::Lineage;
+use super::restart_poll::Objection;
+use super::rollback_guard::{RollbackGuard, abstention, deposing_vote};
 use super::snapshot_store::SnapshotBlob;
 use super::stall::{Stalls, Transfer};
 use super::state_machine::offset_of;
@@ -26,7 +30,6 @@ use openraft::{AsyncRuntime, OptionalSend, Snapshot};
 use parking_lot::{Mutex, RwLock};
 use std::fmt::Display;
 use std::future::Future;
-use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -76,6 +79,8 @@ pub(crate) enum CallError {
     Unexpected,
     #[error("refused: {0}")]
     Refused(Refused),
+    #[error(transparent)]
+    Forked(Fork),
 }
 
 impl Peers {
@@ -87,8 +92,19 @@ impl Peers {
         request: &Request,
         timeout: Duration,
     ) -> Result<Reply, CallError> {
+        self.call_with::<Rt>(target, node, request, None, timeout).await
+    }
+
+    async fn call_with<Rt: AsyncRuntime>(
+        &self,
+        target: QuorumNodeId,
+        node: &QuorumNode,
+        request: &Request,
+        lineage: Option<&Lineage>,
+        timeout: Duration,
+    ) -> Result<Reply, CallError> {
         let envelope = Envelope { cluster_id: *self.cluster_id.read(), target, sender: self.me };
-        let call = self.transport.call(target.node_id, node, envelope.seal(request));
+        let call = self.transport.call(target.node_id, node, envelope.seal_with(request, lineage));
         let bytes = Rt::timeout(timeout, call).await.map_err(|_| CallError::Timeout)??;
         match Reply::open(bytes)? {
             Reply::Refused(refused) => Err(CallError::Refused(refused)),
@@ -128,12 +144,12 @@ struct BackedOff;
 pub(crate) struct Network<Rt> {
     peers: Arc<Peers>,
     stop: CancellationToken,
-    runtime: PhantomData<fn() -> Rt>,
+    guard: Arc<RollbackGuard<Rt>>,
 }
 
 impl<Rt> Network<Rt> {
-    pub(crate) fn new(peers: Arc<Peers>, stop: CancellationToken) -> Self {
-        Self { peers, stop, runtime: PhantomData }
+    pub(crate) fn new(guard: Arc<RollbackGuard<Rt>>, stop: CancellationToken) -> Self {
+        Self { peers: guard.peers.clone(), stop, guard }
     }
 
     fn client(&self, target: QuorumNodeId, node: &QuorumNode, append: Duration) -> PeerClient<Rt> {
@@ -144,7 +160,7 @@ impl<Rt> Network<Rt> {
             node: node.clone(),
             append,
             matched: None,
-            runtime: PhantomData,
+            guard: self.guard.clone(),
         }
     }
 }
@@ -171,13 +187,15 @@ pub(crate) struct PeerClient<Rt> {
     append: Duration,
     /// The last index that the peer has said it holds.
     matched: Option<u64>,
-    runtime: PhantomData<fn() -> Rt>,
+    guard: Arc<RollbackGuard<Rt>>,
 }
 
 fn rpc_error<Rt: AsyncRuntime>(error: CallError) -> RPCError<TypeConfig<Rt>> {
     match &error {
         // openraft backs off from an unreachable peer, and tries again at once after a network error.
-        CallError::Transport(_) | CallError::Refused(_) => RPCError::Unreachable(Unreachable::new(&error)),
+        CallError::Transport(_) | CallError::Refused(_) | CallError::Forked(_) => {
+            RPCError::Unreachable(Unreachable::new(&error))
+        }
         CallError::Timeout | CallError::Unreadable(_) | CallError::Unexpected => {
             RPCError::Network(NetworkError::new(&error))
         }
@@ -190,11 +208,33 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
     }
 
     async fn call_until_stopped(&self, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
-        let call = pin!(self.peers.call::<Rt>(self.target, &self.node, request, timeout));
+        let call = pin!(self.call_with_lineage(request, timeout));
         match Rt::select2(pin!(self.stop.cancelled()), call).await {
             Select2::First(()) => Err(TransportError::Lost("this voter is shutting down".into()).into()),
             Select2::Second(reply) => reply,
         }
+    }
+
+    /// Sends a request with as much of this log's lineage as the peer needs.
+    async fn call_with_lineage(&self, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
+        // An election has no time for a second round trip.
+        let is_vote = matches!(request, Request::Vote { .. });
+        for is_whole in [is_vote, true] {
+            let lineage = Some(self.guard.lineage()).filter(Lineage::has_term_ids);
+            let lineage = if is_whole { lineage } else { lineage.map(Lineage::excerpt) };
+            match self.peers.call_with::<Rt>(self.target, &self.node, request, lineage.as_ref(), timeout).await? {
+                Reply::LineageNeeded => {}
+                Reply::Forked(peer_at) => {
+                    let fork = self.guard.record_fork(self.target, peer_at);
+                    if !is_vote {
+                        self.failed(Transfer::Forked, &fork);
+                    }
+                    return Err(CallError::Forked(fork));
+                }
+                reply => return Ok(reply),
+            }
+        }
+        Err(CallError::Unexpected)
     }
 
     /// [`Self::call`] for entries or a snapshot chunk; records a failure.
@@ -234,6 +274,12 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
         if !self.peers.may_vote.load(Ordering::Acquire) && !transfer {
             return Err(RPCError::Unreachable(Unreachable::new(&JustStarted)));
         }
+        match self.guard.check_candidacy(rpc.vote.leader_id.term, rpc.last_log_id) {
+            Ok(()) => {}
+            // openraft adopts the term of a denial, and campaigns above it the next time.
+            Err(Objection::Term(term)) => return Ok(VoteResponse::new(abstention(term), None, false)),
+            Err(objection) => return Err(RPCError::Unreachable(Unreachable::new(&objection))),
+        }
         let request = Request::Vote { vote: rpc.vote, last: rpc.last_log_id, transfer, pre };
         match self.call(&request, self.peers.timeouts.short).await? {
             Reply::Vote { vote, granted, last } => Ok(VoteResponse::new(vote, last, granted)),
@@ -258,6 +304,7 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
             let request = Request::Snapshot { vote, session, offset, total, part };
             let reply = self.replicate(Transfer::Snapshot, &request, self.peers.timeouts.snapshot).await?;
             let Reply::Snapshot { vote: theirs } = reply else { return Err(rpc_error(CallError::Unexpected).into()) };
+            let theirs = if theirs == vote { vote } else { deposing_vote(vote, theirs) };
             offset += n as u64;
             if offset == total || theirs > vote {
                 self.peers.stalls.lock().succeeded(self.target.node_id);
@@ -302,7 +349,9 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
                 self.misses(Some(log_id.index));
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            Reply::Append(AppendReply::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote))),
+            Reply::Append(AppendReply::HigherVote(theirs)) => {
+                Ok(Err(AppendError::HigherVote(deposing_vote(vote, theirs))))
+            }
             _ => Err(rpc_error(CallError::Unexpected)),
         }
     }

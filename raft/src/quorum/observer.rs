@@ -8,9 +8,20 @@
 //! is passed over for the next one; so is one that answers but stands still, cut off from the other voters, once somebody who hears more says so
 //! ([`MetadataObserver::ask_another`]). An entry that cannot be applied
 //! stops the observer for good.
+//!
+//! Each fetch carries the stamp of the observer's image, and a voter whose history lacks it sends
+//! no entries. The observer then keeps its image, tries the other voters and reports the fork
+//! (`divergence`). It changes its history only in two cases:
+//!
+//! - An operator has recovered the quorum. The observer takes that snapshot.
+//! - Its image lacks the stamp of its broker's store, so the broker cannot have registered, and a
+//!   voter has that stamp. The observer reloads from the start, and publishes one delta when it
+//!   reaches the stamp. Only then can the offset of its image fall.
 
+use super::divergence::{Divergence, Fork, Source};
 use super::feature_poll::poll_voters;
 use super::formation::{Report, Standing};
+use super::lineage::continues;
 use super::network::{CallError, Peers, RpcTimeouts, ask_one};
 use super::snapshot_store::{SnapshotStore, VerifiedSnapshot};
 use super::stall::{ReplicationStall, Transfer};
@@ -22,8 +33,10 @@ use super::wire::{Refused, Reply, Request};
 use crate::control_runtime::blocking;
 use crate::controller::VoterFeatures;
 use crate::delta::{MetadataLoader, MetadataPublisher};
+use crate::history::Stamp;
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::{MetadataImage, read_snapshot};
+use crate::planted::planted;
 use crate::record::{LogRecord, decode_entry};
 use bytes::Bytes;
 use openraft::AsyncRuntime;
@@ -31,8 +44,8 @@ use openraft::async_runtime::Select2;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -89,6 +102,8 @@ pub struct MetadataObserver<Rt: AsyncRuntime = TokioRuntime> {
     status: watch::Receiver<ObserverStatus>,
     another: Arc<AtomicBool>,
     peers: Arc<Peers>,
+    divergence: Arc<Divergence>,
+    stored: Arc<OnceLock<Stamp>>,
     stop: CancellationToken,
     task: Mutex<Option<Rt::JoinHandle<()>>>,
 }
@@ -103,6 +118,11 @@ struct Task {
     image: watch::Sender<Arc<MetadataImage>>,
     status: watch::Sender<ObserverStatus>,
     another: Arc<AtomicBool>,
+    divergence: Arc<Divergence>,
+    /// The stamp with which the broker opened its store.
+    stored: Arc<OnceLock<Stamp>>,
+    /// During a reload, the loader that has the publishers and the last published image.
+    suspended: Option<MetadataLoader>,
 }
 
 /// Why one attempt ended.
@@ -130,6 +150,18 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         from: Arc<MetadataImage>,
         publishers: Vec<Arc<dyn MetadataPublisher>>,
     ) -> Self {
+        Self::start_reporting(config, transport, snapshots, from, publishers, Arc::default())
+    }
+
+    /// [`Self::start`], reporting a fork to `divergence`.
+    pub(super) fn start_reporting(
+        config: ObserverConfig,
+        transport: Arc<dyn QuorumTransport>,
+        snapshots: Arc<dyn SnapshotStore>,
+        from: Arc<MetadataImage>,
+        publishers: Vec<Arc<dyn MetadataPublisher>>,
+        divergence: Arc<Divergence>,
+    ) -> Self {
         let timeout = config.wait + config.timeout;
         let peers = Arc::new(Peers {
             me: config.me,
@@ -147,6 +179,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         let status = ObserverStatus { cluster_id: config.cluster_id, ..ObserverStatus::default() };
         let (status_tx, status) = watch::channel(status);
         let another = Arc::new(AtomicBool::new(false));
+        let stored = Arc::new(OnceLock::new());
         let task = Task {
             peers: peers.clone(),
             listed: config.voters,
@@ -157,6 +190,9 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
             image: image_tx,
             status: status_tx,
             another: another.clone(),
+            divergence: divergence.clone(),
+            stored: stored.clone(),
+            suspended: None,
         };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -166,7 +202,7 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
                 Select2::First(()) | Select2::Second(()) => {}
             }
         });
-        Self { image, status, another, peers, stop, task: Mutex::new(Some(task)) }
+        Self { image, status, another, peers, divergence, stored, stop, task: Mutex::new(Some(task)) }
     }
 
     /// Stops following.
@@ -208,6 +244,19 @@ impl<Rt: AsyncRuntime> MetadataObserver<Rt> {
         self.peers.stalls.lock().fetches.stall(Instant::now())
     }
 
+    /// Both positions and the remedy, if the voters' history lacks this observer's metadata.
+    #[doc(hidden)]
+    pub fn exclusion(&self) -> Option<String> {
+        self.divergence.confirmed().map(|fork| fork.to_string())
+    }
+
+    /// Reports the stamp with which this node's broker opened its store. The observer leaves a
+    /// history that lacks it as soon as a voter has it.
+    #[doc(hidden)]
+    pub fn note_store(&self, stamp: Stamp) {
+        self.stored.get_or_init(|| stamp);
+    }
+
     /// How far it is, and whether it has failed.
     pub fn status(&self) -> watch::Receiver<ObserverStatus> {
         self.status.clone()
@@ -226,7 +275,9 @@ impl Task {
         let mut failed = 0usize;
         loop {
             let voters = self.voters();
-            let Some((node_id, node)) = voters.get(asked % voters.len().max(1)).cloned() else {
+            // If only the log's tail has forked, the stamp would not keep the other history out.
+            let is_paused = self.divergence.suspected() == Some(Source::Log);
+            let Some((node_id, node)) = voters.get(asked % voters.len().max(1)).filter(|_| !is_paused).cloned() else {
                 Rt::sleep(self.retry).await;
                 continue;
             };
@@ -235,6 +286,7 @@ impl Task {
             match followed {
                 Ok(()) => {
                     self.peers.stalls.lock().fetches.succeeded();
+                    self.divergence.clear();
                     failed = 0;
                     asked += usize::from(stands_still);
                 }
@@ -261,7 +313,7 @@ impl Task {
     }
 
     fn voters(&self) -> Vec<(NodeId, QuorumNode)> {
-        let image = self.loader.image();
+        let image = self.suspended.as_ref().unwrap_or(&self.loader).image();
         let named = image.cluster.voters().iter().map(|v| (v.id.node_id, QuorumNode { address: v.address.clone() }));
         let mut voters: BTreeMap<NodeId, QuorumNode> = self.listed.clone();
         voters.extend(named);
@@ -273,6 +325,16 @@ impl Task {
         u64::try_from(self.loader.image().offset.0 + 1).unwrap_or(0)
     }
 
+    fn stamp(&self) -> Option<Stamp> {
+        self.loader.image().cluster.history().stamp().filter(|_| !planted!(Mutation::FetchWithoutStamp))
+    }
+
+    fn forked(&self, peer: NodeId, peer_at: Option<Stamp>) -> Attempt {
+        let fork = Fork { node: self.peers.me.node_id, node_at: self.stamp(), peer, peer_at };
+        self.divergence.record(fork, Source::Image);
+        CallError::Forked(fork).into()
+    }
+
     /// One request and what follows from it.
     async fn follow<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), Attempt> {
         if *self.peers.cluster_id.read() == ClusterId::NONE {
@@ -281,7 +343,10 @@ impl Task {
         let from = self.next();
         let wait_ms = u64::try_from(self.wait.as_millis()).unwrap_or(u64::MAX);
         let target = QuorumNodeId { node_id, directory_id: DirectoryId::NONE };
-        let request = Request::Fetch { from, wait_ms };
+        let request = match self.stamp() {
+            Some(stamp) => Request::FetchAfter { stamp, from, wait_ms },
+            None => Request::Fetch { from, wait_ms },
+        };
         let answer = self.peers.call::<Rt>(target, node, &request, self.peers.timeouts.append).await;
         if let Err(CallError::Refused(Refused::NotRunning(_))) = answer {
             self.learn::<Rt>(node_id, node).await?;
@@ -290,9 +355,44 @@ impl Task {
             Reply::Fetched { end, .. } if end < from => Err(Attempt::Behind),
             Reply::Fetched { entries, end } if entries.is_empty() => self.apply(from, entries, end),
             Reply::Fetched { entries, end } => blocking(|| self.apply(from, entries, end)),
+            Reply::Forked(_) if self.has_missing_stamp::<Rt>(target, node).await => {
+                tracing::info!(voter = node_id.0, "a voter has the metadata of this broker's store again; reloading");
+                let loader = std::mem::replace(&mut self.loader, MetadataLoader::new(MetadataImage::empty()));
+                self.suspended.get_or_insert(loader);
+                Ok(())
+            }
+            Reply::Forked(peer_at) => Err(self.forked(node_id, peer_at)),
             Reply::SnapshotNeeded => self.fetch_snapshot::<Rt>(target, node).await,
             _ => Err(CallError::Unexpected.into()),
         }
+    }
+
+    /// The store's stamp, if the image lacks it.
+    fn missing_stamp(&self) -> Option<Stamp> {
+        self.stored.get().copied().filter(|stamp| !continues(self.loader.image().cluster.history(), *stamp))
+    }
+
+    async fn has_missing_stamp<Rt: AsyncRuntime>(&self, target: QuorumNodeId, node: &QuorumNode) -> bool {
+        let Some(stamp) = self.missing_stamp() else { return false };
+        let from = stamp.offset.0.cast_unsigned() + 1;
+        let request = Request::FetchAfter { stamp, from, wait_ms: 0 };
+        match self.peers.call::<Rt>(target, node, &request, self.peers.timeouts.append).await {
+            Ok(Reply::Fetched { end, .. }) => end >= from,
+            Ok(Reply::SnapshotNeeded) => true,
+            Ok(_) | Err(_) => false,
+        }
+    }
+
+    /// Publishes the loader's image, unless a reload has yet to reach the store's stamp.
+    fn publish(&mut self, image: Arc<MetadataImage>) {
+        if self.suspended.is_some() && self.missing_stamp().is_some() {
+            return;
+        }
+        if let Some(loader) = self.suspended.take() {
+            self.loader = loader;
+            self.loader.install_snapshot(image.clone());
+        }
+        self.image.send_replace(image);
     }
 
     /// Its cluster, and whom else it may ask.
@@ -327,7 +427,7 @@ impl Task {
         }
         let entries = decoded.iter().map(|(offset, records)| (*offset, records.as_slice()));
         let image = self.loader.apply_log(entries).map_err(|e| Attempt::Fatal(e.to_string()))?.clone();
-        self.image.send_replace(image);
+        self.publish(image);
         Ok(())
     }
 
@@ -361,8 +461,13 @@ impl Task {
             });
             let image = Arc::new(read.await?);
             if image.offset > self.loader.image().offset {
+                // The voter may have restarted with another disk since it checked the stamp.
+                let history = image.cluster.history();
+                if self.stamp().is_some_and(|stamp| !continues(history, stamp)) {
+                    return Err(self.forked(target.node_id, history.stamp()));
+                }
                 blocking(|| self.loader.install_snapshot(image.clone()));
-                self.image.send_replace(image);
+                blocking(|| self.publish(image));
             }
             return Ok(());
         }

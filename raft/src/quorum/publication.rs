@@ -3,9 +3,14 @@
 //! A voter has one source, its Raft log. A node without a vote has two: it observes, and once it is taken in, its own log
 //! begins at the beginning and catches up. Both tell the same committed log, so images of one offset are equal, and whatever is not
 //! newer than the last published image was told already. One lock orders the sources; publishers never block.
+//!
+//! After a fork the two sources can have different histories. The one that publishes first wins,
+//! and `rollback_guard` then refuses the other's leader.
 
+use super::lineage::continues;
 use crate::delta::{MetadataDelta, MetadataPublisher};
 use crate::image::MetadataImage;
+use crate::planted::planted;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -36,7 +41,8 @@ impl MetadataPublisher for Publication {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let publishers = self.publishers.lock();
         let last = self.image.borrow().clone();
-        if image.offset <= last.offset {
+        let is_foreign = |stamp| !continues(image.cluster.history(), stamp) && !planted!(Mutation::SkipLineageCheck);
+        if image.offset <= last.offset || last.cluster.history().stamp().is_some_and(is_foreign) {
             return;
         }
         let across;

@@ -38,7 +38,8 @@ use crate::controller::{
     CommandResponse, Controller, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
 };
 use crate::delta::MetadataPublisher;
-use crate::ids::{BrokerEpoch, ClusterId, MetadataOffset, NodeId, QuorumNodeId};
+use crate::history::Stamp;
+use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::MetadataImage;
 use crate::record::Observation;
 use bytes::Bytes;
@@ -109,7 +110,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let publication = Publication::new(publishers);
         let published = publication.image();
         let leadership = watch::Sender::new(Leadership::default());
-        let surroundings = Surroundings { config, snapshots, transport, publication, leadership };
+        let surroundings = Surroundings { config, snapshots, transport, publication, leadership, poll: Arc::default() };
         let run = Run::start(surroundings.clone(), storage, controller).await?;
         let inner = Inner { surroundings, published, run: RwLock::new(Arc::new(run)) };
         Ok(Self { inner: Arc::new(inner) })
@@ -340,6 +341,27 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             queued_for_controller: QUEUE - run.submissions.capacity(),
             queued_for_disk: service.log.storage().queued(),
         }
+    }
+
+    /// Why this node stays out of the quorum after a rollback of its own or another voter's disk,
+    /// and the remedy.
+    #[doc(hidden)]
+    pub fn exclusion(&self) -> Option<String> {
+        self.run().service.guard.exclusion()
+    }
+
+    /// Reports that this voter's disk is an older copy. If its restart poll has not ended, it then
+    /// waits for all voters or an active controller, without a timeout.
+    #[doc(hidden)]
+    pub fn note_rollback(&self) {
+        self.inner.surroundings.poll.lock().note_rollback();
+    }
+
+    /// Reports the stamp with which this node's broker opened its store. If a polled voter knows
+    /// of a later one, that has the effect of [`Self::note_rollback`].
+    #[doc(hidden)]
+    pub fn note_store(&self, directory: DirectoryId, stamp: Stamp) {
+        self.inner.surroundings.poll.lock().note_store(directory, stamp.offset);
     }
 
     /// On the leader: the voters that respond to heartbeats, but to which entries or a snapshot

@@ -17,6 +17,8 @@ use super::log_store::{LogStore, meta};
 use super::network::{Network, Peers};
 use super::publication::Publication;
 use super::raft_handle::Raft;
+use super::restart_poll::RestartPoll;
+use super::rollback_guard::RollbackGuard;
 use super::service::Service;
 use super::snapshot_store::SnapshotStore;
 use super::standby::{SILENT, Standby};
@@ -25,7 +27,7 @@ use super::status::Leadership;
 use super::storage::{MetaKey, QuorumStorage, QuorumStorageError, SavedState};
 use super::storage_thread::StorageThread;
 use super::transport::QuorumTransport;
-use super::types::TypeConfig;
+use super::types::{QuorumNode, TypeConfig};
 use crate::control_runtime::until_tick;
 use crate::controller::Controller;
 use crate::delta::MetadataLoader;
@@ -35,6 +37,7 @@ use futures_util::FutureExt;
 use openraft::async_runtime::{Instant as _, Select2, Select3, WatchReceiver as _};
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};
 use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -59,6 +62,7 @@ pub(super) struct Surroundings {
     pub(super) transport: Arc<dyn QuorumTransport>,
     pub(super) publication: Arc<Publication>,
     pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) poll: Arc<Mutex<RestartPoll>>,
 }
 
 /// Raft and its tasks on one open of the disk.
@@ -93,7 +97,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         storage: Box<dyn QuorumStorage>,
         controller: Controller,
     ) -> Result<Self, QuorumError> {
-        let Surroundings { config, snapshots, transport, publication, leadership } = surroundings;
+        let Surroundings { config, snapshots, transport, publication, leadership, poll } = surroundings;
         let raft_config = Arc::new(config.openraft()?);
         let disk = DiskFailure::default();
         let (log, saved) = LogStore::<Rt>::open(storage, config.execution, disk.clone()).await?;
@@ -120,10 +124,24 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         loader.add_publisher(publication.clone());
         let machine = StateMachine::<Rt>::new(loader, held.clone(), image_tx);
         let stop = CancellationToken::new();
-        let network = Network::<Rt>::new(peers.clone(), stop.clone());
+        let guard = Arc::new(RollbackGuard {
+            peers: peers.clone(),
+            log: log.clone(),
+            applied: image.clone(),
+            published: publication.image(),
+            leadership: leadership.subscribe(),
+            poll,
+            divergence: Arc::default(),
+            leader: Default::default(),
+            covering: Mutex::default(),
+        });
+        let network = Network::<Rt>::new(guard.clone(), stop.clone());
         let raft = Raft::<Rt>::new(config.me, raft_config, network, log.clone(), machine)
             .await
             .map_err(|e| QuorumError::Stopped(e.to_string()))?;
+        let polled =
+            if guard.lineage().has_term_ids() { other_voters(&raft, config.me).await? } else { BTreeMap::new() };
+        guard.poll.lock().begin(polled.keys().copied());
         let formation = Formation::new(config.me, config.voters.clone(), standing, config.new_cluster_id);
         let voters = config.voters.clone();
         let times = (config.formation_retry, config.formation_patience);
@@ -131,7 +149,6 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             FormationTask::new(formation, voters, peers.clone(), log.clone(), raft.clone(), times);
         // Nobody else writes to it now: the tasks of the run before have ended.
         leadership.send_replace(Leadership::default());
-        let published = publication.image();
         let (changing, another) = (Changing::default(), Arc::<AtomicBool>::default());
         let may_stand = Arc::new(AtomicBool::new(true));
         let standby = Standby {
@@ -142,6 +159,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             publication,
             applied: image.clone(),
             another: another.clone(),
+            divergence: guard.divergence.clone(),
             is_told: is_told(peers.clone(), raft.clone(), log.storage().clone()),
             log_end: log_end(&raft),
             let_stand: let_stand(may_stand.clone()),
@@ -151,7 +169,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             raft: raft.clone(),
             peers: peers.clone(),
             changing: changing.clone(),
-            image: image.clone(),
+            image,
             leadership: leadership.subscribe(),
             queue,
             deferred: Default::default(),
@@ -167,7 +185,9 @@ impl<Rt: AsyncRuntime> Run<Rt> {
         let voting = vote_after::<Rt>(lease.length, peers.clone());
         let disk_watch = watch_disk::<Rt>(log.storage().clone(), raft.clone(), config.disk_stall_max);
         let finishing = finish_changes::<Rt>(raft.clone(), leadership.subscribe(), changing.clone());
+        let polling = guard.clone().run_poll(polled);
         let tasks = vec![
+            Rt::spawn(supervise("restart poll", until::<Rt>(stop.clone(), polling), leadership.clone())),
             Rt::spawn(supervise("formation", until::<Rt>(stop.clone(), forming.run()), leadership.clone())),
             Rt::spawn(supervise("standby", standby.run::<Rt>(stop.clone()), leadership.clone())),
             Rt::spawn(supervise("leadership", until::<Rt>(stop.clone(), watching), leadership.clone())),
@@ -181,7 +201,7 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             Rt::spawn(supervise("voters", until::<Rt>(stop.clone(), finishing), leadership.clone())),
             Rt::spawn(supervise("controller", controller_task.run().map(Ok), leadership)),
         ];
-        let service = Service::new(peers, raft, log, held, formation, image, published);
+        let service = Service::new(guard, raft, held, formation);
         Ok(Self {
             service,
             submissions,
@@ -196,6 +216,17 @@ impl<Rt: AsyncRuntime> Run<Rt> {
             stood_in: AtomicU64::new(0),
         })
     }
+}
+
+/// The latest voters in the log, committed or not, except `me`.
+async fn other_voters<Rt: AsyncRuntime>(
+    raft: &Raft<Rt>,
+    me: QuorumNodeId,
+) -> Result<BTreeMap<QuorumNodeId, QuorumNode>, QuorumError> {
+    let membership = raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await;
+    let membership = membership.map_err(|e| QuorumError::Stopped(e.to_string()))?;
+    let others = membership.voter_ids().filter(|id| *id != me);
+    Ok(others.map(|id| (id, membership.get_node(&id).cloned().unwrap_or_default())).collect())
 }
 
 /// Whether the log of this node is told what happens: it leads or has heard a leader lately, and its disk keeps up.

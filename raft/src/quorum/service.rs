@@ -10,10 +10,12 @@ use super::log_store::LogStore;
 use super::membership;
 use super::network::{JustStarted, Peers};
 use super::raft_handle::Raft;
+use super::rollback_guard::{Admission, RollbackGuard};
 use super::snapshot_store::{SnapshotBlob, SnapshotSink, VerifiedSnapshot};
 use super::state_machine::Snapshots;
 use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue, records_len};
 use super::wire::{AppendReply, Envelope, Refused, Reply, Request};
+use crate::history::Stamp;
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId};
 use crate::image::{MetadataImage, supported_features};
 use crate::limits::{OBSERVED_ENTRY_BYTES_MAX, REPLICATION_BATCH_BYTES, SNAPSHOT_CHUNK_BYTES};
@@ -53,24 +55,30 @@ pub(crate) struct Service<Rt: AsyncRuntime> {
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) formation: FormationHandle,
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
-    /// What this node knows from whichever source.
-    published: watch::Receiver<Arc<MetadataImage>>,
+    pub(crate) guard: Arc<RollbackGuard<Rt>>,
     receiving: Mutex<Option<Receiving>>,
     observers: Mutex<BTreeMap<NodeId, MetadataOffset>>,
 }
 
 impl<Rt: AsyncRuntime> Service<Rt> {
     pub(crate) fn new(
-        peers: Arc<Peers>,
+        guard: Arc<RollbackGuard<Rt>>,
         raft: Raft<Rt>,
-        log: LogStore<Rt>,
         snapshots: Arc<Snapshots>,
         formation: FormationHandle,
-        image: watch::Receiver<Arc<MetadataImage>>,
-        published: watch::Receiver<Arc<MetadataImage>>,
     ) -> Self {
         let (receiving, observers) = (Mutex::new(None), Mutex::new(BTreeMap::new()));
-        Self { peers, raft, log, snapshots, formation, image, published, receiving, observers }
+        Self {
+            peers: guard.peers.clone(),
+            raft,
+            log: guard.log.clone(),
+            snapshots,
+            formation,
+            image: guard.applied.clone(),
+            guard,
+            receiving,
+            observers,
+        }
     }
 
     /// The first offset each observer asked for last.
@@ -107,10 +115,10 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             return Err(Refused::Identity(me));
         }
         let request = Request::decode(&mut reader).map_err(unreadable)?;
-        reader.finish().map_err(unreadable)?;
+        let lineage = reader.trailer().map_err(unreadable)?;
         match request {
             Request::Ask => {
-                let image = self.published.borrow().clone();
+                let image = self.guard.published.borrow().clone();
                 let voters = image.cluster.voters().iter();
                 let voters = voters.map(|v| (v.id, QuorumNode { address: v.address.clone() })).collect();
                 Ok(Reply::Report(self.formation.status.borrow().report.clone(), voters))
@@ -122,13 +130,21 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             }
             Request::Fetch { from, wait_ms } => {
                 self.check_cluster(&envelope)?;
-                self.fetch(envelope.sender.node_id, from, Duration::from_millis(wait_ms)).await
+                self.fetch(envelope.sender.node_id, None, from, Duration::from_millis(wait_ms)).await
+            }
+            Request::FetchAfter { stamp, from, wait_ms } => {
+                self.check_cluster(&envelope)?;
+                self.fetch(envelope.sender.node_id, Some(stamp), from, Duration::from_millis(wait_ms)).await
             }
             Request::FetchSnapshot { last, offset } => {
                 self.check_cluster(&envelope)?;
                 self.fetch_snapshot(last, offset).await
             }
             _ if any_directory => Err(Refused::Identity(me)),
+            Request::Poll(position, lineage) => {
+                self.check_cluster(&envelope)?;
+                Ok(self.guard.respond_to_poll(envelope.sender, position, &lineage))
+            }
             raft => {
                 self.check_cluster(&envelope)?;
                 // Only a member's directory is meant by name: a first voter's part in Raft begins. One that joined may
@@ -137,7 +153,10 @@ impl<Rt: AsyncRuntime> Service<Rt> {
                     let began = self.formation.began().await;
                     began.ok_or_else(|| Refused::NotRunning("it is shutting down".into()))?;
                 }
-                self.raft(envelope, raft).await
+                match self.guard.admit(envelope.sender, &raft, lineage).await {
+                    Admission::Pass(_turn) => self.raft(envelope, raft).await,
+                    Admission::Respond(reply) => Ok(reply),
+                }
             }
         }
     }
@@ -195,6 +214,8 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             Request::Ask
             | Request::Features
             | Request::Propose(_)
+            | Request::Poll(..)
+            | Request::FetchAfter { .. }
             | Request::Fetch { .. }
             | Request::FetchSnapshot { .. } => Err(Refused::Unreadable("not a Raft request".into())),
         }
@@ -249,12 +270,21 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         if foreign || metadata.last.is_none() {
             return Err(Refused::Cluster(*self.peers.cluster_id.read()));
         }
+        // openraft would ignore such a snapshot and report success, or panic.
+        let committed = self.raft.with_raft_state(|state| state.local_committed().copied()).await;
+        if let (Some(last), Some(committed)) = (metadata.last, committed.map_err(not_running)?)
+            && last.cmp(&committed) != last.index.cmp(&committed.index)
+        {
+            return Err(not_running(
+                "the snapshot contradicts this voter's committed entries; `rookery quorum rebuild` discards them",
+            ));
+        }
         let meta = SnapshotMeta { last_log_id: metadata.last, last_membership: metadata.membership };
         let response = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: snapshot.blob }).await;
         Ok(Reply::Snapshot { vote: response.map_err(not_running)?.vote })
     }
 
-    async fn fetch(&self, observer: NodeId, from: u64, wait: Duration) -> Result<Reply, Refused> {
+    async fn fetch(&self, observer: NodeId, stamp: Option<Stamp>, from: u64, wait: Duration) -> Result<Reply, Refused> {
         if let Standing::Joined(_) = self.formation.standing() {
             return Err(Refused::NotRunning("it is an observer, not a voter".into()));
         }
@@ -269,7 +299,11 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         let there = async move { image.wait_for(|image| image.offset.0 >= next).await.map(|_| ()) };
         // Out of time is no error: the answer is empty.
         let _ = Rt::timeout(wait.min(WAIT_MAX), there).await;
-        let end = u64::try_from(self.image.borrow().offset.0 + 1).unwrap_or(0);
+        let image = self.image.borrow().clone();
+        if let Some(reply) = self.guard.check_observer(&image, stamp, from).await.map_err(not_running)? {
+            return Ok(reply);
+        }
+        let end = u64::try_from(image.offset.0 + 1).unwrap_or(0);
         if from >= end {
             return Ok(Reply::Fetched { entries: Vec::new(), end });
         }

@@ -25,6 +25,8 @@ pub(crate) enum Transfer {
     Entries(MetadataOffset),
     /// The leader sends a voter its snapshot.
     Snapshot,
+    /// The leader sends anything to a voter with another history.
+    Forked,
     /// An observer fetches the metadata from this offset on, as entries or as a snapshot.
     Fetch(MetadataOffset),
 }
@@ -50,6 +52,7 @@ impl fmt::Display for ReplicationStall {
         match self.transfer {
             Transfer::Entries(offset) => write!(f, "metadata log entry {offset} cannot be replicated to voter {peer}"),
             Transfer::Snapshot => write!(f, "the metadata snapshot cannot be replicated to voter {peer}"),
+            Transfer::Forked => write!(f, "voter {peer} refuses the log"),
             Transfer::Fetch(offset) => write!(f, "metadata from offset {offset} cannot be fetched from voter {peer}"),
         }?;
         write!(f, ": {}", self.cause)
@@ -117,7 +120,7 @@ impl Stalls {
     /// A transfer to `voter` failed.
     pub(crate) fn failed(&mut self, voter: NodeId, transfer: Transfer, cause: &dyn fmt::Display, now: Instant) {
         let state = self.voters.entry(voter).or_default();
-        if std::mem::take(&mut state.has_responded) {
+        if std::mem::take(&mut state.has_responded) || transfer == Transfer::Forked {
             state.retries.failed(voter, transfer, cause, now);
         }
     }
@@ -133,9 +136,11 @@ impl Stalls {
     pub(crate) fn responded(&mut self, voter: NodeId, matched: Option<MetadataOffset>) {
         let Some(state) = self.voters.get_mut(&voter) else { return };
         state.has_responded = true;
-        // Another leader may have sent it the entry.
-        if matches!(state.retries.transfer(), Some(Transfer::Entries(offset)) if Some(offset) <= matched) {
-            self.succeeded(voter);
+        match state.retries.transfer() {
+            // Another leader may have sent it the entry.
+            Some(Transfer::Entries(offset)) if Some(offset) <= matched => self.succeeded(voter),
+            Some(Transfer::Forked) => self.succeeded(voter),
+            _ => {}
         }
     }
 

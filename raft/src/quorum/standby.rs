@@ -25,6 +25,7 @@
 //! least as far as its own log: whatever that log says of voters is known, and superseded. A log that goes further may hold the entry that takes it in, not known to be
 //! committed, and nobody else alive may have that entry: then it has to stand.
 
+use super::divergence::Divergence;
 use super::formation::Standing;
 use super::formation_task::FormationHandle;
 use super::membership::votes;
@@ -61,6 +62,7 @@ pub(crate) struct Standby {
     pub(crate) applied: watch::Receiver<Arc<MetadataImage>>,
     /// Who is asked has nothing more to tell, and others have.
     pub(crate) another: Arc<AtomicBool>,
+    pub(crate) divergence: Arc<Divergence>,
     /// Whether its own log is told what happens.
     pub(crate) is_told: Box<dyn Fn() -> bool + Send + Sync>,
     /// The last entry of its own log, committed or not.
@@ -81,8 +83,14 @@ impl Standby {
             let config = ObserverConfig { cluster_id: Some(cluster_id), ..self.observer.clone() };
             let from = self.publication.image().borrow().clone();
             let publishers = vec![self.publication.clone() as _];
-            let observer =
-                MetadataObserver::<Rt>::start(config, self.transport.clone(), self.snapshots.clone(), from, publishers);
+            let observer = MetadataObserver::<Rt>::start_reporting(
+                config,
+                self.transport.clone(),
+                self.snapshots.clone(),
+                from,
+                publishers,
+                self.divergence.clone(),
+            );
             let mut status = observer.status();
             let failed = async {
                 let failed = status.wait_for(|s| s.failure.is_some()).await;
@@ -213,6 +221,7 @@ mod tests {
             publication,
             applied,
             another,
+            divergence: Arc::default(),
             is_told,
             log_end,
             let_stand,

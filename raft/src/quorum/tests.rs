@@ -3,6 +3,7 @@
 mod backlog;
 mod large_entries;
 mod released_bytes;
+mod rollbacks;
 mod slow_disks;
 mod transfers;
 mod upgrade;
@@ -64,7 +65,15 @@ struct Hub {
     asked_for_votes: Mutex<BTreeMap<NodeId, usize>>,
     /// Nodes whose frames are smaller than [`QUORUM_FRAME_BYTES`].
     frame_bytes: Mutex<BTreeMap<NodeId, usize>>,
+    level_7_requests: AtomicUsize,
+    /// Responses that reported a fork.
+    forks: AtomicUsize,
+    /// Selects further requests that are lost.
+    drops: Mutex<Option<RequestFilter>>,
 }
+
+/// Takes the sender, the receiver and the request.
+type RequestFilter = Box<dyn Fn(i32, i32, &Request) -> bool + Send>;
 
 impl Hub {
     fn check_frame(&self, to: NodeId, frame: &Bytes) -> Result<(), TransportError> {
@@ -111,14 +120,20 @@ impl QuorumTransport for Wire {
         request: Bytes,
     ) -> BoxFuture<'a, Result<Bytes, TransportError>> {
         async move {
-            let asks = Envelope::open(request.clone()).and_then(|(_, mut reader)| Request::decode(&mut reader));
+            let (_, mut reader) = Envelope::open(request.clone()).expect("an envelope");
+            let asks = Request::decode(&mut reader);
+            if reader.finish().is_err() || matches!(asks, Ok(Request::Poll(..) | Request::FetchAfter { .. })) {
+                self.hub.level_7_requests.fetch_add(1, Ordering::Relaxed);
+            }
             if matches!(asks, Ok(Request::Vote { .. })) {
                 *self.hub.asked_for_votes.lock().entry(self.from).or_default() += 1;
             }
             let weather = *self.hub.weather.lock();
             weather.travel().await;
             let lost = |from, to| self.hub.cut.lock().contains(&(from, to));
-            if lost(self.from, to) {
+            let is_dropped =
+                |request| self.hub.drops.lock().as_ref().is_some_and(|drops| drops(self.from.0, to.0, request));
+            if lost(self.from, to) || asks.as_ref().is_ok_and(is_dropped) {
                 std::future::pending::<()>().await; // packets vanish; nobody says so
             }
             self.hub.check_frame(to, &request)?;
@@ -129,6 +144,9 @@ impl QuorumTransport for Wire {
             } else {
                 voter.handle(request).await
             };
+            if matches!(Reply::open(reply.clone()), Ok(Reply::Forked(_))) {
+                self.hub.forks.fetch_add(1, Ordering::Relaxed);
+            }
             weather.travel().await;
             if lost(to, self.from) {
                 std::future::pending::<()>().await;
@@ -243,7 +261,7 @@ impl Cluster {
             snapshots: Arc::new(machine.snapshots.clone()),
             transport: Arc::new(Wire { from: NodeId(i), hub: self.hub.clone() }),
             publishers: vec![Arc::new(Recorder::default())],
-            controller: Controller::new(ControllerConfig::default(), [7; 32]),
+            controller: Controller::new(ControllerConfig::default(), Rt::thread_rng().random()),
         };
         let voter = Voter::start(parts).await.expect("starts");
         self.hub.running.lock().insert(NodeId(i), voter.clone());

@@ -1,17 +1,23 @@
 //! What quorum members and observers say to each other: an envelope, requests, replies.
 //!
 //! ```text
-//! request := version:u8  cluster:16  target:20  sender:20  kind:u8  body
+//! request := version:u8  cluster:16  target:20  sender:20  kind:u8  body  [lineage]
 //! reply   := version:u8  kind:u8  body
 //! ```
 //!
 //! The envelope comes first, so that a node refuses what is not for it before it reads anything else: `cluster` is the sender's
 //! cluster (all zero: it knows none yet) and `target` is the identity it means, directory included. A wiped node has another directory id, so it never answers for
 //! its old self. Questions that any holder of the address may answer (formation, observers) leave the target's directory zero.
+//!
+//! Only a node whose log has reached `metadata.version` 7 appends its [`Lineage`] to Raft requests,
+//! or sends request kinds 10 and 11. Reply kinds 11 to 13 respond only to such requests.
 
 use super::codec::{DecodeError, Encode, Reader};
 use super::formation::{FirstVoters, Refusal, Report};
+use super::lineage::Lineage;
+use super::restart_poll::VoterPosition;
 use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue};
+use crate::history::Stamp;
 use crate::ids::{ClusterId, QuorumNodeId};
 use crate::record::FeatureRange;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -51,6 +57,10 @@ pub(crate) enum Request {
     FetchSnapshot { last: Option<LogIndexId>, offset: u64 },
     /// Requests the feature levels that the node supports.
     Features,
+    /// A restarted voter reports its position and requests the receiver's.
+    Poll(VoterPosition, Lineage),
+    /// [`Request::Fetch`], only from a history that includes the observer's stamp.
+    FetchAfter { stamp: Stamp, from: u64, wait_ms: u64 },
 }
 
 /// The answer.
@@ -85,6 +95,11 @@ pub(crate) enum Reply {
     },
     /// The supported levels, by feature name.
     Features(Vec<(String, FeatureRange)>),
+    Polled(VoterPosition, Lineage),
+    /// The excerpt was too short: repeat the request with the whole lineage.
+    LineageNeeded,
+    /// Refused, because the receiver has another history, which ends at this stamp.
+    Forked(Option<Stamp>),
     /// Not answered, and why.
     Refused(Refused),
 }
@@ -117,13 +132,22 @@ pub enum Refused {
 
 impl Envelope {
     /// The bytes of a request.
+    #[cfg(test)]
     pub(crate) fn seal(&self, request: &Request) -> Bytes {
+        self.seal_with(request, None)
+    }
+
+    /// The bytes of a request, followed by the sender's lineage if there is one.
+    pub(crate) fn seal_with(&self, request: &Request, lineage: Option<&Lineage>) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(VERSION);
         self.cluster_id.encode(&mut out);
         self.target.encode(&mut out);
         self.sender.encode(&mut out);
         request.encode(&mut out);
+        if let Some(lineage) = lineage {
+            lineage.encode(&mut out);
+        }
         out.freeze()
     }
 
@@ -211,6 +235,17 @@ impl Encode for Request {
                 out.put_u64(*offset);
             }
             Request::Features => out.put_u8(9),
+            Request::Poll(position, lineage) => {
+                out.put_u8(10);
+                position.encode(out);
+                lineage.encode(out);
+            }
+            Request::FetchAfter { stamp, from, wait_ms } => {
+                out.put_u8(11);
+                stamp.encode(out);
+                out.put_u64(*from);
+                out.put_u64(*wait_ms);
+            }
         }
     }
 
@@ -245,8 +280,25 @@ impl Encode for Request {
             7 => Request::Fetch { from: reader.u64("index")?, wait_ms: reader.u64("wait")? },
             8 => Request::FetchSnapshot { last: Option::decode(reader)?, offset: reader.u64("offset")? },
             9 => Request::Features,
+            10 => Request::Poll(VoterPosition::decode(reader)?, Lineage::decode(reader)?),
+            11 => Request::FetchAfter {
+                stamp: Stamp::decode(reader)?,
+                from: reader.u64("index")?,
+                wait_ms: reader.u64("wait")?,
+            },
             value => return Err(DecodeError::Invalid { what: "request kind", value: value.into() }),
         })
+    }
+}
+
+impl Encode for VoterPosition {
+    fn encode(&self, out: &mut BytesMut) {
+        self.term.encode(out);
+        self.last.encode(out);
+        self.is_active.encode(out);
+    }
+    fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { term: reader.u64("term")?, last: Option::decode(reader)?, is_active: bool::decode(reader)? })
     }
 }
 
@@ -401,6 +453,16 @@ impl Encode for Reply {
                 out.put_u8(10);
                 features.encode(out);
             }
+            Reply::Polled(position, lineage) => {
+                out.put_u8(11);
+                position.encode(out);
+                lineage.encode(out);
+            }
+            Reply::LineageNeeded => out.put_u8(12),
+            Reply::Forked(stamp) => {
+                out.put_u8(13);
+                stamp.encode(out);
+            }
             Reply::Refused(refused) => {
                 out.put_u8(255);
                 refused.encode(out);
@@ -431,6 +493,9 @@ impl Encode for Reply {
                 part: Bytes::decode(reader)?,
             },
             10 => Reply::Features(Vec::decode(reader)?),
+            11 => Reply::Polled(VoterPosition::decode(reader)?, Lineage::decode(reader)?),
+            12 => Reply::LineageNeeded,
+            13 => Reply::Forked(Option::decode(reader)?),
             255 => Reply::Refused(Refused::decode(reader)?),
             value => return Err(DecodeError::Invalid { what: "reply kind", value: value.into() }),
         })
@@ -454,7 +519,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300), kind in 0u8..12) {
+        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300), kind in 0u8..15) {
             let mut body = vec![kind];
             body.extend(&bytes);
             let _ = Request::from_bytes(body.clone().into());

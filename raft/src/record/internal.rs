@@ -87,6 +87,20 @@ impl InternalRecord {
     }
 }
 
+/// The term id that a log entry introduces, found without decoding its other records. `None` also
+/// for a malformed entry, which replay reports.
+pub(crate) fn term_started(entry: &[u8]) -> Option<TermId> {
+    let mut input = Decoder::new(entry);
+    let _format = input.u8().ok()?;
+    for _ in 0..input.count(1).ok()? {
+        let mut frame = Decoder::new(input.slice().ok()?);
+        if (frame.u64().ok()?, frame.u64().ok()?) == (TERM_STARTED, 0) {
+            return frame.u64().ok().map(TermId);
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -44,7 +44,7 @@ pub(crate) use codec::{Decoder, Encoder};
 pub(crate) use encoding::{decode_entry, encode_entry, encoded_len};
 pub use encoding::{decode_records, encode_records};
 pub use feature_level::{FeatureLevel, METADATA_VERSION_FEATURE};
-pub(crate) use internal::{InternalRecord, LogRecord};
+pub(crate) use internal::{InternalRecord, LogRecord, term_started};
 pub use observation::{Finding, Observation};
 pub use partition::{DirectoryList, LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
 pub(crate) use partition::{decode_nodes, encode_nodes};

@@ -50,6 +50,29 @@ fn a_new_cluster_is_finalized_unless_a_voter_is_outdated() {
 }
 
 #[test]
+fn before_finalization_nodes_send_only_released_requests() {
+    simulate(|| async {
+        let cluster = Cluster::mixed().await;
+        for i in 1..=4 {
+            cluster.kill(i).await;
+            cluster.start(i).await;
+            cluster.write(10 + i as u64).await;
+        }
+        cluster.agree(14).await;
+        assert_eq!(cluster.hub.level_7_requests.load(Ordering::Relaxed), 0);
+
+        cluster.set_outdated(&[]);
+        let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
+        let updates = vec![FeatureUpdate { feature: name.into(), level, direction: FeatureDirection::Upgrade }];
+        cluster.ask(ControllerRequest::UpdateFeatures(UpdateFeaturesRequest { updates, validate_only: false })).await;
+        assert_eq!(cluster.watch(5).await.without, 0);
+        cluster.write(2).await;
+        cluster.agree(2).await;
+        assert_ne!(cluster.hub.level_7_requests.load(Ordering::Relaxed), 0);
+    });
+}
+
+#[test]
 fn outdated_unreachable_and_wiped_voters_block_finalization() {
     simulate(|| async {
         let mut cluster = Cluster::mixed().await;
