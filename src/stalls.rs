@@ -165,6 +165,13 @@ impl Stalls {
         StallGuard { stalls: self.clone(), key: (work, owner), since: None }
     }
 
+    /// Why the last attempt at `work` failed, however recently it began to fail.
+    pub fn cause_of(&self, work: Work) -> Option<String> {
+        let table = self.table();
+        let mut entries = table.entries[work.kind as usize].range((work.clone(), 0)..=(work, u64::MAX));
+        entries.next_back().map(|(_, entry)| entry.cause.clone())
+    }
+
     /// The current stalls, in the order of their kinds.
     pub fn list(&self) -> Vec<Stall> {
         let now = Instant::now();

@@ -16,7 +16,9 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_raft::controller::{
     AlterPartitionRequest, CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
+    StampedRequest,
 };
+use rookery_raft::history::Stamp;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -76,7 +78,26 @@ impl ControllerChannel {
         request: ControllerRequest,
         timeout: Duration,
     ) -> Result<(MetadataOffset, ControllerResponse), ChannelError> {
-        self.call(lane, request, timeout).await
+        self.send_stamped(lane, request, None, timeout).await
+    }
+
+    /// Sends a request. One about this broker carries the stamp of the local image, and `stored`.
+    pub(super) async fn send_stamped(
+        &self,
+        lane: Lane,
+        request: ControllerRequest,
+        stored: Option<Stamp>,
+        timeout: Duration,
+    ) -> Result<(MetadataOffset, ControllerResponse), ChannelError> {
+        let applied = self.metadata.image().cluster.history().stamp();
+        if request.speaker().is_none() || applied.or(stored).is_none() {
+            return self.call(lane, request, timeout).await;
+        }
+        let command = ControllerCommand::Stamped(Box::new(StampedRequest::new(request, applied, stored)));
+        match self.call(lane, command, timeout).await? {
+            (offset, CommandResponse::Stamped(response)) => Ok((offset, *response)),
+            _ => Err(ChannelError::TimedOut("unexpected response to a stamped request".to_owned())),
+        }
     }
 
     /// Sends a command, and returns once this node has applied its records. A command is not sent
@@ -233,10 +254,10 @@ impl Call for ControllerCommand {
         metadata.submit_command(self.clone())
     }
     fn is_repeatable(&self) -> bool {
-        false
+        self.request().is_some_and(is_repeatable)
     }
     fn awaits_local_apply(&self) -> bool {
-        true
+        self.request().is_none_or(is_change_of_clients)
     }
 }
 

@@ -29,6 +29,7 @@ use rookery_raft::controller::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, ControllerError, ControllerRequest, ControllerResponse, DiskSpace,
     RegisterBrokerRequest,
 };
+use rookery_raft::history::Stamp;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, MetadataOffset, NodeId, TopicIdPartition};
 use rookery_raft::record::Directory;
 use std::collections::VecDeque;
@@ -126,6 +127,11 @@ pub trait BrokerHooks: Send + Sync + 'static {
     fn is_void(&self) -> BoxFuture<'_, ()>;
     /// The controller confirmed the heartbeat that was **sent** at this moment, and what it knew then is known here.
     fn confirmed(&self, sent: Instant);
+    /// The stamp that the store has synced.
+    #[doc(hidden)]
+    fn stamp(&self) -> Option<Stamp> {
+        None
+    }
 }
 
 /// Answers to heartbeats, until the image here holds what the controller's held when it gave them.
@@ -221,6 +227,11 @@ impl Lifecycle {
         }
     }
 
+    /// The stall that says why this broker is not registered.
+    pub(crate) fn registration_work() -> Work {
+        Work::new(Kind::Metadata, "register with the controller")
+    }
+
     /// Where the broker is in its life.
     pub fn state(&self) -> watch::Receiver<BrokerState> {
         self.state.subscribe()
@@ -275,7 +286,7 @@ impl Lifecycle {
         // Who has said so, and since when without anything else in between: a new controller believes for a while that the
         // process before this one still lives.
         let mut duplicate: Option<(Option<NodeId>, Instant)> = None;
-        let mut stall = self.channel.stalls().guard(Work::new(Kind::Metadata, "register with the controller"));
+        let mut stall = self.channel.stalls().guard(Self::registration_work());
         loop {
             let previous = *self.registration.borrow();
             let directories = blocking(|| self.hooks.directories());
@@ -286,10 +297,11 @@ impl Lifecycle {
                 previous_epoch: previous.map_or(BrokerEpoch::UNKNOWN, |r| r.epoch),
                 ..self.template.clone()
             };
-            let asked = self.channel.ask(ControllerRequest::RegisterBroker(request), self.config.session);
+            let request = ControllerRequest::RegisterBroker(request);
+            let asked = self.channel.send_stamped(Lane::Controller, request, self.hooks.stamp(), self.config.session);
             let answer = tokio::select! {
                 biased;
-                answer = asked => answer,
+                answer = asked => answer.map(|(_, response)| response),
                 () = stop.cancelled() => return Ok(None),
             };
             match answer {
@@ -398,6 +410,12 @@ impl Lifecycle {
                     tracing::warn!(%error, "this broker's epoch is stale; registering again");
                     return false;
                 }
+                // The quorum lacks metadata that this broker has. A registration reports that.
+                Err(ChannelError::Refused(ControllerError::NotReady(_)))
+                    if answered.elapsed() > self.config.session =>
+                {
+                    return leave_by.is_some();
+                }
                 Err(error) => {
                     tracing::debug!(%error, "heartbeat");
                     if leave_by.is_none() && answered.elapsed() > self.config.session {
@@ -425,7 +443,7 @@ impl Lifecycle {
         });
         // A heartbeat that is late is worth less than the next one.
         let patience = self.config.session / 3;
-        let asked = self.channel.ask_on(Lane::Heartbeat, request, patience);
+        let asked = self.channel.send_stamped(Lane::Heartbeat, request, self.hooks.stamp(), patience);
         match timeout(patience, asked).await {
             Ok(Ok((there, ControllerResponse::BrokerHeartbeat(answer)))) => Ok((there, answer)),
             Ok(Ok((_, other))) => {

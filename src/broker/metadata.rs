@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, pending, ready};
 use rookery_raft::controller::{
     CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse, VoterFeatures,
 };
-use rookery_raft::ids::{ClusterId, MetadataOffset, NodeId};
+use rookery_raft::ids::{BrokerEpoch, ClusterId, MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, Report};
 use std::collections::BTreeSet;
@@ -225,10 +225,7 @@ impl Metadata for MetadataCell {
             return ready(Err(ControllerError::NotController)).boxed();
         };
         let (quorum, watch) = (quorum.clone(), watch.clone());
-        let beat = match &request {
-            ControllerRequest::BrokerHeartbeat(beat) => Some((beat.id, beat.epoch)),
-            _ => None,
-        };
+        let beat = heartbeat_of(&request);
         async move {
             let response = quorum.submit(request).await.map_err(controller_error)?;
             if let Some((id, epoch)) = beat {
@@ -243,12 +240,24 @@ impl Metadata for MetadataCell {
         &self,
         command: ControllerCommand,
     ) -> BoxFuture<'static, Result<CommandResponse, ControllerError>> {
-        let Some(LocalMetadata::Voter { quorum, .. }) = self.get() else {
+        let Some(LocalMetadata::Voter { quorum, watch, .. }) = self.get() else {
             return ready(Err(ControllerError::NotController)).boxed();
         };
-        let quorum = quorum.clone();
-        async move { quorum.submit_command(command).await.map_err(controller_error) }.boxed()
+        let (quorum, watch) = (quorum.clone(), watch.clone());
+        let beat = command.request().and_then(heartbeat_of);
+        async move {
+            let response = quorum.submit_command(command).await.map_err(controller_error)?;
+            if let Some((id, epoch)) = beat {
+                watch.heard(id, epoch);
+            }
+            Ok(response)
+        }
+        .boxed()
     }
+}
+
+fn heartbeat_of(request: &ControllerRequest) -> Option<(NodeId, BrokerEpoch)> {
+    if let ControllerRequest::BrokerHeartbeat(beat) = request { Some((beat.id, beat.epoch)) } else { None }
 }
 
 fn controller_error(error: QuorumError) -> ControllerError {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// The kind of a request to the controller, on the lanes `Controller` and `Heartbeat`.
 pub const KIND_CONTROLLER: u16 = 1;
-/// The kind of a [`ControllerCommand`], on the lane `Controller`.
+/// The kind of a [`ControllerCommand`], on the same lanes.
 pub const KIND_COMMAND: u16 = 4;
 /// Decoding a larger request, or encoding its response, could delay heartbeats.
 const LARGE_REQUEST_BYTES: usize = 64 << 10;
@@ -32,25 +32,28 @@ impl ControllerService {
     pub fn new(metadata: Arc<dyn Metadata>) -> Self {
         Self { metadata }
     }
+
+    fn respond(&self, response: &Answer<impl Serialize>, request_bytes: usize) -> Vec<Bytes> {
+        let encode = || encode_answer(response, self.metadata.image().offset);
+        vec![if request_bytes > LARGE_REQUEST_BYTES { blocking(encode) } else { encode() }]
+    }
 }
 
 impl PeerService for ControllerService {
     fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
+            let is_another = |speaker| speaker != from.node_id;
             if kind == KIND_COMMAND {
                 let response = match decode_request::<ControllerCommand>(&body) {
+                    Ok(command) if command.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
                     Ok(command) => self.metadata.submit_command(command).await,
                     // The decoder's message could quote a credential.
                     Err(_) => Err(ControllerError::InvalidRequest("malformed command".to_owned())),
                 };
-                return Ok(vec![encode_answer(&response, self.metadata.image().offset)]);
+                return Ok(self.respond(&response, body.len()));
             }
             let answer = match decode_request::<ControllerRequest>(&body) {
-                Ok(request) if request.speaker().is_some_and(|speaker| speaker != from.node_id) => {
-                    tracing::warn!(node = from.node_id.0, speaker = ?request.speaker(), "rejected a request sent on behalf of another broker");
-                    let why = format!("node {} may not send requests on behalf of another broker", from.node_id);
-                    Err(ControllerError::InvalidRequest(why))
-                }
+                Ok(request) if request.speaker().is_some_and(is_another) => Err(wrong_sender(&from)),
                 Ok(request) if is_from_outside(&request) => self.metadata.submit(request).await,
                 Ok(_) => Err(ControllerError::InvalidRequest("this request is internal to the controller".to_owned())),
                 Err(error) => {
@@ -58,10 +61,14 @@ impl PeerService for ControllerService {
                     Err(ControllerError::InvalidRequest(format!("malformed request: {error}")))
                 }
             };
-            let encode = || encode_answer(&answer, self.metadata.image().offset);
-            Ok(vec![if body.len() > LARGE_REQUEST_BYTES { blocking(encode) } else { encode() }])
+            Ok(self.respond(&answer, body.len()))
         })
     }
+}
+
+fn wrong_sender(from: &PeerIdentity) -> ControllerError {
+    tracing::warn!(node = from.node_id.0, "rejected a request sent on behalf of another broker");
+    ControllerError::InvalidRequest(format!("node {} may not send requests on behalf of another broker", from.node_id))
 }
 
 /// Requests that only the node itself makes are not taken from others.

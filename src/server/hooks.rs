@@ -8,6 +8,7 @@ use crate::storage::{self, LogDirectory, LogStore, Loss, StoreGeneration, StoreH
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
+use rookery_raft::history::Stamp;
 use rookery_raft::ids::{BrokerEpoch, TopicIdPartition};
 use rookery_raft::record::{Directory, DirectoryState};
 use std::sync::Arc;
@@ -152,6 +153,10 @@ impl BrokerHooks for Hooks {
         for directory in reported {
             self.reports.registered(*directory);
         }
+    }
+
+    fn stamp(&self) -> Option<Stamp> {
+        self.replicas.directory().stamp().synced()
     }
 
     fn is_void(&self) -> BoxFuture<'_, ()> {

@@ -88,6 +88,7 @@ mod address_exchange;
 mod controller_watch;
 mod copy_check;
 pub(crate) mod data_runtime;
+mod dedicated_controller;
 mod discovery;
 mod disk;
 mod endpoints;

@@ -159,6 +159,7 @@ impl Node {
             ));
         } else {
             self.directory_lock = Some(directory);
+            super::dedicated_controller::spawn_report(context);
         }
         security_tasks::spawn(context)?;
         // After the registration, so that a second process with this node id never gossips.

@@ -40,6 +40,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .with(Lane::Controller, KIND_CHANGE_VOTERS..=KIND_TRANSFER_CONTROLLER, Arc::new(node.quorum_admin.clone()))
         .with(Lane::Controller, KIND_COMMAND..=KIND_COMMAND, controller.clone())
         .with(Lane::Controller, KIND_MAY_REBUILD..=KIND_REPLACE_VOTER, HealingService::new(node))
+        .with(Lane::Heartbeat, KIND_COMMAND..=KIND_COMMAND, controller.clone())
         .with(Lane::Heartbeat, KIND_CONTROLLER..=KIND_CONTROLLER, controller)
         .with(Lane::Probe, KIND_FENCING_STATUS..=KIND_FENCING_STATUS, Arc::new(FencingStatusService(metadata.clone())))
         .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))

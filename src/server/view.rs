@@ -16,8 +16,8 @@ use crate::admin::{
     queue_warning,
 };
 use crate::broker::{
-    BrokerState, Changed, ControllerChannel, LocalMetadata, Metadata, MetadataCell, QuorumAdmin, QuorumChangeError,
-    VoterChange, VoterState,
+    BrokerState, Changed, ControllerChannel, Lifecycle, LocalMetadata, Metadata, MetadataCell, QuorumAdmin,
+    QuorumChangeError, VoterChange, VoterState,
 };
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
@@ -224,6 +224,7 @@ impl NodeView for View {
         };
         if !running {
             reasons.push(self.state());
+            reasons.extend(self.stalls.cause_of(Lifecycle::registration_work()));
         } else if reasons.is_empty() && !self.is_broker && !self.has_caught_up() {
             reasons.push("catching up with the metadata log".to_owned());
         }

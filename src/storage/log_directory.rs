@@ -7,6 +7,7 @@ use super::error::StorageError;
 use super::log_class::LogClass;
 use super::log_store::{Durability, LogStore, Loss, StoreGeneration, StoredPartition};
 use super::partition_log::{PartitionLog, ProducerTotal};
+use super::stamp::StoreStamp;
 use crate::state_budget::StateUsage;
 use parking_lot::Mutex;
 use rookery_raft::ids::TopicIdPartition;
@@ -25,6 +26,7 @@ pub struct LogDirectory {
     generation: StoreGeneration,
     config: LogConfig,
     producers: ProducerTotal,
+    stamp: StoreStamp,
     logs: Mutex<BTreeMap<TopicIdPartition, Arc<PartitionLog>>>,
 }
 
@@ -41,7 +43,8 @@ impl LogDirectory {
                 return Err(StorageError::corrupt(format!("found two logs for {partition}")));
             }
         }
-        Ok(Self { store, generation, config, producers, logs: Mutex::new(logs) })
+        let stamp = StoreStamp::load(store.clone(), generation)?;
+        Ok(Self { store, generation, config, producers, stamp, logs: Mutex::new(logs) })
     }
 
     /// The store.
@@ -52,6 +55,10 @@ impl LogDirectory {
     /// The open it was loaded under.
     pub fn generation(&self) -> StoreGeneration {
         self.generation
+    }
+
+    pub(crate) fn stamp(&self) -> &StoreStamp {
+        &self.stamp
     }
 
     /// One log.

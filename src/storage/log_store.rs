@@ -19,6 +19,7 @@ use super::log_class::LogClass;
 use super::saved_tails::SavedTails;
 use super::time_index::TimeIndexEntry;
 use bytes::Bytes;
+use rookery_raft::history::Stamp;
 use rookery_raft::ids::{ClusterId, DirectoryId};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -142,6 +143,9 @@ pub enum ExtendedOp {
     /// The write holds data of `metadata.version` 3. Before it is committed, the store durably
     /// takes a format that older releases refuse to open.
     RaiseFormat,
+    /// Replaces the store's [`stamp`](LogStore::stamp), whatever partition the write names.
+    #[doc(hidden)]
+    PutStamp(Stamp),
     /// Stores an entry of the aborted-transaction index.
     PutAborted(AbortedTransaction),
     /// Removes the entries of that index whose marker offset is in the range.
@@ -177,6 +181,11 @@ impl ExtendedWrite {
     /// What the write costs in the queue, in bytes.
     pub fn size(&self) -> usize {
         self.write.size() + self.ops.len() * size_of::<ExtendedOp>()
+    }
+
+    /// Whether a full queue must take the write: no later write may overtake a stamp.
+    pub(super) fn is_stamp(&self) -> bool {
+        matches!(self.ops[..], [ExtendedOp::PutStamp(_)])
     }
 }
 
@@ -319,6 +328,12 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Every partition, in order of id. Blocks.
     fn partitions(&self) -> Result<Vec<StoredPartition>, StorageError>;
+
+    /// The newest metadata that the broker has acted on. Blocks.
+    #[doc(hidden)]
+    fn stamp(&self) -> Result<Option<Stamp>, StorageError> {
+        Ok(None)
+    }
 
     /// Saves most queries when all logs are opened. Without it, each log makes its own. Blocks.
     fn index_summary(&self) -> Option<IndexSummary> {

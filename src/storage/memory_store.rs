@@ -15,6 +15,7 @@ use super::saved_tails::SavedTails;
 use super::time_index::TimeIndexEntry;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_raft::history::Stamp;
 use rookery_raft::ids::{ClusterId, DirectoryId, TopicIdPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -62,6 +63,8 @@ struct Inner {
     loss: Loss,
     next_id: u32,
     durable_next_id: u32,
+    /// Always written with a sync.
+    stamp: Option<Stamp>,
     /// What reads see: what is on the disk, and what the operating system has.
     data: BTreeMap<LocalPartitionId, PartitionData>,
     /// What only the operating system has, in order, ...
@@ -94,6 +97,7 @@ impl MemoryStore {
             loss: Loss::Nothing,
             next_id: 0,
             durable_next_id: 0,
+            stamp: None,
             data: BTreeMap::new(),
             cached: Vec::new(),
             before: BTreeMap::new(),
@@ -238,6 +242,7 @@ impl MemoryStore {
         copy.before = inner.before.clone();
         copy.saved_tails = inner.saved_tails.duplicate();
         copy.lose_unsynced(0);
+        copy.stamp = inner.stamp;
         copy.loss = inner.loss.max(Loss::Unsynced);
         copy.next_id = inner.durable_next_id;
         copy.durable_next_id = inner.durable_next_id;
@@ -268,6 +273,7 @@ impl MemoryStore {
         let queued = {
             let mut inner = self.inner.lock();
             inner.data.clear();
+            inner.stamp = None;
             inner.cached.clear();
             inner.before.clear();
             (inner.loss, inner.health) = (Loss::Synced, StoreHealth::Offline(error.clone()));
@@ -383,10 +389,13 @@ impl Inner {
         for op in write.ops {
             self.apply(write.partition, op);
         }
+        if let [ExtendedOp::PutStamp(stamp)] = ops[..] {
+            self.stamp = Some(stamp);
+        }
         let Some(data) = self.data.get_mut(&write.partition) else { return };
         for op in ops {
             match op {
-                ExtendedOp::RaiseFormat => {}
+                ExtendedOp::RaiseFormat | ExtendedOp::PutStamp(_) => {}
                 ExtendedOp::PutStaged { .. } => unreachable!("this store stages no batches"),
                 ExtendedOp::DeleteBatch { class, last_offset } => drop(data.batches.remove(&(class, last_offset))),
                 ExtendedOp::PutAborted(entry) => _ = data.aborted.insert(entry.marker_offset, entry),
@@ -471,12 +480,16 @@ impl LogStore for MemoryStore {
         if let StoreHealth::Offline(error) = &inner.health {
             return Err(error.clone());
         }
-        if inner.queued_bytes.saturating_add(write.size()) > inner.queued_bytes_max {
+        if inner.queued_bytes.saturating_add(write.size()) > inner.queued_bytes_max && !write.is_stamp() {
             return Err(StorageError::QueueFull { queued_bytes: inner.queued_bytes });
         }
         inner.queued_bytes += write.size();
         inner.queue.push_back(QueuedWrite { write, done, ticket, queued_at });
         Ok(())
+    }
+
+    fn stamp(&self) -> Result<Option<Stamp>, StorageError> {
+        Ok(self.inner.lock().stamp)
     }
 
     fn allocate_partition(&self) -> LocalPartitionId {

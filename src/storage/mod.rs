@@ -78,6 +78,7 @@ pub mod producer_state;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
 pub(crate) mod saved_tails;
+mod stamp;
 mod store_config;
 pub mod tail_cache;
 pub mod time_index;

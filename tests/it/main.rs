@@ -115,6 +115,7 @@ mod memory;
 #[cfg(feature = "rocksdb")]
 mod no_quorum;
 #[cfg(feature = "rocksdb")]
+mod older_metadata;
 mod post_mortem;
 #[cfg(feature = "rocksdb")]
 mod produce_input;

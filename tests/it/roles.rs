@@ -98,3 +98,14 @@ fn a_broker_beside_three_voters_follows_every_controller() {
     assert_eq!(cluster.consume("t"), expected(count + 500));
     assert_only_brokers(&cluster, 3, &[1, 2, 3, 4]);
 }
+
+#[test]
+fn dedicated_controllers_do_not_raise_the_default_replication_factor() {
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Controller, Role::Controller, Role::Broker]);
+    cluster.launch_all();
+    cluster.until("the topic is created", || {
+        cluster.rookery_fallible(&["topic", "create", "t"], "").status.success().then_some(())
+    });
+    cluster.produce("t", 0..10);
+    assert_eq!(cluster.consume("t"), expected(10));
+}

@@ -18,6 +18,10 @@ use std::time::Duration;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ControllerCommand {
+    /// Changes credentials, ACLs, quotas or audit anchors.
+    Security(SecurityCommand),
+    /// Changes automatic reassignments or maintenance mode.
+    Balancer(BalancerCommand),
     /// A broker's request, which the controller takes only if its history has the broker's stamps.
     #[doc(hidden)]
     Stamped(Box<StampedRequest>),
@@ -27,10 +31,6 @@ pub enum ControllerCommand {
     /// Adopts logs after a quorum recovery, or finishes it.
     #[doc(hidden)]
     Recovery(RecoveryCommand),
-    /// Changes credentials, ACLs, quotas or audit anchors.
-    Security(SecurityCommand),
-    /// Changes automatic reassignments or maintenance mode.
-    Balancer(BalancerCommand),
     /// Reports logs for an election, or chooses a leader.
     #[doc(hidden)]
     Election(ElectionCommand),
@@ -40,16 +40,16 @@ pub enum ControllerCommand {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CommandResponse {
+    /// The result of a security command.
+    Security(SecurityResponse),
+    /// The result of a balancer command.
+    Balancer(BalancerResponse),
     /// The response to a stamped request.
     #[doc(hidden)]
     Stamped(Box<ControllerResponse>),
     /// The result of a command that returns nothing.
     #[doc(hidden)]
     Done,
-    /// The result of a security command.
-    Security(SecurityResponse),
-    /// The result of a balancer command.
-    Balancer(BalancerResponse),
 }
 
 impl ControllerCommand {
@@ -59,14 +59,24 @@ impl ControllerCommand {
         if let Self::Stamped(stamped) = self { Some(&stamped.request) } else { None }
     }
 
+    /// The only node that may send the command, if it is about that node.
+    #[doc(hidden)]
+    pub fn speaker(&self) -> Option<NodeId> {
+        match self {
+            Self::Stamped(stamped) => stamped.request.speaker(),
+            Self::DedicatedController(node) => Some(*node),
+            Self::Election(command) => command.speaker(),
+            Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) => None,
+        }
+    }
+
     /// Fails with `UnsupportedVersion` unless every node can read the command and its records.
     pub fn check_supported(&self, image: &MetadataImage) -> Result<(), ControllerError> {
         let level = match self {
             // A stamp proves that the level was finalized, even if the image was rolled back.
             Self::Stamped(_) => return Ok(()),
-            Self::DedicatedController(_) | Self::Recovery(_) => FeatureLevel::METADATA_7,
+            Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
-            Self::Election(_) => FeatureLevel::METADATA_7,
         };
         if image.features.is_finalized(level) {
             return Ok(());

@@ -9,6 +9,7 @@
 //!   process's own registration, it is only stored. An older image can name this broker leader in
 //!   an epoch whose unsynced tail the previous incarnation lost (architecture, invariant 5). The
 //!   first image with the registration applies all missed changes at once.
+//! - **An image's stamp is queued before the writes that it causes** (`storage::stamp`).
 //! - **An update never blocks on the disk.** Log creation is queued, and fetch tasks truncate.
 //! - **Work that the store refuses is retried** by the maintenance task ([`Unfinished`]).
 //!   [`super::strays`] explains which logs are deleted, and why that is safe.
@@ -129,6 +130,7 @@ impl Reconciler {
     pub fn store_reopened(&self, directory: LogDirectory) -> Result<(), StorageError> {
         let _publishing = self.publishing.lock();
         let image = self.table.image.load_full();
+        stamp(&directory, &image);
         // Cleared before any replica can report a failure of the reopened store.
         let failure = self.store_failure.replace(None);
         for (id, partition) in self.table.load().iter() {
@@ -244,6 +246,7 @@ impl Reconciler {
                 &missed
             }
         };
+        stamp(&self.logs.directory(), image);
         self.table.image.store(image.clone());
         let changes = delta.local_changes(self.context.node);
         self.apply_changes(image, &changes);
@@ -272,6 +275,10 @@ impl Reconciler {
                 self.streams.unfollow(*id, None);
                 partition.store_failed(); // fails the requests that wait on it
                 self.table.activity.remove(*id);
+                if image.cluster.history().is_recovering() {
+                    self.unfinished.lock().strays = true;
+                    continue;
+                }
                 self.logs.request_reclaim();
                 if let Err(error) = self.logs.directory().delete(id) {
                     tracing::warn!(partition = %id, %error, "failed to delete the log of a removed replica; retrying");
@@ -351,7 +358,10 @@ impl Reconciler {
     /// Deletes logs that belong to no local replica. `image` has been applied, and the caller holds
     /// `publishing`.
     fn delete_strays(&self, image: &MetadataImage) {
-        if !self.unfinished.lock().strays || !self.has_own_registration(image) {
+        if !self.unfinished.lock().strays
+            || !self.has_own_registration(image)
+            || image.cluster.history().is_recovering()
+        {
             return;
         }
         let directory = self.logs.directory();
@@ -449,6 +459,13 @@ impl Reconciler {
                 self.unfinished.lock().configs = true;
             }
         }
+    }
+}
+
+fn stamp(directory: &LogDirectory, image: &MetadataImage) {
+    if let Some(Err(error)) = image.cluster.history().stamp().map(|stamp| directory.stamp().advance(stamp)) {
+        // The store refuses all later writes too, and gets the stamp when it is reopened.
+        tracing::debug!(%error, "cannot store the metadata stamp");
     }
 }
 

@@ -18,6 +18,10 @@
 //! 4. Topic ids are random and never used twice. If `p` is not there now, an entry above `i` removed it, and no later one
 //!    can bring it back.
 //!
+//! Step 2 fails if the quorum was rolled back. So the controller registers a broker only if its
+//! history contains the store's stamp, which is at or above `i`. A recovery waives that check, and
+//! no log is deleted until the operator finishes it.
+//!
 //! A replica that was moved away may be moved back by an entry that is not applied here yet. That is safe as well: ISR and ELR
 //! hold replicas only, so nobody counts on what this disk holds of it, and a replica that is added begins outside both.
 //!

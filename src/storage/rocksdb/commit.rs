@@ -115,7 +115,7 @@ impl CommitQueue {
         if let Some(error) = state.failure() {
             return Err(error);
         }
-        if state.bytes > 0 && state.bytes + bytes > self.bytes_max {
+        if state.bytes > 0 && state.bytes + bytes > self.bytes_max && !write.is_stamp() {
             crate::memory::was_spent("writes");
             return Err(StorageError::QueueFull { queued_bytes: state.bytes });
         }

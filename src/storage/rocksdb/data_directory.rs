@@ -12,9 +12,13 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// The newest format that this build reads. It adds transactions and compaction, and a directory
-/// takes it with the first such write, so that an upgrade can be rolled back until it is finalized.
-pub const FORMAT_VERSION: u32 = 3;
+/// The newest format that this build reads. A directory takes a format with the first write that
+/// needs it, so that an upgrade can be rolled back until it is finalized.
+pub const FORMAT_VERSION: u32 = STAMP_FORMAT;
+/// Adds the metadata stamp, held logs and saved tails.
+pub(super) const STAMP_FORMAT: u32 = 4;
+/// Adds transactions and compaction.
+pub(super) const COMPACTION_FORMAT: u32 = 3;
 /// The format of a new directory, and the least of an open one. Format 1 has no journal and keeps
 /// batches in RocksDB's blob files, from which they are read until they are deleted.
 pub(super) const JOURNAL_FORMAT: u32 = 2;

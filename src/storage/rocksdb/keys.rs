@@ -7,12 +7,15 @@
 //! | `default` | `a`, partition u32, marker offset u64 | `AbortedTransaction` |
 //! | `default` | `c` | number of the last commit u64, last synced commit before it u64 |
 //! | `default` | `j` | where that commit ends in the journal: a `Position` |
+//! | `default` | `m` | the metadata stamp: term id u64, offset u64 |
 //! | `default` | `n` | the next unused partition id u32 |
 //! | `default` | `o`, table number u64 | optional: which segments a damaged table pins (`reclaim::illegible`) |
 //! | `default` | `p`, partition u32 | `PartitionMeta` |
 //! | `default` | `s`, partition u32, offset u64 | producer snapshot |
 
 use super::super::log_store::LocalPartitionId;
+use rookery_raft::history::{Stamp, TermId};
+use rookery_raft::ids::MetadataOffset;
 
 /// The column family of the time index.
 pub const TIME: &str = "time";
@@ -22,6 +25,8 @@ pub const DEFAULT: &str = "default";
 pub const COMMIT: &[u8] = b"c";
 /// The key of the place where replay begins.
 pub const JOURNAL_END: &[u8] = b"j";
+/// The key of the metadata stamp.
+pub const STAMP: &[u8] = b"m";
 /// The key of the next unused partition id.
 pub const NEXT_PARTITION: &[u8] = b"n";
 /// First byte of the keys of partition metadata.
@@ -80,4 +85,16 @@ pub fn aborted_key(partition: LocalPartitionId, marker_offset: i64) -> [u8; 13] 
 /// The marker offset of a key made by [`aborted_key`], if it is one of this partition.
 pub fn offset_of_aborted(partition: LocalPartitionId, key: &[u8]) -> Option<i64> {
     offset_of(partition, key.strip_prefix(&[ABORTED_PREFIX])?)
+}
+
+/// The value of [`STAMP`].
+pub fn encode_stamp(stamp: Stamp) -> Vec<u8> {
+    [stamp.term_id.0.to_be_bytes(), stamp.offset.0.to_be_bytes()].concat()
+}
+
+/// The inverse of [`encode_stamp`].
+pub fn decode_stamp(value: &[u8]) -> Option<Stamp> {
+    let (term_id, offset) = value.split_first_chunk()?;
+    let offset = MetadataOffset(i64::from_be_bytes(offset.try_into().ok()?));
+    Some(Stamp { term_id: TermId(u64::from_be_bytes(*term_id)), offset })
 }

@@ -23,7 +23,7 @@ use super::super::log_store::{
 use super::super::partition_meta::PartitionMeta;
 use super::super::time_index::TimeIndexEntry;
 use super::commit::{CommitQueue, CommitThread};
-use super::data_directory::{DataDirectory, DirectoryError, FORMAT_VERSION, JOURNAL_FORMAT, Part};
+use super::data_directory::{COMPACTION_FORMAT, DataDirectory, DirectoryError, JOURNAL_FORMAT, Part, STAMP_FORMAT};
 use super::database::{Database, class_family, family_names, time_index};
 use super::errors::{damaged, directory_error, store_error};
 use super::ffi::flush_pace::FlushPace;
@@ -44,13 +44,14 @@ use ::rocksdb::{
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rookery_raft::history::Stamp;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -91,8 +92,8 @@ pub struct RocksDbStore {
     path: PathBuf,
     /// Held while the store starts, while a loss is acknowledged, and while the format is raised.
     directory: Arc<Mutex<DataDirectory>>,
-    /// Set once the directory is known to have [`FORMAT_VERSION`] on disk.
-    is_format_raised: Arc<AtomicBool>,
+    /// The directory is known to have at least this format on disk.
+    raised_format: Arc<AtomicU32>,
     identity: StoreIdentity,
     config: RocksDbConfig,
     generation: AtomicU64,
@@ -128,7 +129,7 @@ impl RocksDbStore {
             open_mark: OpenMark::of(directory.path()),
             identity: StoreIdentity { directory_id: directory.directory_id(), cluster_id },
             directory: Arc::new(Mutex::new(directory)),
-            is_format_raised: Arc::default(),
+            raised_format: Arc::default(),
             config,
             generation: AtomicU64::new(0),
             next_partition: AtomicU32::new(0),
@@ -362,12 +363,15 @@ impl RocksDbStore {
     }
 
     /// Has the commit thread raise the directory's format before it commits any later write.
-    fn raise_format_first(&self, queue: &CommitQueue) -> Result<(), StorageError> {
+    fn raise_format_first(&self, queue: &CommitQueue, format: u32) -> Result<(), StorageError> {
+        if self.raised_format.load(Ordering::Acquire) >= format {
+            return Ok(());
+        }
         let directory = self.directory.clone();
-        let is_raised = self.is_format_raised.clone();
+        let raised = self.raised_format.clone();
         queue.post(move |_| {
-            directory.lock().raise_format(FORMAT_VERSION).map_err(directory_error)?;
-            is_raised.store(true, Ordering::Release);
+            directory.lock().raise_format(format).map_err(directory_error)?;
+            raised.fetch_max(format, Ordering::AcqRel);
             Ok(())
         })
     }
@@ -571,8 +575,10 @@ impl LogStore for RocksDbStore {
             return Err(StorageError::StaleGeneration { held: generation, current });
         }
         let queue = self.commit_queue(generation)?;
-        if write.ops.contains(&ExtendedOp::RaiseFormat) && !self.is_format_raised.load(Ordering::Acquire) {
-            self.raise_format_first(&queue)?;
+        if write.is_stamp() {
+            self.raise_format_first(&queue, STAMP_FORMAT)?;
+        } else if write.ops.contains(&ExtendedOp::RaiseFormat) {
+            self.raise_format_first(&queue, COMPACTION_FORMAT)?;
         }
         queue.push(write, done, ticket)
     }
@@ -615,6 +621,11 @@ impl LogStore for RocksDbStore {
             }
             Ok(found)
         })
+    }
+
+    fn stamp(&self) -> Result<Option<Stamp>, StorageError> {
+        let value = self.read(|db| db.get(keys::STAMP).map_err(store_error))?;
+        value.map(|value| keys::decode_stamp(&value).ok_or_else(|| damaged("the metadata stamp"))).transpose()
     }
 
     fn index_summary(&self) -> Option<IndexSummary> {

@@ -4,7 +4,7 @@ use super::super::log_class::LogClass;
 use super::super::log_store::{ExtendedOp, ExtendedWrite, LocalPartitionId, StoreOp};
 use super::changes::{Changes, FamilyId};
 use super::index::Index;
-use super::keys::{aborted_key, meta_key, offset_key, snapshot_key};
+use super::keys::{STAMP, aborted_key, encode_stamp, meta_key, offset_key, snapshot_key};
 use crate::storage::journal::{Location, Record};
 
 /// Adds the operations of a write.
@@ -42,6 +42,7 @@ pub fn add<'a>(index: &Index, batch: &mut Changes, record: &mut Record<'a>, exte
         match op {
             // The store has queued that ahead of this write.
             ExtendedOp::RaiseFormat => {}
+            ExtendedOp::PutStamp(stamp) => batch.put(FamilyId::DEFAULT, STAMP, &encode_stamp(*stamp)),
             ExtendedOp::PutStaged { class, last_offset, batch: staged } => {
                 batch.put(index.class_id(*class), &offset_key(id, *last_offset), &staged.location);
             }

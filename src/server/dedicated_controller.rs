@@ -1,0 +1,29 @@
+//! A voter without the broker role reports that, so that new topics do not wait for its broker.
+
+use super::context::NodeContext;
+use crate::broker::Metadata;
+use rookery_raft::controller::ControllerCommand;
+use rookery_raft::image::MetadataImage;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Sends the report whenever the metadata lacks it.
+pub(super) fn spawn_report(node: &NodeContext) {
+    let me = node.config.node_id;
+    let channel = node.controller_channel();
+    let mut images = node.metadata.images();
+    node.tasks.spawn(async move {
+        let report = ControllerCommand::DedicatedController(me);
+        let is_due =
+            |image: &Arc<MetadataImage>| image.cluster.expects_broker_on(me) && report.check_supported(image).is_ok();
+        while images.wait_for(is_due).await.is_ok() {
+            if let Err(error) = channel.command(report.clone(), TIMEOUT).await {
+                tracing::debug!(%error, "cannot report that this node is a dedicated controller; retrying");
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    });
+}
