@@ -178,7 +178,9 @@ pub fn cannot_open(directory: &DataDirectory, error: &QuorumError) -> StartError
     let path = directory.path();
     StartError::Metadata(match error {
         QuorumError::Config(_) => error.to_string(),
-        QuorumError::Storage(QuorumStorageError::DiskFull(_) | QuorumStorageError::TooNew { .. }) => {
+        QuorumError::Storage(
+            QuorumStorageError::DiskFull(_) | QuorumStorageError::TooNew { .. } | QuorumStorageError::Closed(_),
+        ) => {
             format!("{}: {error}", path.display())
         }
         // A missing table or snapshot shows as an I/O error or as a failure of Raft.

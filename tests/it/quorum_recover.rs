@@ -69,10 +69,9 @@ fn create(cluster: &Cluster, topic: &str, replicas: &str) {
 
 fn wait_for_records(cluster: &Cluster, i: usize, topic: &str) {
     cluster.until("the partitions have leaders", || {
-        let listed = cluster.rookery_fallible(&["topic", "describe", topic, "--output", "json"], "");
         let why = |number| cluster.get(i, &format!("/admin/v1/why/partitions/{topic}/{number}"));
-        let leads = |number| why(number).is_some_and(|why| !why["summary"].to_string().contains("leader none"));
-        (listed.status.success() && (0..3).all(leads)).then_some(())
+        let leads = |number| why(number).is_some_and(|why| why["summary"].to_string().contains("(epoch "));
+        (0..3).all(leads).then_some(())
     });
     cluster.until("all records are readable", || (cluster.consume(topic) == expected(300)).then_some(()));
 }
@@ -116,6 +115,7 @@ fn one_disk_of_three_serves_every_record_and_grows_back_to_three_voters() {
     assert_eq!(plan["partitions_without_replica"].as_array().unwrap().len(), 2, "{plan}");
     let recovered = recover(&data, &[]).unwrap();
     assert_eq!(recover(&data, &[]).unwrap(), recovered);
+    assert_refused(&data, &["--join"], "must keep its metadata log");
     start(&mut cluster, survivor);
     wait_for_records(&cluster, survivor, "t");
     assert!(repair(&cluster, survivor, "recovery").unwrap().contains("--finish"));
@@ -163,6 +163,22 @@ fn an_old_majority_stays_out_until_it_joins_with_its_partition_logs() {
     adopt("newer").unwrap();
     assert_eq!(online(&cluster, 0, &["--finish"]).unwrap()["unknown_logs"], json!([]));
     assert_eq!(cluster.consume("newer"), expected(300));
+}
+
+#[test]
+fn the_elections_prefer_the_longer_logs_of_a_node_that_joins_before_the_start() {
+    let mut cluster = Cluster::start(3);
+    cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
+    cluster.produce("t", 0..100);
+    cluster.kill(0);
+    cluster.produce("t", 100..300);
+    (1..3).for_each(|i| cluster.kill(i));
+    recover(&cluster.data_dir(0), &[]).unwrap();
+    recover(&cluster.data_dir(1), &["--join"]).unwrap();
+    cluster.launch(1);
+    cluster.wait_for_reason(1, "controller");
+    start(&mut cluster, 0);
+    wait_for_records(&cluster, 0, "t");
 }
 
 /// A running broker with the topics `a` and `b`, and a stopped controller from before them.
@@ -245,7 +261,8 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
     assert_refused(&cluster.data_dir(3), &[], "run this command on a controller");
     cluster.kill(0);
     assert_refused(&data, &[], "the quorum is alive");
-    assert_refused(&data, &["--join"], "no active controller of a recovered cluster");
+    cluster.until("another voter is active", || cluster.get(1, "/admin/v1/quorum")?["leader"].as_i64());
+    assert_refused(&data, &["--join"], "nothing to join");
     cluster.kill(1);
     assert_refused(&data, &[], "the quorum is alive");
     cluster.pause(2);

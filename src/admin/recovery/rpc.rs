@@ -3,6 +3,7 @@
 //! No request changes anything or needs a controller. An older node responds with an error.
 
 use crate::broker::{LocalMetadata, Metadata, MetadataCell};
+use crate::peer::message::{decode, encode};
 use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
 use crate::replica::ReplicaLane;
 use crate::storage::blocking;
@@ -11,7 +12,6 @@ use rookery_raft::history::Stamp;
 use rookery_raft::ids::{MetadataOffset, NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, read_snapshot, write_snapshot};
 use rookery_raft::record::Voter;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub(crate) async fn image(peers: &PeerPool, node: NodeId, offset: MetadataOffset
     let mut bytes = Vec::new();
     while bytes.len() < IMAGE_BYTES_MAX {
         let request = encode(&ChunkRequest { offset, position: bytes.len() });
-        let chunk = peers.call(node, Lane::Replication, KIND_IMAGE, vec![request], CHUNK_TIMEOUT).await?;
+        let chunk = peers.call(node, Lane::Replication, KIND_IMAGE, request, CHUNK_TIMEOUT).await?;
         bytes.extend_from_slice(&chunk);
         if chunk.len() < CHUNK_BYTES {
             return read_snapshot(&bytes[..]).map_err(failed);
@@ -129,12 +129,12 @@ impl RecoveryService {
 impl PeerService for RecoveryService {
     fn call(&self, _: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
-            Ok(vec![match kind {
+            Ok(match kind {
                 KIND_METADATA_STATE => encode(&self.state()),
-                KIND_IMAGE => self.chunk(decode(&body)?).await?,
+                KIND_IMAGE => vec![self.chunk(decode(&body)?).await?],
                 KIND_UNKNOWN_LOGS => encode(&self.unknown_logs().await?),
                 _ => return Err(PeerError::UnknownKind(kind)),
-            }])
+            })
         })
     }
 
@@ -145,12 +145,4 @@ impl PeerService for RecoveryService {
 
 fn failed(why: impl ToString) -> PeerError {
     PeerError::Service { code: 1, message: why.to_string().into() }
-}
-
-fn encode(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("a message is plain data").into()
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, PeerError> {
-    rmp_serde::from_slice(body).map_err(|_| failed("malformed message"))
 }

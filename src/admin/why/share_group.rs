@@ -142,7 +142,7 @@ impl PartitionFacts {
             return trouble(
                 "stalled",
                 error,
-                "check `rookery health` on the leader; `rookery group reset` skips records",
+                "check `rookery health` on the leader; with the consumers stopped, `rookery group reset` skips records",
             );
         }
         let limit = inspection.stall.filter(|stall| *stall != Stall::GroupDelay);

@@ -32,8 +32,8 @@ const ONLINE: [&str; 2] = ["adopt", "finish"];
 #[command(after_help = "\
 Steps:
   rookery quorum recover --data-dir DIR --dry-run   on each stopped controller: compare what is lost
-  rookery quorum recover --data-dir DIR             on ONE of them, which becomes the only voter; start it
-  rookery quorum recover --data-dir DIR --join      on each other controller that kept its disk; start it
+  rookery quorum recover --data-dir DIR             on ONE of them, which becomes the only voter
+  rookery quorum recover --data-dir DIR --join      on each other controller that kept its disk; then start all
   rookery quorum add ID                             for each controller that should vote again
   rookery quorum recover --finish --dry-run         list the logs that the recovered metadata lacks
   rookery quorum recover --adopt TOPIC_ID=NAME      keep such logs as a topic

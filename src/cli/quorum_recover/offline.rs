@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 const RECOVERED: &str = "\
 is the only voter; its partition data is unchanged.
-1. Start it, together with the brokers that kept their data.
-2. On each other controller that kept its disk, run `rookery quorum recover --join --data-dir DIR`, and start it.
+1. On each other controller that kept its disk, run `rookery quorum recover --join --data-dir DIR`.
+2. Start or restart every node that kept its data, and this one last.
 3. Start the replacement nodes, and run `rookery quorum add ID` for each controller.
 4. Run `rookery quorum recover --finish --dry-run`, and then without --dry-run.";
 const JOINED: &str = "\
@@ -83,22 +83,21 @@ pub async fn join(arguments: &QuorumRecoverArguments, path: &Path) -> Result<()>
     let me = directory.voter_id();
     let image = quorum_recover::last_known(&directory).unwrap_or_default();
     let survey = Survey::take(arguments, cluster_id, &image).await?;
-    let recovered = survey.states().find(|(_, state)| state.is_active_controller && state.recovered_at.is_some());
-    let (controller, state) = recovered.context(
-        "no active controller of a recovered cluster responds: recover one controller without --join and start it, \
-         or name its peer address with --nodes",
-    )?;
-    ensure!(
-        state.voters.iter().all(|voter| voter.id != me),
-        "node {} is a voter of the recovered cluster: start it, or use `rookery quorum rebuild` if its log is damaged",
-        me.node_id
-    );
+    // The recovered node need not run: all survivors should be ready for the first elections.
+    let is_needed = match survey.states().find(|(_, state)| state.is_active_controller) {
+        Some((id, MetadataState { recovered_at: None, .. })) => {
+            bail!("node {id} is the active controller of a quorum that was not recovered: there is nothing to join")
+        }
+        Some((_, state)) => state.voters.iter().any(|voter| voter.id == me),
+        None => matches!(image.cluster.voters(), [only] if only.id == me),
+    };
+    ensure!(!is_needed, "node {} is a current voter, so it must keep its metadata log: start it", me.node_id);
     let loss = format!(
-        "node {} gives up its metadata, which ends at offset {}, for that of node {controller}",
+        "node {} gives up its metadata, which ends at offset {}; another controller must have been recovered",
         me.node_id, image.offset
     );
     if arguments.dry_run {
-        let plan = json!({ "node_id": me.node_id, "metadata_offset": image.offset, "source": controller });
+        let plan = json!({ "node_id": me.node_id, "metadata_offset": image.offset });
         return arguments.output.show(&plan, || loss);
     }
     arguments.confirm.ask([loss], "Join the recovered cluster?")?;

@@ -48,7 +48,7 @@ pub(super) fn expect_database(quorum: &Path) -> Result<(), QuorumStorageError> {
     match current.try_exists() {
         Ok(true) => Ok(()),
         // Not `Lost`, which a node repairs by rebuilding its log.
-        Ok(false) if !quorum.exists() && quorum.with_file_name(RECOVERED).exists() => Err(QuorumStorageError::Io(
+        Ok(false) if !quorum.exists() && quorum.with_file_name(RECOVERED).exists() => Err(QuorumStorageError::Closed(
             "a recovery was interrupted; run `rookery quorum recover` again to complete it".to_owned(),
         )),
         Ok(false) => Err(QuorumStorageError::Lost(format!("{} is missing", current.display()))),
