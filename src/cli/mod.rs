@@ -6,6 +6,7 @@
 mod acl;
 mod address;
 mod audit;
+mod backup;
 mod balancer;
 mod bench;
 mod broker;
@@ -109,6 +110,8 @@ Needs only --bootstrap. A run fails if records are missing, duplicated or corrup
     Acl(Box<acl::AclArguments>),
     Quota(quota::QuotaArguments),
     Audit(audit::AuditArguments),
+    Backup(backup::BackupArguments),
+    Restore(backup::RestoreArguments),
     Health(health::HealthArguments),
     Doctor(Box<doctor::DoctorArguments>),
     /// Print completions for a shell
@@ -173,6 +176,8 @@ fn execute() -> u8 {
         Command::Acl(arguments) => acl::run(*arguments),
         Command::Audit(arguments) => audit::run(arguments),
         Command::Quota(arguments) => block_on(quota::run(arguments)),
+        Command::Backup(arguments) => backup::back_up(&arguments),
+        Command::Restore(arguments) => backup::restore(&arguments),
         Command::Health(arguments) => health::show(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Completions { shell } => completions(shell),

@@ -10,6 +10,7 @@
 
 use super::room::Room;
 use crate::stalls::{Kind, Stalls, Work};
+use crate::storage::backup;
 use crate::storage::disk_quota::DiskQuota;
 use crate::storage::disk_reserve::DiskReserve;
 use crate::storage::disk_space::{FileSystemSpace, SpaceGauge, SpacePressure, SpaceReading, Watermarks};
@@ -26,6 +27,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The interval while [`AMPLE_BYTES`] are free above the soft watermark.
@@ -84,6 +86,7 @@ impl SpaceWatch {
         let mut next = Instant::now();
         // Beside the measurements: it may have to be written.
         let mut making: Option<tokio::task::JoinHandle<()>> = None;
+        let _releasing = AbortOnDropHandle::new(tokio::spawn(self.clone().release_backup_pins(stalls.clone())));
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -112,6 +115,24 @@ impl SpaceWatch {
         let reading = self.reading.borrow();
         let headroom = reading.space.available.saturating_sub(self.watermarks.within(reading.space.total).soft);
         if reading.level == DiskSpace::Ample && headroom > AMPLE_BYTES { AMPLE_INTERVAL } else { INTERVAL }
+    }
+
+    /// Frees the files that a killed backup holds. Those of a running one are freed before the node
+    /// would have to refuse records.
+    async fn release_backup_pins(self: Arc<Self>, stalls: Stalls) {
+        let mut stall = stalls.guard(Work::new(Kind::Storage, "release the files of a backup"));
+        loop {
+            let is_short = {
+                let SpaceReading { level, space, .. } = &*self.reading.borrow();
+                *level != DiskSpace::Ample || space.available / 2 < self.watermarks.within(space.total).soft
+            };
+            let path = self.path.clone();
+            match crate::storage::blocking(move || backup::release_pins(&path, is_short)).await {
+                Some(Err(error)) => stall.failed(error),
+                _ => stall.succeeded(),
+            }
+            tokio::time::sleep(until_tick(self.interval())).await;
+        }
     }
 
     async fn make_reserve(self: Arc<Self>, stalls: Stalls) {

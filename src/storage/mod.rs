@@ -29,6 +29,7 @@
 //! | `rocksdb` | the store: commit thread, index, recovery, freeing of space; the metadata log |
 //! | `fs` | file system helpers for those two |
 //! | `saved_tails` | files with the records that a follower has truncated |
+//! | `backup` | backup and restore of a data directory |
 //! | [`disk_space`], [`disk_reserve`] | disk watermarks; space set aside for a full disk |
 //! | [`open_files`] | how many files and connections the process may have open |
 //!
@@ -49,6 +50,7 @@
 
 mod aborted_index;
 pub(crate) mod allocator;
+pub(crate) mod backup;
 mod batch_header;
 mod blocking;
 mod checksum;

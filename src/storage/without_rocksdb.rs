@@ -118,6 +118,27 @@ impl LogStore for RocksDbStore {
     }
 }
 
+pub mod no_backup {
+    use super::{NO_ENGINE, Path, io};
+    use crate::storage::backup::{BackupSummary, ExpectedOrigin, NewCluster, OnProgress, RestoredNode};
+
+    macro_rules! refused {
+        ($(fn $name:ident($($parameter:ty),*) -> $result:ty;)*) => {
+            $(pub(crate) fn $name($(_: $parameter),*) -> io::Result<$result> {
+                Err(io::Error::other(NO_ENGINE))
+            })*
+        };
+    }
+
+    refused! {
+        fn create(&Path, &Path, bool, OnProgress) -> BackupSummary;
+        fn verify(&Path, ExpectedOrigin, OnProgress) -> BackupSummary;
+        fn restore(&Path, &Path, ExpectedOrigin, Option<&NewCluster>, OnProgress) -> RestoredNode;
+        fn make_new_cluster(&Path, &NewCluster) -> RestoredNode;
+        fn release_pins(&Path, bool) -> ();
+    }
+}
+
 pub fn exit_process(code: u8) -> ! {
     std::process::exit(code.into())
 }

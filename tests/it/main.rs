@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `authentication` | SCRAM credentials, delegation tokens, a flood of logins |
 //! | `authorization` | ACLs on every API and version, compared with Kafka; sessions; indirect access |
+//! | `backup` | backups under load, restores of a node and of a cluster, kills and refusals |
 //! | `bench` | the load tool: what it says is what is there |
 //! | `brokers` | brokers join, get their share, are emptied and leave, under load |
 //! | `cluster` | records survive kill -9 of any node and of all; a node alone is a cluster |
@@ -56,6 +57,7 @@ mod authentication;
 #[cfg(feature = "rocksdb")]
 mod authorization;
 #[cfg(feature = "rocksdb")]
+mod backup;
 mod bad_frames;
 #[cfg(feature = "rocksdb")]
 mod bad_input;

@@ -1,4 +1,4 @@
-//! The commands of the README and of getting started work as written.
+//! The commands of the README, of getting started and of the backup page work as written.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -75,4 +75,9 @@ fn the_commands_of_the_readme_work() {
 #[test]
 fn the_commands_of_getting_started_work() {
     follow("docs/getting-started.md", &["book", "lamp", "broker 3"]);
+}
+
+#[test]
+fn the_commands_of_the_backup_page_work() {
+    follow("docs/backup.md", &["Verified backups/1", "restored: book", "drill: book"]);
 }

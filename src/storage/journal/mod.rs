@@ -14,6 +14,7 @@
 //! | `location` | what the index stores in place of a batch |
 //! | `reader` | reads batches by location |
 //! | `doorkeeper`, `scattered` | which reads bypass the page cache; parallel reads with Linux AIO |
+//! | `uncached` | reads a file with direct I/O, for a backup |
 //! | `appender`, `buffer` | writes with direct I/O; aligned memory |
 //!
 //! | a segment | becomes | when |
@@ -42,16 +43,18 @@ mod scattered;
 mod segment;
 mod segment_id;
 mod trash;
+mod uncached;
 
 pub use appender::{Appender, takes_direct_io};
 pub use commit_numbers::{COMMIT_VALUE, CommitNumbers};
 pub use location::Location;
-pub use record::{Position, Record, check_segments, replay};
+pub use record::{Position, Record, check_segments, replay, written_end};
 #[cfg(test)]
 pub use salvage::Body;
 pub use salvage::matches_its_crc;
 pub use segment::Segments;
 pub use segment_id::{SEGMENT_BYTES, SegmentId};
+pub use uncached::UncachedFile;
 
 use super::log_store::Durability;
 use std::io;

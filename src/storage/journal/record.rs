@@ -31,6 +31,7 @@ use super::location::Location;
 use super::salvage::Body;
 use super::segment::Segments;
 use super::segment_id::SegmentId;
+use super::uncached::UncachedFile;
 use crate::storage::checksum::{self, Bit};
 use crate::storage::error::StorageError;
 use crate::storage::fs::io_error;
@@ -169,6 +170,32 @@ pub fn check_segments(directory: &Path, from: Option<Position>) -> Result<(), St
         "{} is missing (an empty file of that name accepts the loss of its records and all later ones)",
         directory.join(absent.name()).display()
     )))
+}
+
+/// Where the newest intact record ends, while another process may be appending. All earlier records
+/// are written by then. `commit` is the one that ends at the checkpoint `from`. Only reads.
+pub fn written_end(directory: &Path, from: Position, commit: u64) -> std::io::Result<Position> {
+    let ids = Segments::list_in(directory)?.into_iter().map(|segment| segment.id);
+    for segment in ids.filter(|id| id.is_journal() && *id >= from.segment).rev() {
+        let start = if segment == from.segment { from.offset } else { 0 };
+        let mut file = UncachedFile::open(&directory.join(segment.name()))?;
+        let mut content = Vec::new();
+        while let chunk @ [_, ..] = file.read_chunk(start + content.len() as u64..u64::MAX)? {
+            content.extend_from_slice(chunk);
+        }
+        let mut at = 0;
+        let mut end = None;
+        while let Some(found) = next_record(&content, &mut at, from.salt) {
+            // A recycled segment also holds records from before the checkpoint.
+            if found.is_body_intact && found.numbers.commit > commit {
+                end = Some(start + at as u64);
+            }
+        }
+        if let Some(offset) = end {
+            return Ok(Position { segment, offset, ..from });
+        }
+    }
+    Ok(from)
 }
 
 /// Gives `apply` the commits behind `known.commit`, which ends at `from`, as far as they are there

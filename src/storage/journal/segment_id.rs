@@ -21,11 +21,11 @@ impl SegmentId {
         self.0.is_multiple_of(2)
     }
 
-    pub(super) fn name(self) -> String {
+    pub fn name(self) -> String {
         format!("{:010}.{}", self.0, if self.is_journal() { "journal" } else { "moved" })
     }
 
-    pub(super) fn of_name(name: &str) -> Option<Self> {
+    pub fn of_name(name: &str) -> Option<Self> {
         name.split_once('.')?.0.parse().ok().map(Self).filter(|id| id.name() == name)
     }
 }

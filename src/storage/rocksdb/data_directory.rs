@@ -24,7 +24,9 @@ pub(super) const COMPACTION_FORMAT: u32 = 3;
 pub(super) const JOURNAL_FORMAT: u32 = 2;
 pub(super) const PROPERTIES: &str = "directory.json";
 const ADDRESSES: &str = "addresses.json";
-const LOCK: &str = "directory.lock";
+pub(super) const LOCK: &str = "directory.lock";
+/// Present until `rookery restore` has finished with the directory.
+pub(super) const RESTORING: &str = "restore.partial";
 
 /// Why a directory cannot be used. Each is one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -119,6 +121,14 @@ pub struct DataDirectory {
 impl DataDirectory {
     /// Opens the directory of a node, or makes it: an empty or missing one gets a fresh directory id.
     pub fn open(path: &Path, node_id: NodeId) -> Result<Self, DirectoryError> {
+        if path.join(RESTORING).exists() {
+            let source = io::Error::other("`rookery restore` has not finished here: wait for it, or run it again");
+            return Err(DirectoryError::Io { path: path.to_owned(), source });
+        }
+        Self::open_or_create(path, node_id)
+    }
+
+    fn open_or_create(path: &Path, node_id: NodeId) -> Result<Self, DirectoryError> {
         let io_error = |source| DirectoryError::Io { path: path.to_owned(), source };
         if !path.exists() {
             fs::create_dir_all(path).map_err(io_error)?;
@@ -180,7 +190,7 @@ impl DataDirectory {
         let text = fs::read(&file).map_err(|source| DirectoryError::Io { path: file.clone(), source })?;
         let owner = serde_json::from_slice::<Owner>(&text);
         let owner = owner.map_err(|error| DirectoryError::Damaged { path: file, reason: error.to_string() })?;
-        Self::open(path, owner.node_id)
+        Self::open_or_create(path, owner.node_id)
     }
 
     /// Where it is.
@@ -297,12 +307,15 @@ fn to_json(properties: &Properties) -> Vec<u8> {
     serde_json::to_vec_pretty(properties).expect("numbers and ids have a JSON form")
 }
 
-/// Whether there is anything but hidden files and what a file system or an earlier start leaves.
+/// Whether a file is hidden, or one that a file system or an earlier start leaves.
+pub(super) fn is_stray(name: &std::ffi::OsStr) -> bool {
+    let strays = [LOCK, "directory.json.tmp", "lost+found", "Thumbs.db", "desktop.ini", "@eaDir"];
+    name.as_encoded_bytes().starts_with(b".") || strays.iter().any(|stray| name == *stray)
+}
+
 fn holds_something(path: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(path)? {
-        let name = entry?.file_name();
-        let strays = [LOCK, "directory.json.tmp", "lost+found", "Thumbs.db", "desktop.ini", "@eaDir"];
-        if !name.as_encoded_bytes().starts_with(b".") && strays.iter().all(|stray| name != *stray) {
+        if !is_stray(&entry?.file_name()) {
             return Ok(true);
         }
     }

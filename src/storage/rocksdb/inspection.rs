@@ -17,7 +17,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Extensions of files that hold data. None exists before the first `CURRENT` is durable.
-const DATA_FILES: [&str; 5] = ["sst", "blob", "log", "journal", "moved"];
+pub const DATA_FILES: [&str; 5] = ["sst", "blob", "log", "journal", "moved"];
 
 /// Opens the tables of a database read-only, without its write-ahead log. `None` if the directory
 /// is absent or holds no data. Fails with `Corrupt`, naming the file, if `CURRENT`, the manifest or

@@ -34,6 +34,7 @@
 //! | `quorum_log` | `QuorumLog`: the metadata log, in a RocksDB of its own |
 //! | `quorum_recover` | swaps in a recovered metadata log on a stopped node |
 //! | `quorum_rebuild` | replaces a damaged metadata log on a stopped node |
+//! | `backup` | copies a running or stopped directory, and restores the copy |
 //! | `witness` | decides before an open whether synced data is missing |
 //! | `wal_scan` | reads commit numbers from the metadata log's write-ahead log |
 //! | `sync_mark` | records the last synced commit in a file outside RocksDB |
@@ -61,6 +62,7 @@
 //! RocksDB does, in its manifest and in the metadata log's write-ahead log: those also assume that
 //! such a sector is left old or new, and are protected by the mark alone where it is not.
 
+pub(super) mod backup;
 mod changes;
 mod commit;
 #[cfg(test)]

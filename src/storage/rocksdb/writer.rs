@@ -115,7 +115,8 @@ pub fn recover(db: &Database, segments: &Segments, synced: u64) -> Result<u64, S
     })
 }
 
-fn journal_end(db: &Database, tier: ReadTier) -> Result<Option<Position>, StorageError> {
+/// Where the last commit of the index ends in the journal.
+pub fn journal_end(db: &Database, tier: ReadTier) -> Result<Option<Position>, StorageError> {
     let mut options = ReadOptions::default();
     options.set_read_tier(tier);
     let value = db.get_opt(JOURNAL_END, &options).map_err(store_error)?;

@@ -1,0 +1,173 @@
+//! `rookery backup` and `rookery restore`: they work on directories, not through a node's API.
+
+use super::output::{self, OutputArgument, counted};
+use crate::admin::rfc3339;
+use crate::storage::backup::{self, BackupProgress, BackupSummary, ExpectedOrigin, NewCluster, RestoredNode};
+use crate::storage::open_files;
+use anyhow::Result;
+use clap::{ArgGroup, Args};
+use indicatif::{BinaryBytes, ProgressBar};
+use rookery_raft::ids::{ClusterId, NodeId};
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// Between two lines of progress, where standard error is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Write a verified copy of a running or stopped node
+#[derive(Args)]
+#[command(after_help = "\
+Run it on the node's machine, as the owner of the data directory. The backup holds every record and credential of \
+that node. An interrupted run can be repeated.
+
+  rookery backup --data-dir /var/lib/rookery --to /backups/monday")]
+pub struct BackupArguments {
+    /// The node's data directory
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// A new or empty directory for the backup
+    #[arg(long, value_name = "BACKUP")]
+    to: PathBuf,
+    /// Keep the backup even if some records fail their checksums
+    #[arg(long)]
+    allow_damage: bool,
+    #[command(flatten)]
+    throttle: ThrottleArgument,
+    #[command(flatten)]
+    output: OutputArgument,
+}
+
+/// Restore a node from a backup, or make copies of nodes a new cluster
+#[derive(Args)]
+#[command(group(ArgGroup::new("part").args(["peer", "join"]).requires("new_cluster")))]
+#[command(after_help = "\
+Run it once for each node, as the user that runs the node. An interrupted run can be repeated.
+
+  rookery restore --from /backups/monday --dry-run
+  rookery restore --from /backups/monday --data-dir /var/lib/rookery
+
+A copy that runs beside its original must be a new cluster. Begin with the controller that has the newest metadata. \
+Without --from, this converts a volume snapshot or a plain copy in DIR, which cannot be undone.
+
+  rookery restore --from BACKUP --data-dir DIR --new-cluster --peer 10.1.0.1:9192    prints the new cluster id
+  rookery restore --from BACKUP --data-dir DIR --new-cluster --join ID               for each other node")]
+pub struct RestoreArguments {
+    /// A directory that `rookery backup` wrote
+    #[arg(long, value_name = "BACKUP", required_unless_present = "new_cluster")]
+    from: Option<PathBuf>,
+    /// The node's data directory; with --from it must be new or empty
+    #[arg(long, value_name = "DIR", required_unless_present = "dry_run")]
+    data_dir: Option<PathBuf>,
+    /// Only verify and describe the backup
+    #[arg(long, requires = "from")]
+    dry_run: bool,
+    /// Refuse a backup of any other node
+    #[arg(long, value_name = "ID", requires = "from")]
+    node_id: Option<i32>,
+    /// Refuse a backup of any other cluster
+    #[arg(long, value_name = "ID", requires = "from")]
+    cluster_id: Option<ClusterId>,
+    /// Assign a new cluster id, and drop the stored addresses
+    #[arg(long, requires = "part")]
+    new_cluster: bool,
+    /// For the first node of the new cluster: its address in controller.quorum.voters
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::quorum_recover::peer_address)]
+    peer: Option<String>,
+    /// For each other node: the cluster id that the first restore printed
+    #[arg(long, value_name = "ID")]
+    join: Option<ClusterId>,
+    #[command(flatten)]
+    throttle: ThrottleArgument,
+    #[command(flatten)]
+    output: OutputArgument,
+}
+
+#[derive(Args)]
+struct ThrottleArgument {
+    /// Limit reading, in bytes per second, such as 50MB
+    #[arg(long, value_name = "BYTES", value_parser = super::reassign::rate)]
+    throttle: Option<u64>,
+}
+
+pub fn back_up(arguments: &BackupArguments) -> Result<()> {
+    // RocksDB opens all tables. If the limit stays too low, its error says so.
+    let _ = open_files::allow_most();
+    let BackupArguments { data_dir, to, allow_damage, throttle, output } = arguments;
+    let summary = backup::create(data_dir, to, *allow_damage, &mut Meter::reporter(throttle))?;
+    output.show(&summary, || format!("Wrote and verified {}.\n{}", to.display(), describe(&summary)))
+}
+
+pub fn restore(arguments: &RestoreArguments) -> Result<()> {
+    let RestoreArguments { from, throttle, output, .. } = arguments;
+    let origin = ExpectedOrigin { node_id: arguments.node_id.map(NodeId), cluster_id: arguments.cluster_id };
+    let Some(data_dir) = arguments.data_dir.as_ref().filter(|_| !arguments.dry_run) else {
+        let from = from.as_ref().expect("--dry-run requires --from");
+        let summary = backup::verify(from, origin, &mut Meter::reporter(throttle))?;
+        return output.show(&summary, || format!("Verified {}.\n{}", from.display(), describe(&summary)));
+    };
+    let founder = arguments.peer.clone().map(|peer| NewCluster::Found { peer });
+    let new_cluster = founder.or(arguments.join.map(NewCluster::Join));
+    let RestoredNode { node_id, cluster_id } = match from {
+        Some(from) => backup::restore(from, data_dir, origin, new_cluster.as_ref(), &mut Meter::reporter(throttle))?,
+        None => backup::make_new_cluster(data_dir, new_cluster.as_ref().expect("it is required without --from"))?,
+    };
+    let next_steps = match new_cluster {
+        None => "Start it. If you restore the whole cluster, first start the controller with the newest metadata."
+            .to_owned(),
+        Some(NewCluster::Found { .. }) => format!(
+            "Restore each other node with `--new-cluster --join {cluster_id}`, and start all nodes.\n\
+             When all partitions have leaders, run `rookery quorum recover --finish`."
+        ),
+        Some(NewCluster::Join(_)) => {
+            format!("Start it. If it is a controller, then run `rookery quorum add {node_id}`.")
+        }
+    };
+    output.show(&json!({ "node_id": node_id, "cluster_id": cluster_id.to_string() }), || {
+        format!("Restored node {node_id} of cluster {cluster_id} in {}.\n{next_steps}", data_dir.display())
+    })
+}
+
+fn describe(summary: &BackupSummary) -> String {
+    let BackupSummary { node_id, cluster_id, damaged, .. } = summary;
+    let metadata =
+        summary.metadata_offset.map_or("no metadata log".to_owned(), |offset| format!("metadata offset {offset}"));
+    let damage = if *damaged > 0 { format!("\nDamaged batches or tables: {damaged}") } else { String::new() };
+    format!(
+        "Node {node_id} of cluster {cluster_id} at {}: {}, {}, {metadata}{damage}",
+        rfc3339(summary.created_ms),
+        counted(summary.replicas, "replica"),
+        BinaryBytes(summary.bytes)
+    )
+}
+
+/// Shows the progress of one step: as a bar on a terminal, and as lines elsewhere.
+struct Meter {
+    step: &'static str,
+    bar: ProgressBar,
+    next_line: Instant,
+}
+
+impl Meter {
+    /// Returns a callback that shows progress and applies the throttle.
+    fn reporter(argument: &ThrottleArgument) -> impl FnMut(BackupProgress) {
+        let mut current: Option<Self> = None;
+        move |BackupProgress { step, done, total }| {
+            current.take_if(|meter| meter.step != step);
+            let meter = current.get_or_insert_with(|| Self {
+                step,
+                bar: output::progress(total >> 20, format!("MiB, {step}")),
+                next_line: Instant::now(),
+            });
+            meter.bar.set_position(done >> 20);
+            if meter.bar.is_hidden() && meter.next_line <= Instant::now() {
+                output::say(format!("{step}: {} of {}", BinaryBytes(done), BinaryBytes(total)));
+                meter.next_line = Instant::now() + LINE_INTERVAL;
+            }
+            if let Some(rate) = argument.throttle {
+                let due = Duration::from_secs_f64(done as f64 / rate.max(1) as f64);
+                std::thread::sleep(due.saturating_sub(meter.bar.elapsed()));
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Backup and restore of a data directory: requests and results. `rocksdb/backup` does the work.
+#![cfg_attr(not(feature = "rocksdb"), allow(dead_code))]
+
+#[cfg(feature = "rocksdb")]
+pub(crate) use super::rocksdb::backup::{create, make_new_cluster, release_pins, restore, verify};
+#[cfg(not(feature = "rocksdb"))]
+pub(crate) use super::without_rocksdb::no_backup::*;
+use rookery_raft::ids::{ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// What a backup holds. Part of the manifest's format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BackupSummary {
+    /// As Kafka prints it.
+    pub cluster_id: String,
+    pub node_id: NodeId,
+    /// When the backup began, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// The last offset of the metadata log. A node that is only a broker has none.
+    pub metadata_offset: Option<i64>,
+    pub replicas: usize,
+    /// Batches and index tables that failed their checksums, and that the operator accepted.
+    pub damaged: u64,
+    /// The size of all files.
+    pub bytes: u64,
+}
+
+/// How far one step has come, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BackupProgress {
+    pub step: &'static str,
+    pub done: u64,
+    pub total: u64,
+}
+
+/// Receives progress about once per MiB. It may sleep to slow the work down.
+pub(crate) type OnProgress<'a> = &'a mut dyn FnMut(BackupProgress);
+
+/// The node and cluster that a backup must be of. `None` accepts any.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ExpectedOrigin {
+    pub node_id: Option<NodeId>,
+    pub cluster_id: Option<ClusterId>,
+}
+
+/// The part that a copy takes in a new cluster.
+#[derive(Clone, Debug)]
+pub(crate) enum NewCluster {
+    /// Supplies the metadata, as the first voter at this peer address.
+    Found { peer: String },
+    /// Keeps only its partitions, and joins the cluster that another copy has founded.
+    Join(ClusterId),
+}
+
+/// The identity of a directory that is ready to start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RestoredNode {
+    pub node_id: NodeId,
+    pub cluster_id: ClusterId,
+}

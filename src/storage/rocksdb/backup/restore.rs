@@ -1,0 +1,100 @@
+//! The steps of `rookery restore`: check the manifest, copy and verify the files, mark the
+//! directory as restored, and give it a new cluster if that is requested.
+
+use super::super::data_directory::{DataDirectory, PROPERTIES};
+use super::files::{FileSum, Step, at, names_in, plain, refusal, remove};
+use super::manifest::Manifest;
+use super::target::{Target, TargetKind};
+use super::{DATA, LOG_LOST, RESTORED, make_new_cluster};
+use crate::storage::backup::{BackupSummary, ExpectedOrigin, NewCluster, OnProgress, RestoredNode};
+use crate::storage::fs::write_durably;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::{fs, io};
+
+/// Reads a whole backup and compares it with its manifest. Writes nothing. Blocks.
+pub(crate) fn verify(backup: &Path, origin: ExpectedOrigin, report: OnProgress) -> io::Result<BackupSummary> {
+    let manifest = read_manifest(backup, origin)?;
+    let mut step = Step::begin("verifying", manifest.summary.bytes, report);
+    compare_files(backup, &manifest, |file, _| step.sum(file))?;
+    Ok(manifest.summary)
+}
+
+/// Restores a backup into the empty directory `data_dir`, which an error leaves as it was. Blocks.
+pub(crate) fn restore(
+    backup: &Path,
+    data_dir: &Path,
+    origin: ExpectedOrigin,
+    new_cluster: Option<&NewCluster>,
+    report: OnProgress,
+) -> io::Result<RestoredNode> {
+    let manifest = read_manifest(backup, origin)?;
+    match new_cluster {
+        Some(NewCluster::Found { .. }) if manifest.summary.metadata_offset.is_none() => {
+            return Err(refusal(backup, "has no metadata log: begin with the backup of a controller"));
+        }
+        Some(NewCluster::Join(id)) if id.to_string() == manifest.summary.cluster_id => {
+            return Err(refusal(backup, format!("is a backup of cluster {id} itself: --join takes the new id")));
+        }
+        _ => {}
+    }
+    // The node could not read files that root creates.
+    let owner = data_dir.metadata().map_or(0, |directory| directory.uid());
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        return Err(refusal(data_dir, format!("belongs to user id {owner}: run this command as that user")));
+    }
+    let target = Target::claim(data_dir, TargetKind::DataDirectory, backup)?;
+    target.expect_space(manifest.summary.bytes)?;
+    let data = target.data();
+    let mut step = Step::begin("restoring", manifest.summary.bytes, report);
+    compare_files(backup, &manifest, |file, name| step.copy(file, &data.join(name), u64::MAX))?;
+    let node = match new_cluster {
+        Some(new_cluster) => make_new_cluster(&data, new_cluster)?,
+        None => keep_cluster(&data, &manifest)?,
+    };
+    // The backup still has the metadata log that a new cluster puts aside.
+    for name in names_in(&data)?.iter().filter(|name| name.starts_with("quorum.old-")) {
+        remove(&data.join(name))?;
+    }
+    target.complete(&fs::read(data.join(PROPERTIES)).map_err(at(&data))?)?;
+    Ok(node)
+}
+
+fn keep_cluster(data: &Path, manifest: &Manifest) -> io::Result<RestoredNode> {
+    let directory = DataDirectory::open_existing(data).map_err(plain)?;
+    let cluster_id = directory.cluster_id().ok_or_else(|| refusal(data, "does not belong to a cluster"))?;
+    // A backup of the node's last incarnation does not look rolled back, so it has to say so. A
+    // cluster that does not compare logs would then leave its partitions without a leader.
+    if manifest.is_stamped {
+        write_durably(&data.join(LOG_LOST), b"restored from a backup\n").map_err(at(data))?;
+        write_durably(&data.join(RESTORED), b"{}\n").map_err(at(data))?;
+    }
+    Ok(RestoredNode { node_id: directory.voter_id().node_id, cluster_id })
+}
+
+fn read_manifest(backup: &Path, origin: ExpectedOrigin) -> io::Result<Manifest> {
+    let manifest = Manifest::read(backup)?;
+    let BackupSummary { node_id, cluster_id, .. } = &manifest.summary;
+    if let Some(expected) = origin.cluster_id.filter(|expected| expected.to_string() != *cluster_id) {
+        return Err(refusal(backup, format!("is a backup of cluster {cluster_id}, not of {expected}")));
+    }
+    if let Some(expected) = origin.node_id.filter(|expected| expected != node_id) {
+        return Err(refusal(backup, format!("is a backup of node {node_id}, not of node {expected}")));
+    }
+    Ok(manifest)
+}
+
+/// Calls `read` with the path and the name of each file, and compares the result with the manifest.
+fn compare_files(
+    backup: &Path,
+    manifest: &Manifest,
+    mut read: impl FnMut(&Path, &Path) -> io::Result<FileSum>,
+) -> io::Result<()> {
+    for (name, sum) in &manifest.files {
+        let file = backup.join(DATA).join(name);
+        if read(&file, name)? != *sum {
+            return Err(refusal(&file, "does not match its checksum: it is damaged, or from another backup"));
+        }
+    }
+    Ok(())
+}
