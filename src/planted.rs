@@ -49,6 +49,12 @@ mod switch {
         LeadAgainAfterLostTail,
         /// What a follower said in one leader epoch counts in another.
         RememberAnotherTerm,
+        /// A follower truncates committed records without an unclean election.
+        TruncateCommitted,
+        /// A follower outside the ISR truncates without saving its tail.
+        TruncateUnsaved,
+        /// A checkpoint stores the lower high watermark of a new leader.
+        LowerStoredHighWatermark,
         /// The cleaner passes the last stable offset.
         CleanOpenTransaction,
         /// An aborted record supersedes a committed one.

@@ -16,9 +16,11 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -45,6 +47,8 @@ pub(crate) enum Kind {
     Peer,
     /// Work on the local logs and on other files.
     Storage,
+    /// A replica holds committed records that its leader lacks. Shown at once.
+    Diverged,
     /// A follower's fetches.
     Replication,
     /// Loads and writes of the group and transaction coordinators.
@@ -56,8 +60,16 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 7] =
-        [Kind::Metadata, Kind::Peer, Kind::Storage, Kind::Replication, Kind::Coordinator, Kind::Client, Kind::CatchUp];
+    pub const ALL: [Kind; 8] = [
+        Kind::Metadata,
+        Kind::Peer,
+        Kind::Storage,
+        Kind::Diverged,
+        Kind::Replication,
+        Kind::Coordinator,
+        Kind::Client,
+        Kind::CatchUp,
+    ];
 
     /// The name in metrics and between nodes.
     pub fn as_str(self) -> &'static str {
@@ -65,6 +77,7 @@ impl Kind {
             Kind::Metadata => "metadata",
             Kind::Peer => "peer",
             Kind::Storage => "storage",
+            Kind::Diverged => "diverged",
             Kind::Replication => "replication",
             Kind::Coordinator => "coordinator",
             Kind::Client => "client",
@@ -112,6 +125,23 @@ pub(crate) struct Stall {
     pub cause: String,
 }
 
+/// Records that a follower saved before it truncated them. This is no stall, but health and `why`
+/// gather it with them.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SavedTailNote {
+    pub partition: TopicIdPartition,
+    pub offsets: Range<i64>,
+    pub has_committed_records: bool,
+    pub expires_ms: i64,
+}
+
+impl SavedTailNote {
+    /// Sorts those with committed records first, then the newest.
+    pub fn rank(&self) -> impl Ord + use<> {
+        std::cmp::Reverse((self.has_committed_records, self.expires_ms))
+    }
+}
+
 /// A handle to one node's stalls.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Stalls(Arc<Shared>);
@@ -129,6 +159,7 @@ struct Table {
     /// By kind. The key includes the guard, because a task may overlap with its successor.
     entries: [BTreeMap<(Work, u64), Entry>; Kind::ALL.len()],
     swept: Option<Instant>,
+    saved_tails: Vec<SavedTailNote>,
 }
 
 #[derive(Debug)]
@@ -176,9 +207,9 @@ impl Stalls {
     pub fn list(&self) -> Vec<Stall> {
         let now = Instant::now();
         let table = self.table();
-        let lasting = table.entries.iter().flatten().filter(|((_, owner), entry)| {
+        let lasting = table.entries.iter().flatten().filter(|((work, owner), entry)| {
             let failed_until = if *owner == UNGUARDED { entry.last } else { now };
-            failed_until.duration_since(entry.first) >= SHOWN_AFTER
+            work.kind == Kind::Diverged || failed_until.duration_since(entry.first) >= SHOWN_AFTER
         });
         lasting
             .map(|((work, _), entry)| Stall {
@@ -187,6 +218,18 @@ impl Stalls {
                 cause: entry.cause.clone(),
             })
             .collect()
+    }
+
+    /// Replaces the list of this node's saved tails.
+    pub fn set_saved_tails(&self, mut tails: Vec<SavedTailNote>) {
+        tails.sort_by_key(SavedTailNote::rank);
+        tails.truncate(ENTRIES_MAX);
+        tails.shrink_to_fit();
+        self.table().saved_tails = tails;
+    }
+
+    pub fn saved_tails(&self) -> Vec<SavedTailNote> {
+        self.table().saved_tails.clone()
     }
 
     /// Brings the gauge up to date.

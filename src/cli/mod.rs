@@ -44,6 +44,7 @@ mod record_input;
 mod record_json;
 mod record_output;
 mod retention;
+mod saved_tails;
 mod security;
 mod server;
 mod topic;
@@ -134,6 +135,7 @@ Writes one page per command, such as rookery-topic-create.1.
         directory: PathBuf,
     },
     Quorum(cluster::QuorumArguments),
+    SavedTails(saved_tails::SavedTailsArguments),
     Events(events::EventsArguments),
     Why(why::WhyArguments),
 }
@@ -183,6 +185,7 @@ fn execute() -> u8 {
         Command::Completions { shell } => completions(shell),
         Command::ManPages { directory } => man_pages(&directory),
         Command::Quorum(arguments) => cluster::quorum(&arguments),
+        Command::SavedTails(arguments) => saved_tails::run(&arguments),
         Command::Events(arguments) => events::show(&arguments),
         Command::Why(arguments) => why::show(&arguments),
     };

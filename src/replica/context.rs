@@ -6,16 +6,21 @@ use super::consumer::answer_budget::AnswerBudget;
 use super::consumer::read_ahead::ReadAhead;
 use super::leader::state::{FollowerFetch, IsrProposal, LeaderState};
 use super::partition::purgatory::PurgatoryLimit;
+use super::table::AppliedImage;
 use super::unpackers::Unpackers;
 use crate::stalls::Stalls;
 use crate::storage::StorageError;
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, TopicIdPartition};
-use std::collections::BTreeMap;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::FeatureLevel;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Where time comes from.
 pub trait Clock: Send + Sync {
@@ -85,10 +90,34 @@ pub struct ReplicaContext {
     pub read_ahead: ReadAhead,
     pub(super) activity: Arc<Activity>,
     pub(super) stalls: Stalls,
+    /// Never older than the role of any partition.
+    pub(super) image: AppliedImage,
+    /// The partitions that have begun to hold, or have a tail to save.
+    pub(super) diverged: PartitionQueue,
     confirmations: Mutex<Confirmations>,
     disk_space: Mutex<DiskSpace>,
     /// Of records below log starts that have moved, and whose space was not given back yet.
     deleted_bytes: AtomicU64,
+}
+
+/// Partitions that wait for one background task.
+#[derive(Default)]
+pub(super) struct PartitionQueue {
+    ids: Mutex<BTreeSet<TopicIdPartition>>,
+    added: Notify,
+}
+
+impl PartitionQueue {
+    pub fn add(&self, id: TopicIdPartition) {
+        self.ids.lock().insert(id);
+        self.added.notify_one();
+    }
+
+    /// Waits for an addition. Cancelling it loses nothing.
+    pub async fn take(&self) -> BTreeSet<TopicIdPartition> {
+        self.added.notified().await;
+        std::mem::take(&mut self.ids.lock())
+    }
 }
 
 /// Who has lately confirmed that this broker is not cut off.
@@ -119,10 +148,17 @@ impl ReplicaContext {
             read_ahead: ReadAhead::default(),
             activity: Arc::default(),
             stalls: Stalls::default(),
+            image: Arc::new(ArcSwap::new(MetadataImage::empty())),
+            diverged: PartitionQueue::default(),
             confirmations: Mutex::new(confirmations),
             disk_space: Mutex::default(),
             deleted_bytes: AtomicU64::new(0),
         }
+    }
+
+    /// Whether the rules of `partition/hold.rs` apply.
+    pub(super) fn keeps_diverged_records(&self) -> bool {
+        self.image.load().features.is_finalized(FeatureLevel::METADATA_7)
     }
 
     /// A log start moved, and freed so many bytes.

@@ -62,7 +62,8 @@ pub use partition::{consumer_read, leader_ops as partition_leader, purgatory};
 
 #[cfg(test)]
 pub(crate) use simulation::{
-    compacted::run as simulate_compacted, newcomers::run as simulate_newcomers, run_lives as simulate_lives,
+    compacted::run as simulate_compacted, newcomers::run as simulate_newcomers, rollback::run as simulate_rollback,
+    run_lives as simulate_lives,
 };
 
 #[cfg(test)]

@@ -19,6 +19,11 @@ pub struct ReplicaLane {
 }
 
 impl ReplicaLane {
+    /// The replicas, once the broker has started.
+    pub(crate) fn manager(&self) -> Option<&Arc<ReplicaManager>> {
+        self.manager.get()
+    }
+
     /// The replicas are there.
     pub fn open(&self, manager: Arc<ReplicaManager>) {
         assert!(self.manager.set(manager).is_ok(), "replicas are opened once in a node's life");

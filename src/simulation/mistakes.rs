@@ -115,6 +115,7 @@ impl Row {
             "replicas" => crate::replica::simulate(seed),
             "newcomers" => crate::replica::simulate_newcomers(seed).map(drop),
             "compacted" => crate::replica::simulate_compacted(seed).map(drop),
+            "diverged" => crate::replica::simulate_rollback(seed).map(drop),
             "planner" => crate::balancer::planner::tests::simulation::simulate(seed),
             "lives" => crate::replica::simulate_lives(seed),
             "transaction_shard" => crate::coordinator::transaction::simulation::simulate(seed).map(drop),

@@ -87,6 +87,7 @@ mod containers;
 mod copies;
 #[cfg(feature = "rocksdb")]
 mod disks;
+mod divergence;
 #[cfg(feature = "rocksdb")]
 mod exactly_once_admin;
 #[cfg(feature = "rocksdb")]

@@ -8,6 +8,7 @@
 mod availability;
 mod balancer;
 pub(super) mod compaction;
+mod divergence;
 pub(super) mod queues;
 mod recovery;
 mod stalls;
@@ -53,7 +54,7 @@ pub enum HealthStatus {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
     /// `node`, `voters`, `brokers`, `partitions`, `quorum size`, `internal topics`, `replication`,
-    /// `min ISR`, `transactions`, `stalls`, `queues`, `recovery` or `balancer`.
+    /// `min ISR`, `transactions`, `stalls`, `divergence`, `queues`, `recovery` or `balancer`.
     pub name: String,
     /// The result.
     pub status: HealthStatus,
@@ -140,7 +141,7 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
     let health = ClusterHealth::of(&scene, node, partitions, &caller.view().lagging_voters())
         .with(transactions::check(&blocking))
         .with(stalls::check(&stalled));
-    Json(queues.into_iter().chain(balancer).fold(health, ClusterHealth::with))
+    Json(divergence::check(&stalled).into_iter().chain(queues).chain(balancer).fold(health, ClusterHealth::with))
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

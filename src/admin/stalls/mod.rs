@@ -3,6 +3,7 @@
 //!
 //! Nodes are queried directly, so this works without a quorum.
 
+mod divergence;
 pub(crate) mod rpc;
 #[cfg(test)]
 mod tests;
@@ -10,7 +11,7 @@ mod tests;
 use super::Caller;
 use super::why::{Reason, Why};
 use crate::coordinator::group::partition_of;
-use crate::stalls::Kind;
+use crate::stalls::{Kind, SavedTailNote};
 use crate::text::escape;
 use futures_util::future::join_all;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
@@ -31,6 +32,7 @@ pub(super) struct ClusterStalls {
     reports: Vec<(NodeId, Report)>,
     /// The number of stalls that did not fit into the responses.
     omitted: usize,
+    saved_tails: Vec<(NodeId, SavedTailNote)>,
     /// The nodes that did not respond, or run an older version.
     pub unchecked: Vec<NodeId>,
 }
@@ -75,6 +77,7 @@ impl ClusterStalls {
         let Some(count) = count.and_then(|count| i32::try_from(count).ok()) else { return Self::default() };
         let mut stalls = Self::of_partition(caller, GROUP_METADATA_TOPIC, partition_of(group, count)).await;
         stalls.reports.retain(|(_, report)| report.kind == Kind::Coordinator.as_str());
+        stalls.saved_tails.clear();
         stalls
     }
 
@@ -82,6 +85,7 @@ impl ClusterStalls {
     pub async fn of_node(caller: &Caller, id: NodeId) -> Self {
         let mut stalls = Self::in_cluster(caller).await;
         stalls.reports.retain(|(node, report)| *node == id || report.peer == Some(id));
+        stalls.saved_tails.retain(|(node, _)| *node == id);
         stalls.omitted = 0;
         stalls
     }
@@ -111,9 +115,11 @@ impl ClusterStalls {
                 stalls.unchecked.push(node);
                 continue;
             };
+            stalls.saved_tails.extend(response.saved_tails.into_iter().map(|tail| (node, tail)));
             stalls.omitted += usize::from(response.omitted);
             stalls.reports.extend(response.reports.into_iter().map(|report| (node, report)));
         }
+        stalls.saved_tails.sort_by_key(|(_, tail)| tail.rank());
         stalls.reports.sort_by_key(|(_, report)| Kind::ALL.iter().position(|kind| kind.as_str() == report.kind));
         stalls
     }
@@ -195,10 +201,16 @@ impl ClusterStalls {
 
     /// Adds the stalls to an explanation, whose subject is then not healthy.
     pub fn explain(&self, mut why: Why) -> Why {
+        let reason = |text| Reason { time: None, event: None, text };
+        why.because.extend(self.saved_tail_sentences(LISTED_MAX).into_iter().map(reason));
         let Some((node, report)) = self.reports.first() else { return why };
         why.healthy = false;
         why.summary = format!("{}; {}", why.summary.trim_start_matches("healthy: "), self.sentence(*node, report));
-        why.because.extend(self.sentences(LISTED_MAX).into_iter().map(|text| Reason { time: None, event: None, text }));
+        why.because.extend(self.sentences(LISTED_MAX).into_iter().map(reason));
+        if let Some(choices) = self.choices() {
+            why.waiting_for = Some("an unclean election".to_owned());
+            why.what_to_do = Some(choices);
+        }
         why.what_to_do.get_or_insert_with(|| format!("check the log of node {node}; it retries by itself"));
         why
     }

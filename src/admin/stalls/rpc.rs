@@ -1,7 +1,7 @@
 //! Reads the stalls of another node.
 
 use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture};
-use crate::stalls::{Stall, Stalls};
+use crate::stalls::{SavedTailNote, Stall, Stalls};
 use bytes::Bytes;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,7 @@ use std::time::Duration;
 pub(crate) const KIND_STALLS: u16 = 0x740;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const REPORTS_MAX: usize = 200;
+const SAVED_TAILS_MAX: usize = 10;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -24,6 +25,9 @@ pub(super) struct Response {
     pub reports: Vec<Report>,
     /// The number of further stalls.
     pub omitted: u16,
+    /// At most [`SAVED_TAILS_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub saved_tails: Vec<SavedTailNote>,
 }
 
 /// A [`Stall`] between nodes.
@@ -55,7 +59,10 @@ pub(super) fn serve(stalls: &Stalls, request: Request) -> Response {
     let is_wanted = |stall: &Stall| request.partition.zip(stall.work.partition).is_none_or(|(wanted, id)| wanted == id);
     let mut wanted = stalls.list().into_iter().filter(is_wanted);
     let reports = wanted.by_ref().take(REPORTS_MAX).map(Report::from).collect();
-    Response { reports, omitted: u16::try_from(wanted.count()).unwrap_or(u16::MAX) }
+    let mut saved_tails = stalls.saved_tails();
+    saved_tails.retain(|tail| request.partition.is_none_or(|wanted| wanted == tail.partition));
+    saved_tails.truncate(SAVED_TAILS_MAX);
+    Response { reports, saved_tails, omitted: u16::try_from(wanted.count()).unwrap_or(u16::MAX) }
 }
 
 /// `None` if the node does not respond, or runs a version without this request.
@@ -63,6 +70,7 @@ pub(super) async fn read(peers: &PeerPool, node: NodeId, request: Request) -> Op
     let body = peers.call(node, Lane::Replication, KIND_STALLS, vec![encode(&request)], TIMEOUT).await.ok()?;
     let mut response: Response = rmp_serde::from_slice(&body).ok()?;
     response.reports.truncate(REPORTS_MAX);
+    response.saved_tails.truncate(SAVED_TAILS_MAX);
     Some(response)
 }
 

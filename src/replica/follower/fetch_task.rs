@@ -27,6 +27,7 @@ use crate::replica::message::{
     CompactionStates, ConsumedPartitions, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress,
 };
 use crate::replica::partition::Partition;
+use crate::replica::partition::hold::REMOVAL_DEFERRED;
 use crate::replica::replicas::Replicas;
 use crate::stalls::{Kind, StallGuard, Stalls, Work};
 use crate::storage::{self, StorageError};
@@ -51,6 +52,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The next fetch waits so long for the sync of what the last one brought.
 const SYNC_WAIT: Duration = Duration::from_millis(1);
+
+/// How often a partition that holds, or is saving its tail, compares its log with the leader's.
+const DIVERGED_PAUSE: Duration = Duration::from_secs(30);
 
 /// What all fetch tasks of a broker share.
 #[derive(Clone)]
@@ -122,6 +126,12 @@ impl FetchTask {
     /// See [`Fetcher::mention`].
     pub(super) fn mention(&self, id: TopicIdPartition) {
         self.fetcher.lock().mention(id);
+        self.wake.notify_one();
+    }
+
+    /// Ends the pause of a partition that has saved its tail.
+    pub(super) fn resume(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch) {
+        self.fetcher.lock().hold(id, leader_epoch, self.clock.now());
         self.wake.notify_one();
     }
 
@@ -367,6 +377,13 @@ impl Stream {
                 }
             }
             Err(ReplicaError::NotLeaderOrFollower) => {} // another term: it has been started anew, or stopped
+            Err(error) if error == REMOVAL_DEFERRED && partition.is_diverged() => {
+                // Checked under the lock, so that this pause cannot replace a `resume`.
+                let mut fetcher = self.fetcher.lock();
+                let is_saved = partition.is_tail_saved() == Some(true);
+                let pause = if is_saved { self.surroundings.config.backoff } else { DIVERGED_PAUSE };
+                fetcher.hold(id, leader_epoch, self.surroundings.clock.now() + pause);
+            }
             Err(error) => {
                 let cause = format!("cannot apply the response of leader {}: {error}", self.source);
                 self.stalls().failed(replication(self.source, id), cause);

@@ -29,6 +29,13 @@ impl FetchTasks {
         }
     }
 
+    /// Has the stream from `leader` fetch a partition that has saved its tail.
+    pub fn resume(&self, leader: NodeId, id: TopicIdPartition, leader_epoch: LeaderEpoch) {
+        if let Some(stream) = self.0.lock().get(&leader) {
+            stream.resume(id, leader_epoch);
+        }
+    }
+
     /// Notifies the stream from `leader` that the partition is on disk up to `synced`.
     pub fn synced(&self, leader: NodeId, id: TopicIdPartition, leader_epoch: LeaderEpoch, synced: i64) {
         if let Some(stream) = self.0.lock().get(&leader) {

@@ -351,7 +351,9 @@ impl ReplicaService {
         let FollowerLog::Continues(before) = replica.check_follower_log(slot.broker, &asked, reported)? else {
             let response = read.confirm(&replica)?;
             slot.session.lock().set_read_in(asked.id, reported);
-            let diverging = Some(DivergingEpoch::restart_at(response.log_start));
+            // A restart saves nothing, so the follower must first learn what this log lacks.
+            let diverging = response.diverging.filter(|_| self.context.keeps_diverged_records());
+            let diverging = diverging.or(Some(DivergingEpoch::restart_at(response.log_start)));
             return Ok(Some(FetchedPartition { diverging, ..response }));
         };
         if is_uncounted {

@@ -27,7 +27,7 @@ impl Partition {
         let _truncation = self.truncation.lock();
         let log = self.log();
         // A pass would replace the basis, and so hide that an unclean election has removed it.
-        if self.role().0 == Role::Offline || !log.holds_basis() {
+        if self.role().0 == Role::Offline || !log.holds_basis() || self.is_diverged() {
             return Ok(None);
         }
         log.begin_cleaning(policy, self.cleaner_bounds(&log), map_bytes, self.context.clock.wall_ms())

@@ -15,6 +15,7 @@
 //!   or above this replica's high watermark: late, it does what the next answer would have done.
 
 use super::divergence::drop_uncompared_transactions;
+use super::hold::REMOVAL_DEFERRED;
 use super::{Partition, Role, RoleState, position};
 use crate::planted::planted;
 use crate::replica::error::ReplicaError;
@@ -52,11 +53,14 @@ impl Partition {
         }
         let mut replication = self.activate();
         replication.told_high_watermark = high_watermark;
-        replication.matches_leader = true;
+        let matched_before = std::mem::replace(&mut replication.matches_leader, true);
         let before = replication.high_watermark;
         replication.high_watermark.follow(high_watermark, position.log_start, position.wanted);
         let moved = replication.high_watermark != before;
         drop(replication);
+        if !matched_before {
+            self.end_divergence(&role);
+        }
         if moved {
             self.readers.tell();
         }
@@ -66,6 +70,9 @@ impl Partition {
     /// The leader's log starts later: so does this one, but never above the high watermark. **Blocks** (reads).
     pub fn follow_log_start(&self, leader_epoch: LeaderEpoch, leader_log_start: i64) -> Result<(), ReplicaError> {
         let role = self.follows(leader_epoch)?;
+        if role.log.held_from().is_some() {
+            return Err(REMOVAL_DEFERRED);
+        }
         self.context.note_deleted(role.log.advance_log_start(leader_log_start.min(self.high_watermark()))?);
         Ok(())
     }
@@ -88,11 +95,12 @@ impl Partition {
         let here = role.log.end_offset_for_epoch(diverging.epoch).map_or(asked.offset, |here| here.end_offset);
         let end = here.min(diverging.end_offset);
         let high_watermark = self.high_watermark();
+        let truncate = || role.log.truncate_to(end, asked, self.context.clock.wall_ms());
+        let end = self.remove_if_permitted(&role, asked, Some(end), truncate)?;
         if end < high_watermark {
             // Possible only after an unclean election, or a loss of synced data on every eligible replica.
             tracing::warn!(partition = %self.id(), end, high_watermark, "truncating below the high watermark");
         }
-        let end = role.log.truncate_to(end, asked, self.context.clock.wall_ms())?;
         self.activate().high_watermark.truncate_to(end);
         drop_uncompared_transactions(&role)?;
         tracing::info!(partition = %self.id(), leader_epoch = leader_epoch.0, from = asked.offset, to = end, "truncated to the leader's log");
@@ -108,6 +116,7 @@ impl Partition {
         asked: OffsetAndEpoch,
         leader_log_start: i64,
     ) -> Result<FetchPosition, ReplicaError> {
+        let _truncation = self.truncation.lock();
         let role = self.follows(leader_epoch)?;
         let asked = if planted!(CutMovedEnd) { role.log.end() } else { asked };
         let offsets = role.log.offsets();
@@ -115,7 +124,8 @@ impl Partition {
         let empty = offsets.log_start == offsets.log_end || asked.epoch == LeaderEpoch::NONE;
         if leader_log_start > offsets.log_end || (empty && leader_log_start != offsets.log_end) {
             let size = role.log.size_bytes();
-            role.log.truncate_fully_and_start_at(leader_log_start, asked)?;
+            let restart = || role.log.truncate_fully_and_start_at(leader_log_start, asked);
+            self.remove_if_permitted(&role, asked, None, restart)?;
             self.context.note_deleted(size);
             let offsets = role.log.offsets();
             let high_watermark = self.high_watermark();

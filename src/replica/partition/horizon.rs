@@ -29,8 +29,8 @@
 //!
 //! `compaction` is taken before `role`. It makes "take over the state, then append" and "compare
 //! the state, then restart" atomic against a call that an ended fetch stream left behind.
-//! `truncation` is taken before both, on blocking threads only. It keeps a pass from starting with
-//! the high watermark of a log that has been truncated since.
+//! `truncation` is taken before both, and only blocking threads wait for it. It keeps a pass or a
+//! checkpoint from using the high watermark of a log that has been truncated since.
 
 use super::divergence::{diverges, is_unverifiable};
 use super::{Partition, Role, RoleState, check_epoch, position};
@@ -185,7 +185,7 @@ impl Partition {
         // A log that has been copied again can end at the same place, but not in the same state.
         if role.log.compaction_state() == reported {
             let size = role.log.size_bytes();
-            role.log.truncate_fully_and_start_at(log_start, asked)?;
+            self.remove_if_permitted(&role, asked, None, || role.log.truncate_fully_and_start_at(log_start, asked))?;
             self.context.note_deleted(size);
             self.activate().high_watermark.follow(log_start, log_start, log_start);
             if asked.epoch == LeaderEpoch::NONE || asked.offset <= log_start {

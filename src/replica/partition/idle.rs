@@ -15,6 +15,7 @@
 //! * Idle time does not count as follower lag.
 
 use super::{Partition, Replication, Role};
+use crate::planted::planted;
 use crate::replica::activity::ReplicaCounts;
 use crate::replica::leader::state::LeaderState;
 use crate::storage::StorageError;
@@ -36,10 +37,14 @@ impl Partition {
 
     /// Queues a checkpoint of the log, and becomes idle if nothing else is left to do.
     pub(in crate::replica) fn checkpoint(&self) -> Result<(), StorageError> {
+        // A high watermark from before a truncation must not be stored after it.
+        let Some(_truncation) = self.truncation.try_lock() else { return Ok(()) };
         let log = self.log();
         let offsets = log.offsets();
         let high_watermark = self.high_watermark();
-        log.checkpoint(high_watermark)?;
+        // A new leader may report less than is known to be committed.
+        let only_rises = self.context.keeps_diverged_records() && !planted!(LowerStoredHighWatermark);
+        log.checkpoint(if only_rises { high_watermark.max(log.stored_high_watermark()) } else { high_watermark })?;
         if offsets.synced_end != high_watermark || offsets.log_end != high_watermark {
             return Ok(());
         }

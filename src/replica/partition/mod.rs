@@ -5,6 +5,7 @@
 //! | [`leader_ops`] | appends, deletions and follower fetches on a leader |
 //! | `follower_ops` | appends and truncations on a follower |
 //! | `divergence` | compares a follower's or a consumer's position with the log |
+//! | `hold` | when a follower keeps or saves the records that its leader lacks |
 //! | `horizon`, `cleaning` | compacted logs: consistency between replicas; cleaning and repair |
 //! | [`consumer_read`] | a consumer's read, and its upper bound |
 //! | `follower_read` | when a follower may serve consumers |
@@ -62,6 +63,7 @@ pub mod consumer_read;
 mod divergence;
 mod follower_ops;
 mod follower_read;
+pub(super) mod hold;
 pub(super) mod horizon;
 mod idle;
 pub mod leader_ops;
@@ -201,6 +203,8 @@ pub struct Partition {
     unknown_producers: UnknownProducers,
     compaction: Mutex<horizon::Compaction>,
     truncation: Mutex<()>,
+    /// Taken last.
+    pending_tail: Mutex<Option<Box<hold::PendingTail>>>,
     consumed_until: follower_read::ConsumedUntil,
 }
 
@@ -208,7 +212,7 @@ impl Partition {
     /// A replica over an open log; offline until a registration is applied.
     pub fn new(log: Arc<PartitionLog>, context: Arc<ReplicaContext>) -> Arc<Self> {
         let offsets = log.offsets();
-        let high_watermark = HighWatermark::within(log.recovered_high_watermark(), offsets.log_start, offsets.log_end);
+        let high_watermark = HighWatermark::within(log.stored_high_watermark(), offsets.log_start, offsets.log_end);
         let partition = Arc::new(Self {
             id: log.topic_id_partition(),
             context,
@@ -245,6 +249,7 @@ impl Partition {
             unknown_producers: UnknownProducers::default(),
             compaction: Mutex::default(),
             truncation: Mutex::default(),
+            pending_tail: Mutex::default(),
             consumed_until: Default::default(),
         });
         partition.listen(&log);
@@ -419,6 +424,7 @@ impl Partition {
         let me = (self.context.node, self.context.broker_epoch());
         let term = LeaderState::new(me, state, brokers, offsets.log_end, now, self.context.config.lag_max);
         role.role = Role::Leader;
+        self.end_divergence(role);
         self.meter.restart(now);
         let mut replication = self.activate();
         #[cfg(test)]
@@ -427,6 +433,12 @@ impl Partition {
         (replication.watched, replication.low_watched) = (None, None);
         // One that was elected uncleanly may have heard of commits that it has not on its disk: a crash would take back what was shown.
         replication.high_watermark.truncate_to(offsets.synced_end);
+        // The only survivor of a lost quorum may stay below min ISR, and must still be readable.
+        // Every later candidate copies this log first.
+        let is_only_candidate = state.recovering && state.isr.len() == 1 && role.elr.is_empty();
+        if is_only_candidate && self.context.image.load().cluster.history().is_recovering() {
+            replication.high_watermark.advance(offsets.synced_end);
+        }
         // Waiting produces of an earlier term of ours stay: this log was never cut meanwhile, and their records are in it.
         replication.leading = Some(term);
         Ok(Applied::BecameLeader)
@@ -491,6 +503,9 @@ impl Partition {
         let mut role = self.role.write();
         self.resign(&mut role);
         role.resigned = role.resigned.max(log.latest_epoch().map(|entry| entry.epoch));
+        // If the store has lost a truncation, other records are below the known high watermark.
+        let known = self.high_watermark().min(offsets.log_end);
+        let known = if role.log.epoch_of(known - 1) == log.epoch_of(known - 1) { known } else { 0 };
         role.log = Arc::clone(&log);
         role.closed = false;
         role.has_been_in_isr = false;
@@ -499,7 +514,7 @@ impl Partition {
         {
             let mut replication = self.activate();
             replication.generation = log.generation();
-            let known = replication.high_watermark.offset().max(log.recovered_high_watermark());
+            let known = known.max(log.recovered_high_watermark());
             replication.high_watermark = HighWatermark::within(known, offsets.log_start, offsets.log_end);
         }
         drop(role);

@@ -10,6 +10,7 @@
 //! Lag checks and checkpoints skip idle replicas (`partition/idle.rs`).
 
 use super::cleaner::Cleaner;
+use super::diverged::DivergedLogs;
 use super::open_transactions::OpenTransactions;
 use super::reconcile::Reconciler;
 use super::repair::Repair;
@@ -42,6 +43,7 @@ pub(super) struct Maintenance {
     pub replicas: Arc<dyn Replicas>,
     pub reconciler: Arc<Reconciler>,
     pub repair: Arc<Repair>,
+    pub diverged: DivergedLogs,
     pub scrub: Scrub,
     pub cleaner: Arc<Cleaner>,
     pub retention: Arc<Retention>,
@@ -69,6 +71,7 @@ impl Maintenance {
         let repairing = self.repair.run();
         let scrubbing = self.scrub.run();
         let cleaning = self.cleaner.run();
+        let resolving = self.diverged.run();
         let checking_lag = async {
             let mut catch_up = CatchUpWatch::new(self.context.node, self.context.stalls.clone());
             loop {
@@ -83,7 +86,7 @@ impl Maintenance {
                 self.visit_active(checkpoint).await;
             }
         };
-        tokio::pin!(checking_lag, checkpointing, proposing, repairing, scrubbing, cleaning);
+        tokio::pin!(checking_lag, checkpointing, proposing, repairing, scrubbing, cleaning, resolving);
         loop {
             tokio::select! {
                 biased;
@@ -92,6 +95,7 @@ impl Maintenance {
                 () = &mut repairing => return,
                 () = &mut scrubbing => return,
                 () = &mut cleaning => return,
+                () = &mut resolving => return,
                 _ = health.tick() => {
                     if let Some(source) = self.reconciler.streams.broken_stream() {
                         tracing::error!(leader = source.0, "a replica fetcher panicked");

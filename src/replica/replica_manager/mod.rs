@@ -15,6 +15,7 @@
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
+//! | `DivergedLogs` | `diverged.rs` | saves tails before a truncation; reports held logs |
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
 //! | `ConsumerFetches`, `OffsetFinder` | `../consumer/` | Fetch and ListOffsets |
 //! | `OpenTransactions` | `open_transactions.rs` | gauges of transactions that hold back partitions |
@@ -39,6 +40,7 @@ mod consumer_fetch_tests;
 pub mod delete_records;
 #[cfg(test)]
 mod deletion_race_tests;
+mod diverged;
 mod events;
 #[cfg(test)]
 mod follower_read_tests;
@@ -97,6 +99,7 @@ use crate::stalls::Stalls;
 use crate::storage::{LogDirectory, StorageError};
 use cleaner::{Cleaner, CleanerConfigs, CompactionProblem};
 use delete_records::{RecordDeleter, RecordsDeleted};
+use diverged::DivergedLogs;
 use events::EventRouter;
 use logs::Logs;
 use maintenance::Maintenance;
@@ -174,6 +177,7 @@ impl ReplicaManager {
         let mut context = ReplicaContext::new(identity, config.replica.clone(), clock.clone(), events.clone());
         context.activity = table.activity.clone();
         context.stalls = stalls;
+        context.image = table.image.clone();
         let context = Arc::new(context);
         let replicas = Arc::new(LocalReplicas::new(
             node,
@@ -235,6 +239,7 @@ impl ReplicaManager {
             replicas: replicas.clone(),
             reconciler: reconciler.clone(),
             repair: Arc::new(repair),
+            diverged: DivergedLogs::new(context.clone(), table.clone(), logs.clone(), reconciler.clone()),
             scrub: Scrub::new(config.scrub.clone(), context.clone(), logs.clone()),
             cleaner,
             retention: Arc::new(retention),

@@ -24,6 +24,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::follower::streams::FollowerStreams;
 use crate::replica::leader::state::{BrokerView, PartitionState};
 use crate::replica::named_topic::NamedTopic;
+use crate::replica::partition::hold::awaits_election;
 use crate::replica::partition::refused::{EarlyRefusals, ProducerBatch};
 use crate::replica::partition::{Applied, Partition, Role};
 use crate::replica::replicas::LocalReplicas;
@@ -196,7 +197,7 @@ impl Reconciler {
             let (Some(since), Some(registration)) = (partition.given_up(), image.partition(*id)) else { continue };
             // It may still be in a session, and report its position there.
             self.streams.unfollow(*id, None);
-            if !is_replaceable(registration, since) {
+            if !is_replaceable(registration, since) || awaits_election(&image, &partition.log()) {
                 continue;
             }
             let directory = self.logs.directory();
@@ -238,6 +239,12 @@ impl Reconciler {
             return;
         }
         let last = self.table.image.load_full();
+        // Recovered metadata may lack newer replicas, which were never deleted. The node restarts.
+        if last.offset.0 >= 0
+            && image.cluster.history().recovery().is_some_and(|recovery| last.offset < recovery.offset)
+        {
+            return;
+        }
         let missed;
         let delta = match delta.filter(|delta| delta.base().offset == last.offset) {
             Some(delta) => delta,
@@ -275,7 +282,7 @@ impl Reconciler {
                 self.streams.unfollow(*id, None);
                 partition.store_failed(); // fails the requests that wait on it
                 self.table.activity.remove(*id);
-                if image.cluster.history().is_recovering() {
+                if image.cluster.history().is_recovering() || is_kept(image, &partition.log()) {
                     self.unfinished.lock().strays = true;
                     continue;
                 }
@@ -369,6 +376,9 @@ impl Reconciler {
         for log in directory.logs() {
             let id = log.topic_id_partition();
             let Some(why) = stray(image, self.context.node, id) else { continue };
+            if is_kept(image, &log) {
+                continue;
+            }
             let bytes = log.size_bytes();
             match directory.delete(&id) {
                 Ok(()) => {
@@ -467,6 +477,11 @@ fn stamp(directory: &LogDirectory, image: &MetadataImage) {
         // The store refuses all later writes too, and gets the stamp when it is reopened.
         tracing::debug!(%error, "cannot store the metadata stamp");
     }
+}
+
+/// Whether a log stays although it is not assigned to this broker. `diverged.rs` ends that.
+fn is_kept(image: &MetadataImage, log: &PartitionLog) -> bool {
+    log.held_from().is_some() && image.partition(log.topic_id_partition()).is_some()
 }
 
 pub(crate) fn partition_state(

@@ -1,7 +1,7 @@
 //! Deletes expired records and producer state, and reclaims disk space.
 //!
 //! Only leaders apply `retention.ms` and `retention.bytes`. Followers adopt their leader's log
-//! start offset.
+//! start offset. Both settings are suspended during a quorum recovery, whose configs may be old.
 
 use super::logs::{Logs, has_retention};
 use crate::replica::context::ReplicaContext;
@@ -54,6 +54,9 @@ impl Retention {
             }
         }
         let retention_of = |topic_id| {
+            if image.cluster.history().is_recovering() {
+                return None;
+            }
             let topic = image.topics.by_id(topic_id).filter(|topic| has_retention(&image, &topic.name))?;
             let number = |name| self.topic_configs.number(&image, &topic.name, name);
             Some((number("retention.ms"), number("retention.bytes")))

@@ -17,7 +17,8 @@ use rookery_raft::ids::{
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{
     Address, Conviction, Directory, DirectoryState, FeatureRange, LeaderRecoveryState, Listener,
-    METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion, PartitionRegistration, SecurityProtocol,
+    METADATA_VERSION_FEATURE, MetadataRecord, MetadataVersion, PartitionChange, PartitionRegistration,
+    SecurityProtocol,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +41,10 @@ pub struct Controller {
     pub log: Vec<Entry>,
     decider: Decider,
     image: Arc<MetadataImage>,
+    /// For each entry, the same metadata with `metadata.version` 7 finalized. The controller stays
+    /// at the lowest level and compares no logs, which is the worst case for the followers.
+    pub images: Vec<Arc<MetadataImage>>,
+    finalized: Arc<MetadataImage>,
     now: Duration,
 }
 
@@ -49,7 +54,8 @@ impl Controller {
         let mut decider = Decider::new(ControllerConfig::default(), [7; 32]);
         let image = MetadataImage::empty();
         decider.activate(1, &image, Duration::ZERO);
-        let mut controller = Self { log: Vec::new(), decider, image, now: Duration::ZERO };
+        let mut controller =
+            Self { log: Vec::new(), decider, images: Vec::new(), finalized: image.clone(), image, now: Duration::ZERO };
         let form = FormRequest { cluster_id: CLUSTER, voters: Vec::new() };
         controller.ask(ControllerRequest::Form(form)).expect("formed");
         // Their epochs are 1, 2, 3.
@@ -97,17 +103,23 @@ impl Controller {
             return;
         }
         let index = MetadataOffset(self.image.offset.0 + 1);
-        let mut delta = MetadataDelta::new(self.image.clone());
-        for record in records {
-            delta.replay(index, record).expect("a decision can be applied");
-        }
-        self.image = Arc::new(delta.apply());
+        let replay = |image: &Arc<MetadataImage>, last: Option<MetadataRecord>| {
+            let mut delta = MetadataDelta::new(image.clone());
+            for record in records.iter().chain(&last) {
+                delta.replay(index, record).expect("a decision can be applied");
+            }
+            Arc::new(delta.apply())
+        };
+        let level = MetadataRecord::FeatureLevel { name: METADATA_VERSION_FEATURE.to_owned(), level: 7 };
+        self.image = replay(&self.image, None);
+        self.finalized = replay(&self.finalized, Some(level));
         if let Some(registration) = self.image.partition(PARTITION) {
             let state = partition_state(&self.image, PARTITION, registration);
             // Includes brokers whose replica is not assigned at the moment.
             let replicas = self.image.cluster.brokers().map(|broker| broker.id()).collect();
             let brokers = broker_views(&self.image, &PartitionState { replicas, ..state.clone() });
             let elr = registration.elr.iter().copied().collect();
+            self.images.push(self.finalized.clone());
             self.log.push(Entry { state, elr, brokers, offset: index });
         }
     }
@@ -135,6 +147,25 @@ impl Controller {
     pub fn elect_uncleanly(&mut self) {
         let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
         self.ask(ControllerRequest::ElectLeaders(request)).expect("a valid request");
+    }
+
+    /// Writes an unclean election of `leader`, also if the partition has a leader.
+    pub fn choose_side(&mut self, leader: NodeId) {
+        let state = &self.now().state;
+        let change = PartitionChange {
+            leader: Some(leader),
+            leader_epoch: Some(state.leader_epoch.next()),
+            isr: Some([leader].into_iter().collect()),
+            elr: Some(Default::default()),
+            last_known_elr: Some(Default::default()),
+            recovery_state: Some(LeaderRecoveryState::Recovering),
+            ..PartitionChange::new(PARTITION.topic_id, 0, state.partition_epoch.next())
+        };
+        self.write(&[MetadataRecord::PartitionChange(change)]);
+    }
+
+    pub fn last_unclean_epoch(&self) -> LeaderEpoch {
+        self.finalized.topics.unclean_epoch(PARTITION).unwrap_or(LeaderEpoch::NONE)
     }
 
     /// A heartbeat of a broker that has applied this many entries.

@@ -21,7 +21,7 @@ mod world;
 use crate::simulation::invariants::Violation;
 use crate::simulation::{every_seed, seeds};
 use world::World;
-pub(super) use world::compacted;
+pub(super) use world::{compacted, rollback};
 
 /// One run; fails with the first violation.
 pub(crate) fn run(seed: u64) -> Result<world::Seen, Violation> {

@@ -1,6 +1,7 @@
 //! The cluster under simulation: what can happen next, chosen by the seed.
 
 pub(crate) mod compacted;
+pub(crate) mod rollback;
 
 use super::controller::{Controller, MIN_INSYNC, directory};
 use crate::replica::AppendOutcome;
@@ -9,6 +10,7 @@ use crate::replica::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
 use crate::replica::leader::replica_service::{Collected, ReplicaService, Replicas, SessionSlot};
 use crate::replica::leader::state::IsrProposal;
 use crate::replica::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse, ReplicaProgress};
+use crate::replica::partition::hold::REMOVAL_DEFERRED;
 use crate::replica::partition::leader_ops::{AckWait, AppendRequest, RequiredAcks};
 use crate::replica::partition::purgatory::DelayedProduce;
 use crate::replica::partition::{Applied, Clock, Partition, PartitionEvents, ReplicaConfig, ReplicaContext, Role};
@@ -19,7 +21,7 @@ use crate::simulation::invariants::{
 };
 use crate::storage::memory_store::Fault;
 use crate::storage::{
-    AppendOrigin, CompactionState, LogClass, LogConfig, LogDirectory, LogStore, MemoryStore, StorageError,
+    AppendOrigin, CompactionState, LogClass, LogConfig, LogDirectory, LogStore, MemoryStore, StorageError, TailCopy,
     TimestampType,
 };
 use bytes::Bytes;
@@ -287,8 +289,9 @@ pub struct World {
     checked: (usize, usize),
     steps: u64,
     healing: bool,
-    /// The workload and the checks of records are those of [`compacted`].
-    is_compacted: bool,
+    /// The workload and the checks of records are those of [`compacted`] or [`rollback`].
+    has_own_workload: bool,
+    has_rolled_back: bool,
 }
 
 fn open(
@@ -364,6 +367,17 @@ impl Lone {
     }
 }
 
+/// Does the work of `replica_manager/diverged.rs`.
+fn save_tail(partition: &Partition) {
+    let Some(tail) = partition.tail_to_save() else { return };
+    let mut copy = TailCopy::new(partition.log(), tail.clone()).expect("a store in memory saves tails");
+    while let Ok(is_complete) = copy.step(200) {
+        if is_complete {
+            return partition.tail_saved(&tail);
+        }
+    }
+}
+
 fn by_client() -> AppendRequest {
     AppendRequest {
         acks: RequiredAcks::All,
@@ -424,7 +438,8 @@ impl World {
             checked: (0, 0),
             steps: 0,
             healing: false,
-            is_compacted: false,
+            has_own_workload: false,
+            has_rolled_back: false,
         };
         for at in 0..3 {
             world.apply(at, 1);
@@ -452,7 +467,7 @@ impl World {
         self.controller.at(self.clock.now());
         let at = self.rng.random_range(0..3);
         match self.rng.random_range(0..1000) {
-            0..150 if self.is_compacted => {}
+            0..150 if self.has_own_workload => {}
             0..150 => self.produce(),
             150..160 => self.give_up_waiting(),
             160..310 => self.commit(at),
@@ -474,6 +489,21 @@ impl World {
         }
         self.do_what_was_left_behind();
         self.settle();
+    }
+
+    /// One broker does all its replication work without faults.
+    fn exchange(&mut self, at: usize) {
+        self.heartbeat(at);
+        self.check_lag(at);
+        self.bring_taken(at);
+        self.nodes[at].store.commit();
+        self.settle();
+        self.tick(at);
+        self.answer_parked(at, true);
+        while !self.network.is_empty() {
+            self.deliver();
+            self.settle();
+        }
     }
 
     fn produce(&mut self) {
@@ -625,6 +655,7 @@ impl World {
         if !node.up {
             return;
         }
+        save_tail(&node.partition);
         for (source, fetcher) in node.fetchers.iter_mut().filter(|(source, _)| !node.taken.contains_key(source)) {
             if let Some(request) = fetcher.next_request(now) {
                 self.next_request += 1;
@@ -802,8 +833,16 @@ impl World {
                 FetchEvent::Diverged { id, leader_epoch, asked, diverging } => {
                     self.seen.truncations += 1;
                     // A truncation that its disk fails in the middle is as if it had not been tried.
-                    node.store.set_reads_left(Some(self.aside.random_range(0..4)));
-                    let first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
+                    let reads = Some(self.aside.random_range(0..4));
+                    node.store.set_reads_left(reads);
+                    let mut first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
+                    // After a rollback, other events come before and after the copy.
+                    if first == Err(REMOVAL_DEFERRED) && !self.has_rolled_back {
+                        node.store.set_reads_left(None);
+                        save_tail(&node.partition);
+                        node.store.set_reads_left(reads);
+                        first = node.partition.resolve_divergence(leader_epoch, asked, diverging, state);
+                    }
                     node.store.set_reads_left(None);
                     if let Ok(position) = first {
                         fetcher.moved(id, leader_epoch, position);
@@ -871,6 +910,7 @@ impl World {
         if entry.brokers[&node.id].epoch != node.broker_epoch {
             return;
         }
+        node.context.image.store(self.controller.images[to - 1].clone());
         let applied =
             node.partition.apply_with_elr(&entry.state, &Vec::from_iter(entry.elr.iter().copied()), &entry.brokers);
         node.partition.update_metadata(&entry.brokers, MIN_INSYNC);
@@ -1060,6 +1100,11 @@ impl World {
 
     /// Everything that follows at once: events, acknowledgements.
     fn settle(&mut self) {
+        let held = self.nodes.iter().find(|node| node.partition.log().held_from().is_some());
+        if let Some(node) = held.filter(|_| !self.has_rolled_back) {
+            let what = format!("{} holds although no disk was rolled back", node.id);
+            self.violation.get_or_insert(Violation::new("needless_hold", what));
+        }
         for at in 0..3 {
             loop {
                 let events = std::mem::take(&mut *self.nodes[at].events.0.lock());
@@ -1130,7 +1175,7 @@ impl World {
         if let Some((_, disk)) = node.disk.as_ref().filter(|(end, _)| *end == offsets.synced_end || node.failed) {
             return disk.clone();
         }
-        if node.failed || self.is_compacted {
+        if node.failed || self.has_own_workload {
             return Vec::new();
         }
         let disk = read(&log, offsets.log_start, offsets.synced_end);

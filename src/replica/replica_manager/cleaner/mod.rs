@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! - Nothing is cleaned before `metadata.version` 3 is finalized.
+//! - Nothing is cleaned before `metadata.version` 3 is finalized, or during a quorum recovery.
 //! - A log has at most one pass. A pass stops at its next step if the topic is no longer compacted.
 //! - The key maps and buffers of all passes fit the cleaner's part of `memory.budget`.
 //!   Decompression uses the node's [`Unpackers`](crate::replica::Unpackers). A step holds its seat
@@ -171,7 +171,7 @@ impl Cleaner {
             None | Some(Ok(None) | Err(StorageError::QueueFull { .. })) => return Ok(()),
             Some(Err(error)) => return Err(CleanerError::Storage(error).into()),
         };
-        while self.policy(id).is_some() {
+        while self.policy(id).is_some() && !partition.is_diverged() {
             // Survivors are written before the space of the old batches is reclaimed.
             if self.context.disk_space() == DiskSpace::Reserve {
                 return Err(PassError::DiskFull);

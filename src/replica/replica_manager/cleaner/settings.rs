@@ -59,6 +59,9 @@ impl CleanerConfigs {
 
     /// `None` if the topic must not be cleaned. Coordinators trim their internal topics themselves.
     pub(super) fn policy(&self, image: &MetadataImage, topic_id: TopicId) -> Option<CleanerPolicy> {
+        if image.cluster.history().is_recovering() {
+            return None;
+        }
         let topic = &image.topics.by_id(topic_id)?.name;
         if !image.features.is_finalized(FeatureLevel::METADATA_3) || !image.is_compacted(topic) || is_internal(topic) {
             return None;

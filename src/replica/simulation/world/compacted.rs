@@ -46,7 +46,7 @@ struct Compacted {
 
 pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
     let mut run = Compacted {
-        world: World { is_compacted: true, ..World::new(seed) },
+        world: World { has_own_workload: true, ..World::new(seed) },
         rng: StdRng::seed_from_u64(seed.rotate_left(32)),
         passes: Default::default(),
         away: None,
@@ -103,18 +103,7 @@ impl Compacted {
         self.world.restart(at);
         self.world.apply_some(at);
         self.observe()?;
-        let world = &mut self.world;
-        world.heartbeat(at);
-        world.check_lag(at);
-        world.bring_taken(at);
-        world.nodes[at].store.commit();
-        world.settle();
-        world.tick(at);
-        world.answer_parked(at, true);
-        while !world.network.is_empty() {
-            world.deliver();
-            world.settle();
-        }
+        self.world.exchange(at);
         Ok(())
     }
 

@@ -1,0 +1,161 @@
+//! Decides whether a follower may remove records that its leader lacks. From `metadata.version` 7.
+//!
+//! | the records | the follower |
+//! |---|---|
+//! | include a committed one, and no unclean election follows it | *holds*: keeps its log and copies nothing |
+//! | include a committed one, or the follower is outside the ISR | has them saved to a file, then truncates |
+//! | otherwise | truncates |
+//!
+//! The known high watermark lags, so an acknowledged record can lie above it. Hence the second row
+//! covers every follower outside the ISR. A member of the ISR has matched its leader since both
+//! last started, so ordinary failover waits for no file.
+//!
+//! A hold is stored in the log. It ends when the replica leads, matches a leader, or has saved and
+//! removed the records. `replica_manager/diverged.rs` writes the files and reports holds.
+//!
+//! # Invariants
+//!
+//! 1. The stored high watermark falls only with a truncation, and covers only committed records.
+//! 2. A follower removes an acknowledged record only after it is in a synced file. The exception is
+//!    a record below the leader's log start in a log that is not held: it cannot be compared.
+//! 3. No replica holds unless a disk was rolled back. Every leader since the last unclean election
+//!    has each committed record of that or a later epoch, and all before it. So the epoch that
+//!    counts is that of the last committed record, not of the last record.
+//! 4. A held log is not compacted, trimmed, restarted or replaced. Only its topic's deletion
+//!    deletes it.
+
+use super::{Partition, RoleState};
+use crate::planted::planted;
+use crate::replica::error::ReplicaError;
+use crate::storage::saved_tails::format::TailHeader;
+use crate::storage::{OffsetAndEpoch, PartitionLog, StorageError};
+use rookery_raft::image::MetadataImage;
+
+/// The result of a removal that has to wait. `ReplicaError` is exhaustive, so it cannot grow.
+pub(in crate::replica) const REMOVAL_DEFERRED: ReplicaError = ReplicaError::OffsetNotAvailable;
+
+/// The records that a follower has to save before it removes them.
+pub(super) struct PendingTail {
+    header: TailHeader,
+    is_saved: bool,
+}
+
+impl PendingTail {
+    fn ends_at(&self, end: OffsetAndEpoch) -> bool {
+        self.header.end_offset == end.offset && self.header.last_epoch == end.epoch
+    }
+}
+
+impl Partition {
+    /// Runs `remove` if the rules allow it. The leader lacks the records from `from` on; `None` is
+    /// a restart for which it has found no divergence. The log must end at `asked`.
+    pub(super) fn remove_if_permitted<T>(
+        &self,
+        role: &RoleState,
+        asked: OffsetAndEpoch,
+        from: Option<i64>,
+        remove: impl FnOnce() -> Result<T, StorageError>,
+    ) -> Result<T, ReplicaError> {
+        let log = &role.log;
+        let held_from = log.held_from();
+        let Some(from) = from.or(held_from).filter(|_| self.context.keeps_diverged_records()) else {
+            return Ok(remove()?);
+        };
+        let (offsets, end) = log.position();
+        if end != asked {
+            return Err(StorageError::EndMoved { expected: asked, end }.into());
+        }
+        let high_watermark = self.high_watermark().max(log.stored_high_watermark());
+        let is_committed = from < high_watermark;
+        // The leader's log start may have passed the divergence since the hold began.
+        let from = held_from.filter(|_| is_committed).map_or(from, |held| held.min(from)).max(offsets.log_start);
+        if from >= end.offset || (role.is_in_isr && !is_committed) {
+            return Ok(remove()?);
+        }
+        let image = self.context.image.load_full();
+        // The image is replaced before the roles, and this replica may have won that election.
+        if image.topics.unclean_epoch(self.id) > Some(role.leader_epoch) {
+            return Err(ReplicaError::NotLeaderOrFollower);
+        }
+        if is_committed && !is_loss_accepted(&image, log, high_watermark) && !planted!(TruncateCommitted) {
+            if held_from != Some(from) {
+                log.hold(from, high_watermark)?;
+            }
+            *self.pending_tail.lock() = None;
+            self.context.diverged.add(self.id);
+            return Err(REMOVAL_DEFERRED);
+        }
+        let header = tail_header(&image, log, from, high_watermark);
+        if !self.request_save(header, end) && !planted!(TruncateUnsaved) {
+            self.context.diverged.add(self.id);
+            return Err(REMOVAL_DEFERRED);
+        }
+        let removed = remove()?;
+        *self.pending_tail.lock() = None;
+        if is_committed {
+            log.release();
+        }
+        Ok(removed)
+    }
+
+    /// Returns whether these records are saved already.
+    fn request_save(&self, header: TailHeader, end: OffsetAndEpoch) -> bool {
+        let mut pending = self.pending_tail.lock();
+        pending.take_if(|tail| !tail.ends_at(end) || tail.header.start_offset > header.start_offset);
+        pending.get_or_insert_with(|| Box::new(PendingTail { header, is_saved: false })).is_saved
+    }
+
+    /// This replica leads, or its log is a prefix of its leader's.
+    pub(super) fn end_divergence(&self, role: &RoleState) {
+        *self.pending_tail.lock() = None;
+        role.log.release();
+    }
+
+    /// The tail for which a truncation waits. Its `saved_ms` is not set.
+    pub(in crate::replica) fn tail_to_save(&self) -> Option<TailHeader> {
+        let end = self.log().end();
+        let pending = self.pending_tail.lock();
+        pending.as_ref().filter(|tail| !tail.is_saved && tail.ends_at(end)).map(|tail| tail.header.clone())
+    }
+
+    /// A result of [`tail_to_save`](Self::tail_to_save) is in a synced file.
+    pub(in crate::replica) fn tail_saved(&self, header: &TailHeader) {
+        if let Some(tail) = self.pending_tail.lock().as_mut().filter(|tail| tail.header == *header) {
+            tail.is_saved = true;
+        }
+    }
+
+    /// `None` if no truncation waits for a file; otherwise whether that file is complete.
+    pub(in crate::replica) fn is_tail_saved(&self) -> Option<bool> {
+        self.pending_tail.lock().as_ref().map(|tail| tail.is_saved)
+    }
+
+    /// Whether the log is held, or waits for its tail to be saved and removed.
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.is_tail_saved().is_some() || self.log().held_from().is_some()
+    }
+}
+
+/// Whether an unclean election follows the last committed record, or that record is unknown.
+fn is_loss_accepted(image: &MetadataImage, log: &PartitionLog, high_watermark: i64) -> bool {
+    let unclean_epoch = image.topics.unclean_epoch(log.topic_id_partition());
+    log.epoch_of(high_watermark - 1).is_none_or(|epoch| unclean_epoch > Some(epoch))
+}
+
+/// Whether a log is held, and no unclean election has chosen a side yet.
+pub(in crate::replica) fn awaits_election(image: &MetadataImage, log: &PartitionLog) -> bool {
+    log.held_from().is_some() && !is_loss_accepted(image, log, log.stored_high_watermark())
+}
+
+/// Describes the records from `start_offset` to the log end. `saved_ms` is not set.
+pub(in crate::replica) fn tail_header(
+    image: &MetadataImage,
+    log: &PartitionLog,
+    start_offset: i64,
+    high_watermark: i64,
+) -> TailHeader {
+    let id = log.topic_id_partition();
+    let end = log.end();
+    let topic = image.topics.by_id(id.topic_id).map_or_else(|| id.topic_id.to_string(), |topic| topic.name.to_string());
+    TailHeader { topic, id, start_offset, end_offset: end.offset, last_epoch: end.epoch, high_watermark, saved_ms: 0 }
+}

@@ -1,0 +1,238 @@
+//! Background work for logs that differ from their leader's: saves tails, reports holds, and
+//! deletes saved tails when they expire. `partition/hold.rs` has the rules.
+//!
+//! # Invariants
+//!
+//! - A partition has at most one copy in progress, and no fetch stream waits for it.
+//! - Copies take turns step by step, so a long tail does not delay short ones. Their buffers count
+//!   against the budget for fetch responses.
+//! - A held log outlives its assignment. After an unclean election it is saved, then deleted.
+
+use super::logs::Logs;
+use super::reconcile::Reconciler;
+use crate::replica::context::ReplicaContext;
+use crate::replica::partition::hold::{awaits_election, tail_header};
+use crate::replica::table::PartitionTable;
+use crate::stalls::{Kind, SavedTailNote, StallGuard, Work};
+use crate::storage::saved_tails::SavedTails;
+use crate::storage::saved_tails::format::TailHeader;
+use crate::storage::{self, PartitionLog, StorageError, TailCopy, TailCopyError};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use rookery_raft::controller::DiskSpace;
+use rookery_raft::ids::TopicIdPartition;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+const STEPS_MAX: usize = 4;
+const STEP_BYTES: usize = 512 << 10;
+/// A disk that is short of space still takes this much of a tail. A former leader often has a short
+/// one, and applies no deletions until it has truncated.
+const SHORT_TAIL_BYTES: usize = 4 << 20;
+/// Between checks of a held log, and the least between two attempts or two listings of the files.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A failed copy waits for this multiple of its duration, so that it rarely fills the disk.
+const RETRY_FACTOR: u32 = 20;
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
+
+pub(super) struct DivergedLogs {
+    context: Arc<ReplicaContext>,
+    table: Arc<PartitionTable>,
+    logs: Arc<Logs>,
+    reconciler: Arc<Reconciler>,
+    steps: Semaphore,
+    saved: Notify,
+}
+
+impl DivergedLogs {
+    pub fn new(
+        context: Arc<ReplicaContext>,
+        table: Arc<PartitionTable>,
+        logs: Arc<Logs>,
+        reconciler: Arc<Reconciler>,
+    ) -> Self {
+        Self { context, table, logs, reconciler, steps: Semaphore::new(STEPS_MAX), saved: Notify::new() }
+    }
+
+    /// Runs for ever.
+    pub async fn run(&self) {
+        let directory = self.logs.directory();
+        let context = self.context.clone();
+        storage::blocking(move || {
+            let held = directory.logs().into_iter().filter(|log| log.held_from().is_some());
+            held.for_each(|log| context.diverged.add(log.topic_id_partition()));
+            if let Some(Err(error)) = directory.store().saved_tails().map(|files| files.remove_partial()) {
+                tracing::warn!(%error, "failed to delete partial saved tails");
+            }
+        })
+        .await;
+        futures_util::future::join(self.resolve_all(), self.expire_regularly()).await;
+    }
+
+    async fn resolve_all(&self) {
+        let mut ids = BTreeSet::new();
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(id) = running.next() => {
+                    ids.remove(&id);
+                }
+                added = self.context.diverged.take() => {
+                    for id in added.into_iter().filter(|id| ids.insert(*id)) {
+                        running.push(async move {
+                            self.resolve(id).await;
+                            id
+                        });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Ends when the log is not held and has no tail to save.
+    async fn resolve(&self, id: TopicIdPartition) {
+        let mut hold = None;
+        let mut failure = self.context.stalls.guard(Work::new(Kind::Storage, "save the diverged tail of").on(id));
+        let mut unreadable_since = None;
+        loop {
+            let Some(log) = self.logs.directory().get(&id) else { return };
+            self.report_hold(&log, &mut hold);
+            let Some(tail) = self.tail_to_save(&log) else {
+                if log.held_from().is_none() {
+                    return;
+                }
+                // A topic's deletion does not name the replicas that were unassigned before.
+                if self.table.image.load().partition(id).is_none() {
+                    self.reconciler.unfinished.lock().strays = true;
+                }
+                failure.succeeded();
+                sleep(PAUSE).await;
+                continue;
+            };
+            let started = Instant::now();
+            match (self.save(&log, &tail).await, self.table.get(id)) {
+                (Ok(()), Some(partition)) => {
+                    partition.tail_saved(&tail);
+                    let (leader, leader_epoch) = partition.current_leader();
+                    self.reconciler.streams.tasks.resume(leader, id, leader_epoch);
+                }
+                (Ok(()) | Err(TailCopyError::Log(StorageError::Corrupt(_))), None) => {
+                    // The replica may have been unassigned while it saved a shorter tail.
+                    if log.held_from() >= Some(tail.start_offset) {
+                        log.release();
+                    }
+                    self.reconciler.unfinished.lock().strays = true;
+                }
+                (Err(error), partition) => {
+                    failure.failed(format_args!("{error}; the replica keeps its log and does not follow"));
+                    if let (TailCopyError::Log(error), Some(partition)) = (error, partition) {
+                        partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
+                    }
+                    sleep((started.elapsed() * RETRY_FACTOR).clamp(PAUSE, EXPIRY_INTERVAL)).await;
+                }
+            }
+        }
+    }
+
+    fn report_hold(&self, log: &PartitionLog, stall: &mut Option<StallGuard>) {
+        let id = log.topic_id_partition();
+        let image = self.table.image.load();
+        let is_undecided = image.partition(id).is_some() && awaits_election(&image, log);
+        let Some(from) = log.held_from().filter(|_| is_undecided) else { return *stall = None };
+        if stall.is_none() {
+            tracing::error!(partition = %id, from, "the leader lacks committed records; keeping this log until you choose a side: see `rookery health --cluster`");
+        }
+        let guard = || self.context.stalls.guard(Work::new(Kind::Diverged, "follow the leader of").on(id));
+        stall.get_or_insert_with(guard).failed(format_args!(
+            "it holds offsets {from} to {}, with committed records that the leader lacks; a disk was rolled back",
+            log.offsets().log_end - 1
+        ));
+    }
+
+    fn tail_to_save(&self, log: &PartitionLog) -> Option<TailHeader> {
+        let id = log.topic_id_partition();
+        if let Some(partition) = self.table.get(id) {
+            return partition.tail_to_save();
+        }
+        let image = self.table.image.load();
+        let is_unassigned = !image.partition(id)?.replicas.contains(&self.context.node);
+        let from = log.held_from().filter(|_| is_unassigned && !awaits_election(&image, log))?;
+        Some(tail_header(&image, log, from, log.stored_high_watermark()))
+    }
+
+    async fn save(&self, log: &Arc<PartitionLog>, tail: &TailHeader) -> Result<(), TailCopyError> {
+        let header = TailHeader { saved_ms: self.context.clock.wall_ms(), ..tail.clone() };
+        let copy = Arc::new(Mutex::new(TailCopy::new(log.clone(), header)?));
+        if let Err(error) = self.copy(&copy).await {
+            storage::blocking(move || copy.lock().abandon()).await;
+            return Err(error);
+        }
+        tracing::info!(
+            partition = %tail.id,
+            from = tail.start_offset,
+            to = tail.end_offset,
+            committed = tail.has_committed_records(),
+            "saved the records that the leader lacks"
+        );
+        self.saved.notify_one();
+        Ok(())
+    }
+
+    async fn copy(&self, copy: &Arc<Mutex<TailCopy>>) -> Result<(), TailCopyError> {
+        loop {
+            if copy.lock().written_bytes() > SHORT_TAIL_BYTES && self.context.disk_space() != DiskSpace::Ample {
+                return Err(io::Error::other("the disk is nearly full, so free some space").into());
+            }
+            let _turn = self.steps.acquire().await;
+            let _memory = self.context.config.answer_budget.reserve(2 * STEP_BYTES, 2 * STEP_BYTES).await;
+            let copy = copy.clone();
+            if storage::blocking(move || copy.lock().step(STEP_BYTES)).await.ok_or(StorageError::Closed)?? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn expire_regularly(&self) {
+        let Some(files) = self.logs.directory().store().saved_tails() else { return };
+        loop {
+            let image = self.table.image.load_full();
+            let may_delete = self.reconciler.has_own_registration(&image) && !image.cluster.history().is_recovering();
+            drop(image);
+            let now_ms = may_delete.then(|| self.context.clock.wall_ms());
+            let files = files.clone();
+            match storage::blocking(move || expire(&files, now_ms)).await {
+                Some(Ok(kept)) => self.context.stalls.set_saved_tails(kept),
+                Some(Err(error)) => tracing::warn!(%error, "failed to list or delete saved tails"),
+                None => {}
+            }
+            sleep(PAUSE).await;
+            let _timed_out = timeout(EXPIRY_INTERVAL, self.saved.notified()).await;
+        }
+    }
+}
+
+/// Deletes the files that have expired by `now_ms`, and returns the others. A file with an
+/// unreadable header is left to the operator. **Blocks.**
+fn expire(files: &SavedTails, now_ms: Option<i64>) -> io::Result<Vec<SavedTailNote>> {
+    let mut kept = Vec::new();
+    for (name, header) in files.list()? {
+        let Ok(header) = header else { continue };
+        if now_ms.is_some_and(|now_ms| now_ms >= header.expires_ms()) {
+            files.remove(&name)?;
+        } else {
+            kept.push(SavedTailNote {
+                partition: header.id,
+                offsets: header.start_offset..header.end_offset,
+                has_committed_records: header.has_committed_records(),
+                expires_ms: header.expires_ms(),
+            });
+        }
+    }
+    Ok(kept)
+}

@@ -1,0 +1,213 @@
+//! The world with disks that return in an earlier state.
+//!
+//! The controller elects without comparing logs, so a rolled-back replica often leads, as when the
+//! complete replicas return too late. An operator ends each hold by choosing a side.
+//!
+//! | invariant | meaning |
+//! |---|---|
+//! | `saved_tail` | an acknowledged record leaves a disk's log only for a saved tail on that disk |
+//! | `held` | a record below a stored high watermark leaves a log only after an unclean election |
+//! | `stored_high_watermark` | it falls only with a truncation |
+//! | `needless_hold` | no replica holds before the first rollback; [`World`] checks that in every run |
+
+use super::{PARTITION, World, by_client};
+use crate::replica::partition::leader_ops::AckWait;
+use crate::replica::partition::purgatory::DelayedProduce;
+use crate::simulation::batches::{batch, read};
+use crate::simulation::invariants::{Record, Violation, stuck};
+use crate::simulation::{every_seed, seeds};
+use crate::storage::{LogStore, MemoryStore};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rookery_raft::ids::LeaderEpoch;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+const STEPS: usize = 1200;
+
+/// The synced records of a replica at the last check.
+#[derive(Default)]
+struct Observed {
+    records: Vec<Record>,
+    stored_high_watermark: i64,
+}
+
+struct Rollback {
+    world: World,
+    rng: StdRng,
+    snapshots: [Option<Arc<MemoryStore>>; 3],
+    observed: [Observed; 3],
+    waiting: Vec<(u64, DelayedProduce)>,
+    acknowledged: BTreeSet<u64>,
+    /// The situations that this run has reached.
+    reached: BTreeSet<&'static str>,
+}
+
+pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
+    let mut run = Rollback {
+        world: World { has_own_workload: true, ..World::new(seed) },
+        rng: StdRng::seed_from_u64(seed.rotate_left(32)),
+        snapshots: Default::default(),
+        observed: Default::default(),
+        waiting: Vec::new(),
+        acknowledged: BTreeSet::new(),
+        reached: BTreeSet::new(),
+    };
+    for _ in 0..STEPS {
+        // Every fourth run has unclean elections but no rollback.
+        run.checked(|run| run.step(!seed.is_multiple_of(4)))?;
+    }
+    run.heal()?;
+    Ok(run.reached)
+}
+
+impl Rollback {
+    fn step(&mut self, may_roll_back: bool) {
+        let at = self.rng.random_range(0..3);
+        match self.rng.random_range(0..1000) {
+            0..300 => self.world.step(),
+            300..780 => self.exchange(at),
+            780..880 => self.produce(),
+            880..960 => drop(self.world.nodes[at].partition.checkpoint()),
+            960..980 => self.snapshots[at] = Some(self.world.nodes[at].store.durable_copy()),
+            980..992 => self.crash_all(at, may_roll_back),
+            992..995 => self.elect(at),
+            _ if self.has_hold() => self.elect(at),
+            _ => {}
+        }
+    }
+
+    fn exchange(&mut self, at: usize) {
+        self.world.clock.0.fetch_add(5, Ordering::Relaxed);
+        self.world.restart(at);
+        self.world.apply_some(at);
+        self.world.exchange(at);
+    }
+
+    fn produce(&mut self) {
+        for node in self.world.nodes.iter().filter(|node| node.up) {
+            self.world.next_value += 1;
+            let value = self.world.next_value;
+            node.context.heartbeat_answered(node.context.clock.now());
+            let outcome = node.partition.append_as_leader(batch(-1, -1, value), by_client());
+            if let Ok(AckWait::Committed(wait)) = outcome.map(|outcome| outcome.wait) {
+                self.waiting.push((value, wait));
+            }
+        }
+    }
+
+    /// The broker `first` is fenced last and returns first, so that it is likely to lead.
+    fn crash_all(&mut self, first: usize, may_roll_back: bool) {
+        for at in [(first + 1) % 3, (first + 2) % 3, first] {
+            self.world.crash(at);
+            self.world.fence(at);
+        }
+        if let Some(snapshot) = self.snapshots[first].take().filter(|_| may_roll_back && !self.world.nodes[first].up) {
+            self.world.nodes[first].store = snapshot;
+            self.world.has_rolled_back = true;
+        }
+        self.world.restart(first);
+        self.world.apply(first, self.world.controller.log.len());
+        self.world.heartbeat(first);
+    }
+
+    fn has_hold(&self) -> bool {
+        self.world.nodes.iter().any(|node| node.partition.log().held_from().is_some())
+    }
+
+    fn elect(&mut self, at: usize) {
+        let node = &self.world.nodes[at];
+        if !node.up || node.failed || node.untold.is_some() || !self.world.controller.now().brokers[&node.id].eligible {
+            return;
+        }
+        if self.has_hold() {
+            let is_held = node.partition.log().held_from().is_some();
+            self.reached.insert(if is_held { "the held side wins" } else { "the held side loses" });
+        }
+        self.world.controller.choose_side(node.id);
+    }
+
+    /// Runs `action`, and checks what it has removed from each log.
+    fn checked(&mut self, action: impl FnOnce(&mut Self)) -> Result<(), Violation> {
+        let before = Vec::from_iter(self.world.nodes.iter().map(|node| (node.store.clone(), node.partition.log())));
+        action(self);
+        self.world.settle();
+        self.world.violation.take().map_or(Ok(()), Err)?;
+        self.waiting.retain_mut(|(value, wait)| {
+            let result = wait.try_result();
+            self.acknowledged.extend((result == Some(Ok(()))).then_some(*value));
+            result.is_none()
+        });
+        for (at, (store, log)) in before.iter().enumerate() {
+            let node = &self.world.nodes[at];
+            if !Arc::ptr_eq(store, &node.store) {
+                self.observed[at] = Observed::default();
+            } else if !Arc::ptr_eq(log, &node.partition.log()) {
+                // A crash may take back a checkpoint that was only queued.
+                self.observed[at].stored_high_watermark = 0;
+            }
+            if !node.failed {
+                self.check_log(at)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_log(&mut self, at: usize) -> Result<(), Violation> {
+        let node = &self.world.nodes[at];
+        let log = node.partition.log();
+        let outline = log.outline();
+        let now =
+            Observed { records: read(&log, 0, outline.synced_end), stored_high_watermark: outline.high_watermark };
+        let before = std::mem::replace(&mut self.observed[at], now);
+        let kept = before.records.iter().zip(&self.observed[at].records).take_while(|(old, new)| old == new).count();
+        let broken = |invariant, what: String| Err(Violation::new(invariant, format!("{}: {what}", node.id)));
+        if outline.high_watermark < before.stored_high_watermark.min(kept as i64) {
+            return broken("stored_high_watermark", format!("it fell to {}", outline.high_watermark));
+        }
+        let removed = &before.records[kept..];
+        if removed.is_empty() {
+            return Ok(());
+        }
+        let unclean_epoch = self.world.controller.last_unclean_epoch();
+        let saved = node.store.saved_tails().expect("a store in memory has them").batches(PARTITION);
+        for &(offset, epoch, value) in removed {
+            if offset < before.stored_high_watermark && LeaderEpoch(epoch) >= unclean_epoch {
+                return broken("held", format!("it removed the committed offset {offset} of epoch {epoch}"));
+            }
+            if !self.acknowledged.contains(&value) {
+                continue;
+            }
+            if !saved.iter().any(|batch| batch.ends_with(&value.to_be_bytes())) {
+                return broken("saved_tail", format!("it did not save the acknowledged value {value} at {offset}"));
+            }
+            self.reached.extend((LeaderEpoch(epoch) >= unclean_epoch).then_some("saved above the high watermark"));
+        }
+        Ok(())
+    }
+
+    /// Without faults, and with the operator's choice, all replicas get in sync with equal logs.
+    fn heal(&mut self) -> Result<(), Violation> {
+        self.world.healing = true;
+        for round in 1..1000 {
+            (0..3).try_for_each(|at| self.checked(|run| run.exchange(at)))?;
+            if round % 50 != 0 {
+                continue;
+            }
+            if self.has_hold() {
+                let side = self.rng.random_range(0..3);
+                self.elect(side);
+            } else if self.world.is_whole() && self.observed.iter().all(|it| it.records == self.observed[0].records) {
+                return Ok(());
+            }
+        }
+        Err(stuck(format!("after healing: {:?} {:?}", self.world.controller.now(), self.world.logs())))
+    }
+}
+
+#[test]
+fn followers_of_a_rolled_back_leader_hold_or_save_every_acknowledged_record() {
+    let reached: BTreeSet<_> = every_seed(seeds(40, 4), run).into_iter().flatten().collect();
+    assert!(std::env::var("ROOKERY_SIM_SEED").is_ok() || reached.len() == 3, "reached only {reached:?}");
+}
