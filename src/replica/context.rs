@@ -92,7 +92,7 @@ pub struct ReplicaContext {
     pub(super) stalls: Stalls,
     /// Never older than the role of any partition.
     pub(super) image: AppliedImage,
-    /// The partitions that have begun to hold, or have a tail to save.
+    /// The partitions that have begun to hold, have a tail to save, or must be compared.
     pub(super) diverged: PartitionQueue,
     confirmations: Mutex<Confirmations>,
     disk_space: Mutex<DiskSpace>,

@@ -104,7 +104,7 @@ pub(crate) fn identity(node_id: NodeId) -> LocalIdentity {
     LocalIdentity::new(peer(node_id))
 }
 
-fn peer(node_id: NodeId) -> PeerIdentity {
+pub(crate) fn peer(node_id: NodeId) -> PeerIdentity {
     PeerIdentity {
         cluster_id: None,
         node_id,

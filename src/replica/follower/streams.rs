@@ -7,7 +7,7 @@
 use super::fetch_task::{FetchSurroundings, FetchTask};
 use super::fetcher::FetchPosition;
 use crate::replica::context::ReplicaContext;
-use crate::replica::partition::Role;
+use crate::replica::partition::{Partition, Role};
 use crate::replica::table::PartitionTable;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_protocol::topics::is_internal;
@@ -59,6 +59,10 @@ impl FollowerStreams {
         if leader == NodeId::NONE || broker_epoch == BrokerEpoch::UNKNOWN {
             return; // called again after the election or the registration
         }
+        if self.table.get(id).is_some_and(|partition| partition.uncompared_leader().is_some()) {
+            self.unfollow(id, None);
+            return self.context.diverged.add(id); // called again after the comparison
+        }
         let start = || FetchTask::start(leader, (cluster, self.context.node, broker_epoch), self.surroundings.clone());
         self.lock().entry(leader).or_insert_with(start).follow(id, leader_epoch, position, self.has_space_for(id));
         // A commit that completed after `position` was read had no stream to notify.
@@ -69,12 +73,15 @@ impl FollowerStreams {
 
     /// Fetches every follower replica from its log end.
     pub fn follow_all(&self) {
-        for partition in self.table.load_full().values() {
-            if let (Role::Follower(state), leader_epoch) = partition.role()
-                && let Ok(position) = partition.follower_position(leader_epoch)
-            {
-                self.follow(partition.id(), state.leader, leader_epoch, position);
-            }
+        self.table.load_full().values().for_each(|partition| self.follow_from_end(partition));
+    }
+
+    /// Fetches a replica from its log end, if it is a follower.
+    pub fn follow_from_end(&self, partition: &Partition) {
+        if let (Role::Follower(state), leader_epoch) = partition.role()
+            && let Ok(position) = partition.follower_position(leader_epoch)
+        {
+            self.follow(partition.id(), state.leader, leader_epoch, position);
         }
     }
 

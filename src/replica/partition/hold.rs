@@ -24,12 +24,14 @@
 //! 4. A held log is not compacted, trimmed, restarted or replaced. Only its topic's deletion
 //!    deletes it.
 
-use super::{Partition, RoleState};
+use super::{Partition, Role, RoleState};
 use crate::planted::planted;
 use crate::replica::error::ReplicaError;
 use crate::storage::saved_tails::format::TailHeader;
 use crate::storage::{OffsetAndEpoch, PartitionLog, StorageError};
+use rookery_raft::ids::{LeaderEpoch, NodeId};
 use rookery_raft::image::MetadataImage;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The result of a removal that has to wait. `ReplicaError` is exhaustive, so it cannot grow.
 pub(in crate::replica) const REMOVAL_DEFERRED: ReplicaError = ReplicaError::OffsetNotAvailable;
@@ -128,6 +130,31 @@ impl Partition {
     /// `None` if no truncation waits for a file; otherwise whether that file is complete.
     pub(in crate::replica) fn is_tail_saved(&self) -> Option<bool> {
         self.pending_tail.lock().as_ref().map(|tail| tail.is_saved)
+    }
+
+    /// The leader with which this follower must be compared before it fetches
+    /// (`replica_manager/reused_epochs.rs`).
+    pub(in crate::replica) fn uncompared_leader(&self) -> Option<(NodeId, LeaderEpoch)> {
+        let role = self.role.read();
+        let image = self.context.image.load();
+        image.cluster.history().recovery()?;
+        let unclean_epoch = image.topics.unclean_epoch(self.id)?;
+        if !matches!(role.role, Role::Follower(_))
+            || role.leader == NodeId::NONE
+            || self.compared_in.load(Relaxed) >= unclean_epoch.0
+        {
+            return None;
+        }
+        let is_candidate = role.is_in_isr || role.elr.contains(&self.context.node);
+        if is_candidate || !(0..unclean_epoch.0).contains(&role.log.end().epoch.0) {
+            self.compared_in(role.leader_epoch);
+            return None;
+        }
+        Some((role.leader, role.leader_epoch))
+    }
+
+    pub(in crate::replica) fn compared_in(&self, leader_epoch: LeaderEpoch) {
+        self.compared_in.fetch_max(leader_epoch.0, Relaxed);
     }
 
     /// Whether the log is held, or waits for its tail to be saved and removed.

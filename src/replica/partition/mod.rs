@@ -94,6 +94,7 @@ use purgatory::{ProduceWaiter, Purgatory};
 use refused::RefusedProducers;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicI32;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -203,6 +204,8 @@ pub struct Partition {
     unknown_producers: UnknownProducers,
     compaction: Mutex<horizon::Compaction>,
     truncation: Mutex<()>,
+    /// The last leader epoch in which the log was known to reuse none of the leader's epochs.
+    compared_in: AtomicI32,
     /// Taken last.
     pending_tail: Mutex<Option<Box<hold::PendingTail>>>,
     consumed_until: follower_read::ConsumedUntil,
@@ -249,6 +252,7 @@ impl Partition {
             unknown_producers: UnknownProducers::default(),
             compaction: Mutex::default(),
             truncation: Mutex::default(),
+            compared_in: AtomicI32::new(-1),
             pending_tail: Mutex::default(),
             consumed_until: Default::default(),
         });

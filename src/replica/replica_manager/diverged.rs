@@ -10,7 +10,10 @@
 
 use super::logs::Logs;
 use super::reconcile::Reconciler;
+use super::repair::Repair;
+use super::reused_epochs::ContentComparison;
 use crate::replica::context::ReplicaContext;
+use crate::replica::partition::Partition;
 use crate::replica::partition::hold::{awaits_election, tail_header};
 use crate::replica::table::PartitionTable;
 use crate::stalls::{Kind, SavedTailNote, StallGuard, Work};
@@ -45,6 +48,7 @@ pub(super) struct DivergedLogs {
     table: Arc<PartitionTable>,
     logs: Arc<Logs>,
     reconciler: Arc<Reconciler>,
+    comparison: ContentComparison,
     steps: Semaphore,
     saved: Notify,
 }
@@ -55,8 +59,17 @@ impl DivergedLogs {
         table: Arc<PartitionTable>,
         logs: Arc<Logs>,
         reconciler: Arc<Reconciler>,
+        repair: Arc<Repair>,
     ) -> Self {
-        Self { context, table, logs, reconciler, steps: Semaphore::new(STEPS_MAX), saved: Notify::new() }
+        Self {
+            context,
+            table,
+            logs,
+            reconciler,
+            comparison: ContentComparison::new(repair),
+            steps: Semaphore::new(STEPS_MAX),
+            saved: Notify::new(),
+        }
     }
 
     /// Runs for ever.
@@ -95,7 +108,7 @@ impl DivergedLogs {
         }
     }
 
-    /// Ends when the log is not held and has no tail to save.
+    /// Ends when the log is not held, and has nothing to save or compare.
     async fn resolve(&self, id: TopicIdPartition) {
         let mut hold = None;
         let mut failure = self.context.stalls.guard(Work::new(Kind::Storage, "save the diverged tail of").on(id));
@@ -104,6 +117,10 @@ impl DivergedLogs {
             let Some(log) = self.logs.directory().get(&id) else { return };
             self.report_hold(&log, &mut hold);
             let Some(tail) = self.tail_to_save(&log) else {
+                if let Some(partition) = self.table.get(id).filter(|it| it.uncompared_leader().is_some()) {
+                    self.compare(&partition).await;
+                    continue;
+                }
                 if log.held_from().is_none() {
                     return;
                 }
@@ -136,6 +153,21 @@ impl DivergedLogs {
                     }
                     sleep((started.elapsed() * RETRY_FACTOR).clamp(PAUSE, EXPIRY_INTERVAL)).await;
                 }
+            }
+        }
+    }
+
+    async fn compare(&self, partition: &Arc<Partition>) {
+        let work = Work::new(Kind::Replication, "compare its log with the leader of").on(partition.id());
+        match self.comparison.run(partition).await {
+            Ok(true) => {
+                self.context.stalls.clear(work);
+                self.reconciler.compared(partition);
+            }
+            Ok(false) => {}
+            Err(error) => {
+                self.context.stalls.failed(work, error);
+                sleep(PAUSE).await;
             }
         }
     }

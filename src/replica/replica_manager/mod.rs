@@ -16,6 +16,7 @@
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
 //! | `DivergedLogs` | `diverged.rs` | saves tails before a truncation; reports held logs |
+//! | `ContentComparison` | `reused_epochs.rs` | finds divergence after a fork of the metadata |
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
 //! | `ConsumerFetches`, `OffsetFinder` | `../consumer/` | Fetch and ListOffsets |
 //! | `OpenTransactions` | `open_transactions.rs` | gauges of transactions that hold back partitions |
@@ -41,6 +42,8 @@ pub mod delete_records;
 #[cfg(test)]
 mod deletion_race_tests;
 mod diverged;
+#[cfg(test)]
+mod diverged_tests;
 mod events;
 #[cfg(test)]
 mod follower_read_tests;
@@ -57,6 +60,7 @@ pub mod repair;
 #[cfg(test)]
 mod repair_tests;
 mod retention;
+mod reused_epochs;
 pub mod scrub;
 mod signals;
 #[cfg(test)]
@@ -212,14 +216,14 @@ impl ReplicaManager {
             events.signals.clone(),
             configs,
         ));
-        let repair = Repair::new(
+        let repair = Arc::new(Repair::new(
             context.clone(),
             table.clone(),
             reconciler.clone(),
             cleaner.clone(),
             events.signals.clone(),
             pool,
-        );
+        ));
         let retention = Retention {
             context: context.clone(),
             table: table.clone(),
@@ -238,8 +242,8 @@ impl ReplicaManager {
             isr: events.isr.clone(),
             replicas: replicas.clone(),
             reconciler: reconciler.clone(),
-            repair: Arc::new(repair),
-            diverged: DivergedLogs::new(context.clone(), table.clone(), logs.clone(), reconciler.clone()),
+            repair: repair.clone(),
+            diverged: DivergedLogs::new(context.clone(), table.clone(), logs.clone(), reconciler.clone(), repair),
             scrub: Scrub::new(config.scrub.clone(), context.clone(), logs.clone()),
             cleaner,
             retention: Arc::new(retention),

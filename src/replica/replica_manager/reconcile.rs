@@ -122,6 +122,12 @@ impl Reconciler {
         }
     }
 
+    /// Starts to fetch a partition that had to be compared with its leader first.
+    pub fn compared(&self, partition: &Partition) {
+        let _publishing = self.publishing.lock();
+        self.streams.follow_from_end(partition);
+    }
+
     pub fn stop_fetching(&self) {
         let _publishing = self.publishing.lock();
         self.context.set_broker_epoch(BrokerEpoch::UNKNOWN);

@@ -300,7 +300,7 @@ impl Repair {
         if somewhere { Mended::Later } else { Mended::Nowhere }
     }
 
-    async fn fetch_batch(
+    pub(super) async fn fetch_batch(
         &self,
         source: NodeId,
         partition: &Partition,

@@ -1,0 +1,400 @@
+//! Two brokers with their background tasks. [`ME`] has committed records that [`OTHER`] lacks.
+
+use super::*;
+use crate::peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome};
+use crate::replica::ReplicaLane;
+use crate::replica::testing::*;
+use crate::stalls::Kind;
+use crate::storage::saved_tails::RETENTION_MS;
+use crate::storage::{LogStore, MemoryStore, ReadLimit, inline};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
+use rookery_protocol::compression::DecompressionLimits;
+use rookery_raft::controller::{AlterPartitionRequest, ControllerError};
+use rookery_raft::history::TermId;
+use rookery_raft::ids::{DirectoryId, QuorumNodeId};
+use rookery_raft::quorum::recovery::{Rewrite, StoredMetadata};
+use rookery_raft::quorum::{MemoryDisk, MemorySnapshots};
+use rookery_raft::record::{ConfigResource, FeatureLevel, LeaderRecoveryState, MetadataRecord, PartitionChange, Voter};
+use std::sync::atomic::{AtomicI64, Ordering};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::DropGuard;
+
+type Lanes = Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>;
+
+struct Link(NodeId, Lanes);
+
+impl Carrier for Link {
+    fn call(&self, node: NodeId, _: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        let from = peer(self.0);
+        let lane = self.1.lock().get(&node).cloned();
+        Box::pin(async move {
+            sleep(Duration::from_millis(1)).await;
+            let lane = lane.ok_or(PeerError::Closed(node))?;
+            Ok(lane.call(from, kind, body).await?.concat().into())
+        })
+    }
+
+    fn probe(&self, _: NodeId) -> BoxFuture<'static, ProbeOutcome> {
+        Box::pin(std::future::pending())
+    }
+}
+
+struct NoController;
+
+impl IsrChannel for NoController {
+    fn alter_partitions(
+        &self,
+        _: AlterPartitionRequest,
+    ) -> BoxFuture<'static, Option<Vec<Result<(), ControllerError>>>> {
+        Box::pin(std::future::pending())
+    }
+}
+
+struct Time {
+    start: Instant,
+    wall_ms: AtomicI64,
+}
+
+impl Clock for Time {
+    fn now(&self) -> Duration {
+        self.start.elapsed()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.wall_ms.load(Ordering::Relaxed)
+    }
+}
+
+struct Broker {
+    store: Arc<MemoryStore>,
+    manager: Arc<ReplicaManager>,
+    _running: DropGuard,
+}
+
+/// Nothing replicates until a test awaits.
+struct Pair {
+    metadata: Log,
+    time: Arc<Time>,
+    lanes: Lanes,
+    brokers: BTreeMap<NodeId, Broker>,
+}
+
+fn config(name: &str, value: &str) -> MetadataRecord {
+    MetadataRecord::Config { resource: ConfigResource::topic("t"), name: name.into(), value: Some(value.into()) }
+}
+
+fn recovered(image: Arc<MetadataImage>) -> Arc<MetadataImage> {
+    let mut log = MemoryDisk::new().open();
+    let snapshots = MemorySnapshots::default();
+    let mut source = StoredMetadata::read(&mut log, &snapshots).unwrap();
+    source.image = image;
+    let voter = Voter { id: QuorumNodeId { node_id: ME, directory_id: DirectoryId::NONE }, address: "h:1".into() };
+    Rewrite::new(vec![voter], TermId(1)).write(&source, &mut log, &snapshots).unwrap()
+}
+
+/// The first byte of each value.
+fn values(batches: Vec<Bytes>) -> String {
+    let records = batches.into_iter().flat_map(|batch| RecordBatch::parse(batch).unwrap().records(1 << 30).unwrap());
+    records.map(|record| char::from(record.unwrap().value.unwrap()[0])).collect()
+}
+
+impl Pair {
+    /// Both have `ab`, and [`ME`] leads.
+    async fn new(level: FeatureLevel) -> Self {
+        inline::turn_on();
+        let time = Arc::new(Time { start: Instant::now(), wall_ms: AtomicI64::new(0) });
+        let mut pair = Self { metadata: Log::new(), time, lanes: Lanes::default(), brokers: BTreeMap::new() };
+        pair.finalize(level);
+        pair.start(ME, store());
+        pair.start(OTHER, store());
+        pair.apply(&alone_of_two("t", TOPIC));
+        pair.apply(&[config("min.insync.replicas", "1"), config("retention.ms", "-1")]);
+        pair.produce(ME, "ab", 1);
+        pair.until(|pair| pair.log(OTHER) == "ab").await;
+        pair
+    }
+
+    /// [`ME`] holds `abcd`, and [`OTHER`] leads with `abX`.
+    async fn holding() -> Self {
+        let mut pair = Self::new(FeatureLevel::METADATA_7).await;
+        pair.produce(ME, "cd", 1);
+        pair.elect(OTHER, LeaderRecoveryState::Recovered);
+        pair.produce(OTHER, "X", 1);
+        pair.until(Self::reports_hold).await;
+        pair
+    }
+
+    fn finalize(&mut self, level: FeatureLevel) {
+        self.apply(&[MetadataRecord::FeatureLevel { name: level.name.into(), level: level.level }]);
+    }
+
+    fn start(&mut self, node: NodeId, store: Arc<MemoryStore>) {
+        let link = Arc::new(Link(node, self.lanes.clone()));
+        let pool = PeerPool::carried_by(identity(node), AddressBook::new(), PeerEvents::new(), link);
+        let manager = start_as(node, open(&store), self.time.clone(), pool);
+        let lane = ReplicaLane::default();
+        lane.open(manager.clone());
+        self.lanes.lock().insert(node, lane);
+        let stop = CancellationToken::new();
+        tokio::spawn(manager.clone().run(Arc::new(NoController), stop.clone()));
+        let epoch = self.metadata.0.offset.0 + 1;
+        manager.registered(BrokerEpoch(epoch));
+        self.brokers.insert(node, Broker { store, manager, _running: stop.drop_guard() });
+        self.apply(&[registration(node, epoch)]);
+    }
+
+    fn crash(&mut self, node: NodeId) -> Arc<MemoryStore> {
+        let broker = self.brokers.remove(&node).unwrap();
+        broker.manager.stop_fetching();
+        broker.store.durable_copy()
+    }
+
+    fn restart(&mut self, node: NodeId) {
+        let store = self.crash(node);
+        self.start(node, store);
+    }
+
+    fn apply(&mut self, records: &[MetadataRecord]) {
+        let delta = self.metadata.entry(records);
+        self.brokers.values().for_each(|broker| broker.manager.on_metadata_update(&delta, &self.metadata.0));
+    }
+
+    fn change(&mut self, edit: impl FnOnce(&mut PartitionChange)) {
+        let state = self.metadata.0.partition(P).unwrap();
+        let mut change = PartitionChange::new(TOPIC, 0, state.partition_epoch.next());
+        change.leader_epoch = Some(state.leader_epoch.next());
+        edit(&mut change);
+        self.apply(&[MetadataRecord::PartitionChange(change)]);
+    }
+
+    fn elect(&mut self, leader: NodeId, state: LeaderRecoveryState) {
+        self.change(|change| {
+            change.leader = Some(leader);
+            change.isr = Some([leader].into_iter().collect());
+            change.last_known_elr = Some(Default::default());
+            change.recovery_state = Some(state);
+        });
+    }
+
+    fn assign(&mut self, replicas: &[NodeId]) {
+        self.change(|change| {
+            change.replicas = Some(replicas.iter().copied().collect());
+            change.directories = Some(replicas.iter().map(|_| DirectoryId::NONE).collect());
+        });
+    }
+
+    fn manager(&self, node: NodeId) -> &ReplicaManager {
+        &self.brokers[&node].manager
+    }
+
+    fn partition(&self, node: NodeId) -> Arc<Partition> {
+        self.manager(node).partition(P).unwrap()
+    }
+
+    /// Commits one record of `bytes` per letter, which is also its key.
+    fn produce(&self, node: NodeId, letters: &str, bytes: usize) {
+        self.manager(node).heartbeat_answered(self.time.now());
+        let partition = self.partition(node);
+        for letter in letters.bytes() {
+            let mut batch = RecordBatchBuilder::new();
+            batch.push(1, Some(&[letter]), Some(&vec![letter; bytes]), &[]);
+            partition.append_as_leader(batch.build().unwrap().into_bytes(), acks_of_leader(LeaderEpoch::NONE)).unwrap();
+        }
+        self.brokers[&node].store.commit();
+        assert_eq!(partition.high_watermark(), partition.log().offsets().log_end);
+    }
+
+    fn log(&self, node: NodeId) -> String {
+        let Some(log) = self.manager(node).directory().get(&P) else { return "deleted".to_owned() };
+        let all = ReadLimit { max_bytes: 1 << 30, at_least_one: true };
+        values(log.read(log.offsets().log_start, i64::MAX, all).unwrap().batches)
+    }
+
+    fn saved(&self, node: NodeId) -> String {
+        values(self.brokers[&node].store.saved_tails().unwrap().batches(P))
+    }
+
+    fn reports(&self, kind: Kind) -> bool {
+        self.manager(ME).stalls().list().iter().any(|stall| stall.work.kind == kind)
+    }
+
+    fn reports_hold(&self) -> bool {
+        self.reports(Kind::Diverged)
+    }
+
+    async fn run_for(&self, time: Duration) {
+        for _ in 0..time.as_millis() / 100 {
+            sleep(Duration::from_millis(100)).await;
+            for broker in self.brokers.values() {
+                broker.store.commit();
+            }
+        }
+    }
+
+    /// The limit is shorter than the pause of a diverged partition.
+    async fn until(&self, condition: impl Fn(&Self) -> bool) {
+        let started = Instant::now();
+        while !condition(self) {
+            let stalls = self.manager(ME).stalls().list();
+            assert!(started.elapsed() < Duration::from_secs(20), "{} {} {stalls:?}", self.log(ME), self.log(OTHER));
+            self.run_for(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn assert_keeps_holding(&self, log: &str) {
+        self.run_for(Duration::from_secs(70)).await;
+        assert_eq!((self.log(ME).as_str(), self.reports_hold()), (log, true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_survives_a_restart_and_the_leaders_retention_and_its_tail_expires() {
+    for (log_start, remaining) in [(4, "ZW"), (5, "W")] {
+        let mut pair = Pair::holding().await;
+        pair.produce(OTHER, "YZW", 1);
+        pair.partition(OTHER).delete_records(log_start).unwrap();
+        pair.restart(ME);
+        pair.assert_keeps_holding("abcd").await;
+        pair.elect(OTHER, LeaderRecoveryState::Recovering);
+        pair.until(|pair| pair.log(ME) == remaining && !pair.reports_hold()).await;
+        for (now_ms, saved) in [(RETENTION_MS - 1, "cd"), (RETENTION_MS, "")] {
+            pair.time.wall_ms.store(now_ms, Ordering::Relaxed);
+            pair.run_for(Duration::from_secs(610)).await;
+            assert_eq!(pair.saved(ME), saved);
+            assert_eq!(pair.manager(ME).stalls().saved_tails().is_empty(), saved.is_empty());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unassigned_log_stays_held_until_a_side_is_chosen_or_its_topic_is_deleted() {
+    for winner in [Some(ME), Some(OTHER), None] {
+        let mut pair = Pair::holding().await;
+        pair.assign(&[OTHER]);
+        pair.assert_keeps_holding("abcd").await;
+        pair.restart(ME);
+        pair.assert_keeps_holding("abcd").await;
+        if winner == Some(ME) {
+            pair.assign(&[OTHER, ME]);
+        }
+        match winner {
+            Some(leader) => pair.elect(leader, LeaderRecoveryState::Recovering),
+            None => pair.apply(&[MetadataRecord::RemoveTopic { topic_id: TOPIC }]),
+        }
+        let (loser, log, saved) = match winner {
+            Some(ME) => (OTHER, "abcd", "X"),
+            Some(_) => (ME, "deleted", "cd"),
+            None => (ME, "deleted", ""),
+        };
+        pair.until(|pair| pair.log(loser) == log && !pair.reports_hold()).await;
+        assert_eq!(pair.saved(loser), saved);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compacted_log_holds_instead_of_restarting_and_is_not_cleaned() {
+    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    pair.produce(ME, "ac", 1);
+    pair.time.wall_ms.store(1_000_000, Ordering::Relaxed);
+    let mut pass = pair.partition(ME).begin_cleaning(&EAGER_POLICY, 4096).unwrap().unwrap();
+    while !pass.step(1 << 20, DecompressionLimits::of(1 << 20), 1_000_000).unwrap().is_done {
+        pair.brokers[&ME].store.commit();
+    }
+    pair.produce(ME, "c", 1);
+    pair.time.wall_ms.store(2_000_000, Ordering::Relaxed);
+    pair.elect(OTHER, LeaderRecoveryState::Recovered);
+    pair.assert_keeps_holding("bacc").await;
+    assert!(pair.partition(ME).begin_cleaning(&EAGER_POLICY, 4096).unwrap().is_none());
+    pair.elect(OTHER, LeaderRecoveryState::Recovering);
+    pair.until(|pair| pair.log(ME) == "ab").await;
+    assert_eq!(pair.saved(ME), "acc");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_log_is_not_replaced_while_it_is_held() {
+    let mut pair = Pair::holding().await;
+    pair.partition(ME).give_up("damaged");
+    for (state, is_kept) in [(LeaderRecoveryState::Recovered, true), (LeaderRecoveryState::Recovering, false)] {
+        pair.elect(OTHER, state);
+        pair.run_for(Duration::from_secs(10)).await;
+        assert_eq!((pair.partition(ME).given_up().is_some(), pair.reports_hold()), (is_kept, is_kept));
+    }
+    assert_eq!(pair.log(ME), "abX");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nearly_full_disk_saves_a_short_tail_and_keeps_a_long_one_until_there_is_space() {
+    for bytes in [1, 3 << 20] {
+        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        pair.produce(ME, "cde", bytes);
+        pair.manager(ME).set_disk_space(DiskSpace::Reserve);
+        pair.elect(OTHER, LeaderRecoveryState::Recovering);
+        if bytes > 1 {
+            pair.until(|pair| pair.reports(Kind::Storage)).await;
+            assert_eq!([pair.log(ME), pair.saved(ME)], ["abcde", ""]);
+            pair.manager(ME).set_disk_space(DiskSpace::Ample);
+        }
+        pair.until(|pair| pair.log(ME) == "ab" && !pair.reports(Kind::Storage)).await;
+        assert_eq!(pair.saved(ME), "cde");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unclean_election_before_the_upgrade_causes_no_hold() {
+    for (level, saved) in [(FeatureLevel::METADATA_6, ""), (FeatureLevel::METADATA_7, "cd")] {
+        let mut pair = Pair::new(FeatureLevel::METADATA_6).await;
+        pair.produce(ME, "cd", 1);
+        pair.elect(OTHER, LeaderRecoveryState::Recovering);
+        pair.elect(OTHER, LeaderRecoveryState::Recovered);
+        pair.finalize(level);
+        pair.until(|pair| pair.log(ME) == "ab").await;
+        assert_eq!(pair.saved(ME), saved);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_of_the_isr_truncates_without_a_file() {
+    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    pair.change(|change| change.isr = Some([ME, OTHER].into_iter().collect()));
+    assert_eq!(append(pair.manager(ME), P, 1), Ok(2));
+    pair.change(|change| change.leader = Some(OTHER));
+    pair.until(|pair| pair.log(ME) == "ab").await;
+    assert_eq!(pair.saved(ME), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_finds_different_records_in_one_epoch_and_suspends_retention_and_compaction() {
+    for (own, leaders, saved) in [("cd", "XY", "cd"), ("c", "XY", "c"), ("cd", "", "cd"), ("X", "XY", "")] {
+        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        let fork = pair.metadata.0.clone();
+        let before = [(ME, own), (OTHER, leaders)].map(|(node, letters)| (node, letters, pair.crash(node)));
+        let after = before.map(|(node, letters, store)| {
+            pair.metadata = Log(fork.clone());
+            pair.start(node, store);
+            pair.elect(node, LeaderRecoveryState::Recovered);
+            pair.produce(node, letters, 1);
+            (node, pair.crash(node))
+        });
+        pair.apply(&[
+            config("min.insync.replicas", "2"),
+            config("retention.ms", "1"),
+            config("cleanup.policy", "compact,delete"),
+        ]);
+        pair.metadata = Log(recovered(pair.metadata.0.clone()));
+        pair.time.wall_ms.store(1_000_000, Ordering::Relaxed);
+        after.into_iter().for_each(|(node, store)| pair.start(node, store));
+        pair.manager(OTHER).enable_cleaner(1 << 20);
+        pair.apply(&[config("segment.ms", "1")]);
+        pair.elect(OTHER, LeaderRecoveryState::Recovering);
+        let log = format!("ab{leaders}");
+        assert_eq!(pair.partition(OTHER).high_watermark(), log.len() as i64, "readable below min ISR");
+        pair.time.wall_ms.store(2_000_000, Ordering::Relaxed);
+        pair.manager(OTHER).maintenance.retention.retain();
+        pair.run_for(Duration::from_secs(20)).await;
+        assert_eq!([pair.log(ME), pair.log(OTHER), pair.saved(ME)], [log.as_str(), log.as_str(), saved]);
+        assert_eq!(pair.partition(OTHER).compaction_state().clean_offset, 0);
+    }
+}
