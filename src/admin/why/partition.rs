@@ -6,6 +6,7 @@ use super::{Scene, Why};
 use crate::admin::Problem;
 use crate::admin::events::{because, set, transition};
 use crate::admin::stalls::ClusterStalls;
+use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::controller::log_election::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
 use rookery_raft::ids::{DirectoryId, NodeId, TopicIdPartition};
 use rookery_raft::image::events::{Event, Happening, PartitionChangeKind};
@@ -277,8 +278,14 @@ impl Asked<'_> {
             set(&p.replicas)
         );
         let preferred = p.replicas.first().copied().unwrap_or(NodeId::NONE);
+        let can_return = p.isr.contains(&preferred)
+            && maintenance_deadline(&scene.image, preferred).is_none()
+            && scene.bad_disk(preferred).is_none();
         let summary = match () {
             () if !healthy => format!("{state}; {}", said.join("; ")),
+            () if p.leader != preferred && !can_return => {
+                format!("healthy: {state}; preferred replica {preferred} cannot lead now")
+            }
             () if p.leader != preferred => {
                 let by_hand = format!("`rookery topic elect {} {}`", self.topic, self.number);
                 format!(
