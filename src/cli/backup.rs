@@ -113,8 +113,7 @@ pub fn restore(arguments: &RestoreArguments) -> Result<()> {
         None => backup::make_new_cluster(data_dir, new_cluster.as_ref().expect("it is required without --from"))?,
     };
     let next_steps = match new_cluster {
-        None => "Start it. If you restore the whole cluster, first start the controller with the newest metadata."
-            .to_owned(),
+        None => "Start it. If you restore the whole cluster, it waits until all nodes are running.".to_owned(),
         Some(NewCluster::Found { .. }) => format!(
             "Restore each other node with `--new-cluster --join {cluster_id}`, and start all nodes.\n\
              When all partitions have leaders, run `rookery quorum recover --finish`."

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -157,9 +158,15 @@ fn rolling_backups_restore_one_node_and_then_the_whole_cluster() {
         cluster.wipe(node);
         succeed(&restore_args(backup, &cluster.data_dir(node), &[]));
     }
-    cluster.launch(2);
-    cluster.until("the newest controller runs", || cluster.get(2, "/health/live"));
+    // The two older copies are a majority, but wait beyond the timeout of an ordinary restart.
     (0..2).for_each(|node| cluster.launch(node));
+    cluster.until("both run", || cluster.get(0, "/health/live").and(cluster.get(1, "/health/live")));
+    let began = Instant::now();
+    cluster.until("the timeout passes", || {
+        assert!(cluster.not_ready(0).is_some());
+        (began.elapsed() > Duration::from_secs(8)).then_some(())
+    });
+    cluster.launch(2);
     (0..3).for_each(|node| cluster.wait_ready(node));
     assert_newest_backup_has_won(&cluster);
 }

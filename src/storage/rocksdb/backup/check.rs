@@ -40,7 +40,9 @@ pub fn check(copy: &Path, report: OnProgress) -> Result<Checked, Box<dyn Error>>
     let cluster_id = directory.cluster_id().ok_or("the node does not belong to a cluster yet")?;
     let mut checked = Checked { cluster_id, node_id: directory.voter_id().node_id, ..Checked::default() };
     if directory.has_had(Part::MetadataLog) {
-        checked.metadata_offset = Some(quorum_recover::read(&directory)?.image.offset.0);
+        let image = quorum_recover::read(&directory)?.image;
+        checked.metadata_offset = Some(image.offset.0);
+        checked.is_stamped = image.cluster.history().stamp().is_some();
     }
     if directory.has_had(Part::PartitionLogs) {
         let store = RocksDbStore::open(directory, RocksDbConfig::default())?;
@@ -48,7 +50,7 @@ pub fn check(copy: &Path, report: OnProgress) -> Result<Checked, Box<dyn Error>>
             checked.count_damage(|| "synced data is missing from the journal".to_owned());
         }
         checked.replicas = store.partitions()?.len();
-        checked.is_stamped = store.stamp()?.is_some();
+        checked.is_stamped |= store.stamp()?.is_some();
         store.with_engine(|engine| {
             family_names().try_for_each(|family| checked.read_family(engine, family, &mut step))
         })?;

@@ -20,7 +20,7 @@ pub struct Manifest {
     format_version: u64,
     #[serde(flatten)]
     pub summary: BackupSummary,
-    /// Whether the partition logs have a stamp, which shows that the cluster compares logs.
+    /// Whether either log has a stamp, which shows that `metadata.version` 7 was finalized.
     pub is_stamped: bool,
     /// By their paths below `data/`.
     pub files: BTreeMap<PathBuf, FileSum>,
