@@ -9,7 +9,8 @@ use futures_util::future::{BoxFuture, pending, ready};
 use rookery_raft::controller::{
     CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse, VoterFeatures,
 };
-use rookery_raft::ids::{BrokerEpoch, ClusterId, MetadataOffset, NodeId};
+use rookery_raft::history::Stamp;
+use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, Report};
 use std::collections::BTreeSet;
@@ -64,6 +65,14 @@ impl LocalMetadata {
                 let is_cut_off = quorum.disk_stall() > HANGS && !quorum.is_active();
                 (quorum.failure().is_some() || is_cut_off || quorum.no_vote().is_some()).then_some(candidates)
             }
+        }
+    }
+
+    /// Passes on the stamp with which the broker opened its store, as evidence of a rollback.
+    pub(crate) fn note_store(&self, directory: DirectoryId, stamp: Stamp) {
+        match self {
+            LocalMetadata::Voter { quorum, .. } => quorum.note_store(directory, stamp),
+            LocalMetadata::Observer { observer, .. } => observer.note_store(stamp),
         }
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct RollbackGuard<Rt> {
     pub(super) covering: Mutex<Option<Covering>>,
 }
 
-/// The last leader that was found to cover this log. Its own entries cannot change that, so a voter
+/// The last leader whose log covered this one. Its own entries cannot change that, so a voter
 /// that is far behind needs the whole lineage only once.
 #[derive(PartialEq)]
 pub(super) struct Covering {

@@ -1,6 +1,7 @@
 //! Whole quorums on one thread: virtual time, seeded randomness, a network and disks in memory, the shipped code.
 
 mod backlog;
+mod healing;
 mod large_entries;
 mod released_bytes;
 mod rollbacks;
