@@ -92,6 +92,7 @@ pub use replica_manager::delete_records::RecordsDeleted;
 pub(crate) use replica_manager::links::ReplicaLinks;
 pub use replica_manager::repair::{DamageCounts, KIND_BATCH, LogNews};
 pub use replica_manager::scrub::{ScrubConfig, ScrubStatus};
+pub(crate) use replica_manager::unassigned::KIND_DIVERGENCE;
 pub use replica_manager::{ReplicaCounts, ReplicaManager, ReplicaManagerConfig};
 pub(crate) use unpackers::PLAIN_BYTES_MAX;
 pub use unpackers::Unpackers;

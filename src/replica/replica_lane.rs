@@ -8,6 +8,7 @@ use super::message::{
 };
 use super::replica_manager::ReplicaManager;
 use super::replica_manager::repair::KIND_BATCH;
+use super::replica_manager::unassigned::{self, KIND_DIVERGENCE};
 use crate::peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
@@ -69,6 +70,7 @@ impl PeerService for ReplicaLane {
                     }
                     _ => Ok(BatchResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
                 },
+                KIND_DIVERGENCE => Ok(vec![unassigned::serve(self.manager.get().map(|it| &**it), &body)]),
                 _ => Err(PeerError::UnknownKind(kind)),
             }
         })

@@ -19,7 +19,7 @@ use crate::broker::{
 use crate::coordinator::transaction::{KIND_MARKER, KIND_VERIFY};
 use crate::envelope::KIND_ENVELOPE;
 use crate::peer::{Lane, PeerServices};
-use crate::replica::{KIND_BATCH, KIND_FETCH};
+use crate::replica::{KIND_DIVERGENCE, KIND_FETCH};
 use crate::share;
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .with(Lane::Heartbeat, KIND_COMMAND..=KIND_COMMAND, controller.clone())
         .with(Lane::Heartbeat, KIND_CONTROLLER..=KIND_CONTROLLER, controller)
         .with(Lane::Probe, KIND_FENCING_STATUS..=KIND_FENCING_STATUS, Arc::new(FencingStatusService(metadata.clone())))
-        .with(Lane::Replication, KIND_FETCH..=KIND_BATCH, Arc::new(node.replica_lane.clone()))
+        .with(Lane::Replication, KIND_FETCH..=KIND_DIVERGENCE, Arc::new(node.replica_lane.clone()))
         .with(Lane::Replication, KIND_ENVELOPE..=KIND_ENVELOPE, node.envelopes.clone())
         .with(
             Lane::Replication,

@@ -146,6 +146,9 @@ mod tests {
             held_from: None,
         };
         let held = PartitionMeta { held_from: Some(10), ..meta.clone() };
+        let unused_cleaner = [&[0_u8; 40][..], &[0xff; 8], &[0; 8]].concat();
+        let stored = [&[4_u8][..], &meta.encode()[1..], &unused_cleaner, &[0, 0, 0, 0, 0, 0, 0, 10]].concat();
+        assert_eq!(held.encode(), stored);
         assert_eq!(PartitionMeta::decode(&held.encode()), Some(held));
         let bytes = meta.encode();
         assert_eq!(PartitionMeta::decode(&bytes), Some(meta.clone()));

@@ -23,7 +23,11 @@ use crate::storage::{LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 /// Where a reader's log leaves this one: its last epoch is missing here, or ends before `wanted`.
-pub(super) fn diverges(log: &PartitionLog, wanted: i64, last_fetched_epoch: LeaderEpoch) -> Option<DivergingEpoch> {
+pub(in crate::replica) fn diverges(
+    log: &PartitionLog,
+    wanted: i64,
+    last_fetched_epoch: LeaderEpoch,
+) -> Option<DivergingEpoch> {
     if last_fetched_epoch == LeaderEpoch::NONE {
         return None;
     }

@@ -164,7 +164,7 @@ impl Partition {
 }
 
 /// Whether an unclean election follows the last committed record, or that record is unknown.
-fn is_loss_accepted(image: &MetadataImage, log: &PartitionLog, high_watermark: i64) -> bool {
+pub(in crate::replica) fn is_loss_accepted(image: &MetadataImage, log: &PartitionLog, high_watermark: i64) -> bool {
     let unclean_epoch = image.topics.unclean_epoch(log.topic_id_partition());
     log.epoch_of(high_watermark - 1).is_none_or(|epoch| unclean_epoch > Some(epoch))
 }

@@ -60,7 +60,7 @@
 
 mod cleaning;
 pub mod consumer_read;
-mod divergence;
+pub(super) mod divergence;
 mod follower_ops;
 mod follower_read;
 pub(super) mod hold;

@@ -11,10 +11,12 @@
 use super::logs::Logs;
 use super::reconcile::Reconciler;
 use super::repair::Repair;
-use super::reused_epochs::ContentComparison;
+use super::reused_epochs::{ComparisonError, ContentComparison};
+use super::strays::{Stray, stray};
+use super::unassigned::first_missing;
 use crate::replica::context::ReplicaContext;
 use crate::replica::partition::Partition;
-use crate::replica::partition::hold::{awaits_election, tail_header};
+use crate::replica::partition::hold::{awaits_election, is_loss_accepted, tail_header};
 use crate::replica::table::PartitionTable;
 use crate::stalls::{Kind, SavedTailNote, StallGuard, Work};
 use crate::storage::saved_tails::SavedTails;
@@ -49,6 +51,8 @@ pub(super) struct DivergedLogs {
     logs: Arc<Logs>,
     reconciler: Arc<Reconciler>,
     comparison: ContentComparison,
+    /// Limits the unassigned logs that are compared at once.
+    requests: Semaphore,
     steps: Semaphore,
     saved: Notify,
 }
@@ -67,6 +71,7 @@ impl DivergedLogs {
             logs,
             reconciler,
             comparison: ContentComparison::new(repair),
+            requests: Semaphore::new(STEPS_MAX),
             steps: Semaphore::new(STEPS_MAX),
             saved: Notify::new(),
         }
@@ -112,6 +117,7 @@ impl DivergedLogs {
     async fn resolve(&self, id: TopicIdPartition) {
         let mut hold = None;
         let mut failure = self.context.stalls.guard(Work::new(Kind::Storage, "save the diverged tail of").on(id));
+        let mut undeleted = self.context.stalls.guard(Work::new(Kind::Storage, "check the unassigned log of").on(id));
         let mut unreadable_since = None;
         loop {
             let Some(log) = self.logs.directory().get(&id) else { return };
@@ -122,7 +128,20 @@ impl DivergedLogs {
                     continue;
                 }
                 if log.held_from().is_none() {
-                    return;
+                    if !self.is_unassigned(id) {
+                        return;
+                    }
+                    let started = Instant::now();
+                    match self.compare_unassigned(&log).await {
+                        Ok(()) if log.held_from().is_none() => return self.allow_deletion(id),
+                        Ok(()) => undeleted.succeeded(),
+                        Err(error) => {
+                            undeleted.failed(&error);
+                            sleep(if matches!(error, ComparisonError::Save(_)) { retry_pause(started) } else { PAUSE })
+                                .await;
+                        }
+                    }
+                    continue;
                 }
                 // A topic's deletion does not name the replicas that were unassigned before.
                 if self.table.image.load().partition(id).is_none() {
@@ -143,18 +162,50 @@ impl DivergedLogs {
                     // The replica may have been unassigned while it saved a shorter tail.
                     if log.held_from() >= Some(tail.start_offset) {
                         log.release();
+                        return self.allow_deletion(id);
                     }
-                    self.reconciler.unfinished.lock().strays = true;
                 }
                 (Err(error), partition) => {
                     failure.failed(format_args!("{error}; the replica keeps its log and does not follow"));
                     if let (TailCopyError::Log(error), Some(partition)) = (error, partition) {
                         partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     }
-                    sleep((started.elapsed() * RETRY_FACTOR).clamp(PAUSE, EXPIRY_INTERVAL)).await;
+                    sleep(retry_pause(started)).await;
                 }
             }
         }
+    }
+
+    fn is_unassigned(&self, id: TopicIdPartition) -> bool {
+        stray(&self.table.image.load(), self.context.node, id) == Some(Stray::NoReplica)
+    }
+
+    /// Holds the log, or saves the records that the leader lacks.
+    async fn compare_unassigned(&self, log: &Arc<PartitionLog>) -> Result<(), ComparisonError> {
+        let turn = self.requests.acquire().await;
+        let image = self.table.image.load_full();
+        let Some(state) = image.partition(log.topic_id_partition()) else { return Ok(()) };
+        let pool = &self.reconciler.streams.surroundings.pool;
+        let end = log.end();
+        let missing = first_missing(pool, log, state.leader, state.leader_epoch).await?;
+        drop(turn);
+        // The log changes only if it was assigned again, and then its fetches decide.
+        let Some(from) = missing.filter(|_| log.end() == end) else { return Ok(()) };
+        let high_watermark = log.stored_high_watermark();
+        let kept = match from < high_watermark && !is_loss_accepted(&image, log, high_watermark) {
+            true => log.hold(from, high_watermark).map_err(TailCopyError::from),
+            false => self.save(log, &tail_header(&image, log, from, high_watermark)).await,
+        };
+        match kept {
+            Err(TailCopyError::Log(StorageError::Corrupt(_))) => Ok(()),
+            kept => Ok(kept?),
+        }
+    }
+
+    fn allow_deletion(&self, id: TopicIdPartition) {
+        let mut unfinished = self.reconciler.unfinished.lock();
+        unfinished.compared_strays.insert(id);
+        unfinished.strays = true;
     }
 
     async fn compare(&self, partition: &Arc<Partition>) {
@@ -193,8 +244,7 @@ impl DivergedLogs {
             return partition.tail_to_save();
         }
         let image = self.table.image.load();
-        let is_unassigned = !image.partition(id)?.replicas.contains(&self.context.node);
-        let from = log.held_from().filter(|_| is_unassigned && !awaits_election(&image, log))?;
+        let from = log.held_from().filter(|_| self.is_unassigned(id) && !awaits_election(&image, log))?;
         Some(tail_header(&image, log, from, log.stored_high_watermark()))
     }
 
@@ -247,6 +297,10 @@ impl DivergedLogs {
             let _timed_out = timeout(EXPIRY_INTERVAL, self.saved.notified()).await;
         }
     }
+}
+
+fn retry_pause(started: Instant) -> Duration {
+    (started.elapsed() * RETRY_FACTOR).clamp(PAUSE, EXPIRY_INTERVAL)
 }
 
 /// Deletes the files that have expired by `now_ms`, and returns the others. A file with an

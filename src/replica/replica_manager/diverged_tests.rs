@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use rookery_protocol::compression::DecompressionLimits;
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError};
-use rookery_raft::history::TermId;
+use rookery_raft::history::{Stamp, TermId};
 use rookery_raft::ids::{DirectoryId, QuorumNodeId};
 use rookery_raft::quorum::recovery::{Rewrite, StoredMetadata};
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots};
@@ -291,6 +291,31 @@ async fn an_unassigned_log_stays_held_until_a_side_is_chosen_or_its_topic_is_del
         };
         pair.until(|pair| pair.log(loser) == log && !pair.reports_hold()).await;
         assert_eq!(pair.saved(loser), saved);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_was_unassigned_while_its_broker_was_down_is_compared_before_it_is_deleted() {
+    for (tail, is_checkpointed) in [("", true), ("cd", false), ("cd", true)] {
+        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        pair.produce(ME, tail, 1);
+        if is_checkpointed {
+            pair.manager(ME).checkpoint();
+        }
+        let stamp = Stamp { term_id: TermId(1), offset: pair.metadata.0.offset };
+        pair.manager(ME).directory().stamp().advance(stamp).unwrap();
+        pair.brokers[&ME].store.commit();
+        let store = pair.crash(ME);
+        pair.elect(OTHER, LeaderRecoveryState::Recovered);
+        pair.produce(OTHER, "XYZ", 1);
+        pair.assign(&[OTHER]);
+        pair.start(ME, store);
+        if is_checkpointed && !tail.is_empty() {
+            pair.assert_keeps_holding("abcd").await;
+            pair.elect(OTHER, LeaderRecoveryState::Recovering);
+        }
+        pair.until(|pair| pair.log(ME) == "deleted").await;
+        assert_eq!(pair.saved(ME), tail);
     }
 }
 

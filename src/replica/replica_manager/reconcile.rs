@@ -17,7 +17,7 @@
 use super::logs::Logs;
 use super::signals::Signals;
 use super::store_failure::StoreFailure;
-use super::strays::stray;
+use super::strays::{Stray, stray};
 use crate::planted::planted;
 use crate::replica::context::ReplicaContext;
 use crate::replica::error::ReplicaError;
@@ -54,6 +54,8 @@ pub(super) struct Unfinished {
     configs: bool,
     /// The store may hold stray logs: it was just opened, or it refused a deletion.
     pub strays: bool,
+    /// Unassigned logs whose records the leader has, or that have saved their tail.
+    pub compared_strays: BTreeSet<TopicIdPartition>,
 }
 
 pub(super) struct Reconciler {
@@ -63,6 +65,9 @@ pub(super) struct Reconciler {
     replicas: Arc<LocalReplicas>,
     signals: Arc<Signals>,
     store_failure: Arc<StoreFailure>,
+    /// Whether the store had a stamp at the start. If not, its strays may predate unclean elections
+    /// of which the metadata has no record.
+    compares_strays: bool,
     pub streams: FollowerStreams,
     /// The newest image, whether or not it was applied.
     publishing: Mutex<Arc<MetadataImage>>,
@@ -82,6 +87,7 @@ impl Reconciler {
         streams: FollowerStreams,
     ) -> Self {
         Self {
+            compares_strays: logs.directory().stamp().synced().is_some(),
             context,
             table,
             logs,
@@ -378,11 +384,17 @@ impl Reconciler {
             return;
         }
         let directory = self.logs.directory();
+        let compared = std::mem::take(&mut self.unfinished.lock().compared_strays);
         let (mut left, mut deleted) = (false, false);
         for log in directory.logs() {
             let id = log.topic_id_partition();
             let Some(why) = stray(image, self.context.node, id) else { continue };
             if is_kept(image, &log) {
+                continue;
+            }
+            if self.compares_strays && why == Stray::NoReplica && !compared.contains(&id) {
+                self.context.diverged.add(id);
+                left = true;
                 continue;
             }
             let bytes = log.size_bytes();

@@ -17,7 +17,7 @@ use crate::replica::error::{CORRUPT_MESSAGE, OFFSET_OUT_OF_RANGE, ReplicaError};
 use crate::replica::message::DivergingEpoch;
 use crate::replica::partition::Partition;
 use crate::replica::partition::hold::REMOVAL_DEFERRED;
-use crate::storage::{self, CompactionState, ReadLimit, StorageError};
+use crate::storage::{self, CompactionState, ReadLimit, StorageError, TailCopyError};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
@@ -26,6 +26,8 @@ use tokio::sync::Mutex;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ComparisonError {
+    #[error("the partition has no leader")]
+    NoLeader,
     #[error("the leader does not respond")]
     NoResponse,
     #[error("the leader responds with {0}")]
@@ -34,6 +36,8 @@ pub(super) enum ComparisonError {
     Replica(#[from] ReplicaError),
     #[error(transparent)]
     Storage(#[from] StorageError),
+    #[error(transparent)]
+    Save(#[from] TailCopyError),
 }
 
 pub(super) struct ContentComparison {

@@ -58,3 +58,18 @@ fn every_truncation_changed_byte_and_extension_of_a_file_is_an_error() {
         assert!(read(changed).is_err(), "changed at {at}");
     }
 }
+
+#[test]
+fn the_stored_bytes_do_not_change() {
+    let id = TopicIdPartition { topic_id: TopicId(uuid::Uuid::from_u128(7)), partition: 3 };
+    let stored: [&[u8]; 7] = [
+        b"rookery saved tail 1\n",
+        b"\x00\x00\x00\xa6\x83\x64\xb2\x25",
+        br#"{"topic":"t","id":{"topic_id":"00000000-0000-0000-0000-000000000007","partition":3},"#,
+        br#""start_offset":5,"end_offset":7,"last_epoch":2,"high_watermark":6,"saved_ms":1000}"#,
+        b"\x00\x00\x00\x05\x8a\x3e\xa1\x50first",
+        b"\x00\x00\x00\x06\x7a\xfd\x94\x28second",
+        b"\x00\x00\x00\x03\xaf\xc1\x5d\x22end",
+    ];
+    assert_eq!(content(&TailHeader { topic: "t".into(), id, ..header() }), stored.concat());
+}
