@@ -81,11 +81,13 @@ impl Controller {
         stored: Option<Stamp>,
         now: Duration,
     ) -> Answer {
+        let cluster = &batch.image().cluster;
+        // A rollback needs a restart. A delayed retry of this process can carry an older stamp.
+        let has_restarted = cluster.broker(request.id).is_some_and(|old| old.record.incarnation != request.incarnation);
         let mut checked = request.clone();
         for directory in &mut checked.directories {
-            if stored.map(|stamp| stamp.offset)
-                < batch.image().cluster.history().synced_offset(request.id, directory.id)
-            {
+            let synced = cluster.history().synced_offset(request.id, directory.id);
+            if has_restarted && stored.map(|stamp| stamp.offset) < synced {
                 directory.state = DirectoryState::LogLost;
             }
         }
