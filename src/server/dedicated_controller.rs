@@ -7,6 +7,9 @@ use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// After the first broker has registered, topics wait this long for one broker per voter. Otherwise
+/// the first topics of a new cluster would silently get one replica.
+const BROKERS_ARRIVE_WITHIN: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(200);
 
@@ -16,6 +19,8 @@ pub(super) fn spawn_report(node: &NodeContext) {
     let channel = node.controller_channel();
     let mut images = node.metadata.images();
     node.tasks.spawn(async move {
+        let _ = images.wait_for(|image| !image.cluster.is_empty()).await;
+        tokio::time::sleep(BROKERS_ARRIVE_WITHIN).await;
         let report = ControllerCommand::DedicatedController(me);
         let is_due =
             |image: &Arc<MetadataImage>| image.cluster.expects_broker_on(me) && report.check_supported(image).is_ok();
