@@ -1,7 +1,7 @@
 //! Makes the binary in `FIXTURE_BINARY` write a data fixture.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
-use super::{deleted_topics, exactly_once, queues, security};
+use super::{deleted_topics, exactly_once, queues, retained_offsets, security};
 use crate::harness::{Cluster, Role, ask, ask_on, free_ports, run};
 use crate::released::{command, fixtures, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
@@ -133,6 +133,9 @@ fn write_run(cluster: &Cluster, run: i64) {
     }
     if metadata_version(cluster, 0) >= deleted_topics::METADATA_VERSION {
         deleted_topics::write(cluster, run);
+    }
+    if metadata_version(cluster, 0) >= retained_offsets::METADATA_VERSION {
+        retained_offsets::write(cluster, run);
     }
 }
 

@@ -9,6 +9,7 @@ mod deleted_topics;
 mod exactly_once;
 mod generator;
 mod queues;
+mod retained_offsets;
 mod security;
 
 use super::{command, committed_offset, fixtures, metadata_version};
@@ -64,6 +65,9 @@ fn every_fixture_opens_with_all_its_contents_and_accepts_writes() {
         let has_queues = metadata_version(&cluster, 0) >= queues::METADATA_VERSION;
         if metadata_version(&cluster, 0) >= deleted_topics::METADATA_VERSION {
             (0..RUNS).for_each(|run| deleted_topics::check(&cluster, run));
+        }
+        if metadata_version(&cluster, 0) >= retained_offsets::METADATA_VERSION {
+            (0..RUNS).for_each(|run| retained_offsets::check(&cluster, run));
         }
         if has_transactions {
             exactly_once::check_groups(&cluster);
