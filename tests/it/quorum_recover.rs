@@ -64,7 +64,10 @@ fn repair(cluster: &Cluster, i: usize, check: &str) -> Option<String> {
 
 fn create(cluster: &Cluster, topic: &str, replicas: &str) {
     cluster.rookery(&["topic", "create", topic, "--partitions", "3", "--replication-factor", replicas], "");
-    cluster.produce(topic, 0..300);
+    // The last partition stays empty.
+    for (partition, records) in ["0", "1"].into_iter().zip(expected(300).chunks(150)) {
+        cluster.rookery(&["produce", topic, "--partition", partition], &(records.join("\n") + "\n"));
+    }
 }
 
 fn wait_for_records(cluster: &Cluster, i: usize, topic: &str) {
@@ -181,6 +184,41 @@ fn the_elections_prefer_the_longer_logs_of_a_node_that_joins_before_the_start() 
     wait_for_records(&cluster, 0, "t");
 }
 
+#[test]
+fn either_side_of_forked_metadata_can_be_kept() {
+    for (kept, lost_topic) in [(0, "second"), (2, "first")] {
+        let mut cluster = Cluster::start(3);
+        (0..3).for_each(|i| cluster.kill(i));
+        let older = cluster.data_dir(1).with_extension("older");
+        replace_with_copy(&cluster.data_dir(1), &older);
+        for (nodes, topic) in [([0, 1], "first"), ([2, 1], "second")] {
+            replace_with_copy(&older, &cluster.data_dir(1));
+            nodes.into_iter().for_each(|i| cluster.launch(i));
+            nodes.into_iter().for_each(|i| cluster.wait_ready(i));
+            let absent = 2 - nodes[0];
+            cluster.until("it is fenced", || (cluster.view(1)?["brokers"][absent]["fenced"] == true).then_some(()));
+            create(&cluster, topic, "2");
+            nodes.into_iter().for_each(|i| cluster.kill(i));
+        }
+        (0..3).rev().for_each(|i| cluster.launch(i));
+        cluster.until("a node reports the fork", || {
+            (0..3).filter_map(|i| cluster.not_ready(i)).find(|why| why.contains("rookery quorum recover"))
+        });
+        (0..3).for_each(|i| cluster.kill(i));
+
+        recover(&cluster.data_dir(kept), &[]).unwrap();
+        for i in [1, 2 - kept] {
+            recover(&cluster.data_dir(i), &["--join"]).unwrap();
+        }
+        cluster.launch_all();
+        let status = online(&cluster, kept, &["--finish", "--dry-run"]).unwrap();
+        let adoption = format!("{}={lost_topic}", status["unknown_logs"][0]["topic_id"].as_str().unwrap());
+        online(&cluster, kept, &["--adopt", &adoption]).unwrap();
+        wait_for_records(&cluster, kept, "first");
+        wait_for_records(&cluster, kept, "second");
+    }
+}
+
 /// A running broker with the topics `a` and `b`, and a stopped controller from before them.
 fn with_restored_controller() -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
@@ -261,7 +299,9 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
     assert_refused(&cluster.data_dir(3), &[], "run this command on a controller");
     cluster.kill(0);
     assert_refused(&data, &[], "the quorum is alive");
-    cluster.until("another voter is active", || cluster.get(1, "/admin/v1/quorum")?["leader"].as_i64());
+    cluster.until("another voter is active", || {
+        recover(&data, &["--dry-run"]).err().filter(|error| error.contains("is the active controller"))
+    });
     assert_refused(&data, &["--join"], "nothing to join");
     cluster.kill(1);
     assert_refused(&data, &[], "the quorum is alive");

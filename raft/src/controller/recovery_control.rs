@@ -100,7 +100,7 @@ fn adopted(
         directories: directories.collect::<Result<_, _>>()?,
         isr: ReplicaList::new(),
         elr: ReplicaList::new(),
-        last_known_elr: holders.iter().copied().collect(),
+        last_known_elr: ReplicaList::new(),
         recovery_state: LeaderRecoveryState::Recovered,
         leader: NodeId::NONE,
         leader_epoch: image.topics.epoch_floors.of(topic),

@@ -244,7 +244,8 @@ fn leaderless(partition: &PartitionRegistration, leader_epoch: LeaderEpoch) -> A
         leader_epoch,
         isr: ReplicaList::new(),
         elr: ReplicaList::new(),
-        last_known_elr: partition.isr.iter().chain(&partition.elr).copied().collect(),
+        // The election takes an empty log in this list for a replaced disk.
+        last_known_elr: ReplicaList::new(),
         recovery_state: LeaderRecoveryState::Recovered,
         ..partition.clone()
     })
