@@ -14,7 +14,7 @@ use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, Nod
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, Report};
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -63,7 +63,10 @@ impl LocalMetadata {
             LocalMetadata::Observer { candidates, .. } => Some(candidates),
             LocalMetadata::Voter { quorum, candidates, .. } => {
                 let is_cut_off = quorum.disk_stall() > HANGS && !quorum.is_active();
-                (quorum.failure().is_some() || is_cut_off || quorum.no_vote().is_some()).then_some(candidates)
+                let is_unreached =
+                    candidates.has_moved.load(Ordering::Relaxed) && quorum.controller_in_sight().is_none();
+                (quorum.failure().is_some() || is_cut_off || is_unreached || quorum.no_vote().is_some())
+                    .then_some(candidates)
             }
         }
     }
@@ -99,12 +102,18 @@ pub struct ControllerCandidates {
     /// As the settings have them: all there is before the metadata say who votes.
     listed: BTreeSet<NodeId>,
     believed: AtomicUsize,
+    has_moved: AtomicBool,
 }
 
 impl ControllerCandidates {
     /// The first one is believed; never this node itself.
     pub fn new(me: NodeId, listed: BTreeSet<NodeId>) -> Self {
-        Self { me, listed, believed: AtomicUsize::new(0) }
+        Self { me, listed, believed: AtomicUsize::new(0), has_moved: AtomicBool::new(false) }
+    }
+
+    /// Sets whether this voter is registered under another address, where the leader dials it.
+    pub(crate) fn set_moved(&self, has_moved: bool) {
+        self.has_moved.store(has_moved, Ordering::Relaxed);
     }
 
     fn at(&self, turn: usize, image: &MetadataImage) -> Option<NodeId> {

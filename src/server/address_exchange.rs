@@ -7,7 +7,7 @@ use super::addresses::{ADDRESS_BYTES_MAX, Addresses, Trust};
 use super::context::NodeContext;
 use super::error::StartError;
 use super::voter_admission::VoterAdmission;
-use crate::broker::{Metadata, MetadataCell};
+use crate::broker::{LocalMetadata, Metadata, MetadataCell};
 use crate::config::ServerConfig;
 use crate::peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ServiceFuture, message};
 use crate::stalls::{Kind, Work};
@@ -23,9 +23,11 @@ use tokio::time::{sleep, timeout};
 
 /// On [`Lane::Controller`].
 pub const KIND_ADDRESSES: u16 = 0x780;
-const RESPONSE_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// While a voter responds and the metadata's addresses do not change.
+const SETTLED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The content of `addresses.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -52,7 +54,10 @@ impl StoredAddresses {
 
     /// The trust of a node that starts with these settings on a directory that holds `stored`.
     fn trust_after(&self, stored: Option<&Self>) -> Trust {
-        let Some(stored) = stored else { return Trust::Undecided(self.controllers.clone()) };
+        let Some(stored) = stored else {
+            // A voter at its recorded address has not moved, even if its voter list is outdated.
+            return Trust::Undecided(self.controllers.iter().chain([&self.peer]).cloned().collect());
+        };
         if stored.peer != self.peer || stored.controllers.is_disjoint(&self.controllers) {
             tracing::info!(from = stored.peer, to = self.peer, "this node or its controllers have moved");
             return Trust::Only(self.controllers.clone());
@@ -128,19 +133,46 @@ impl AddressExchange {
 
     pub async fn run(mut self) {
         let mut stall = self.pool.stalls().guard(Work::new(Kind::Storage, "write addresses.json"));
+        let mut unreached = self.pool.stalls().guard(Work::new(Kind::Peer, "find the other voters"));
+        let mut has_warned = false;
         let mut pause = PAUSE_MIN;
         loop {
-            if self.pool.book().is_restricted() || self.is_registered_elsewhere() {
-                self.exchange().await;
+            let has_moved = self.is_registered_elsewhere();
+            if let Some(LocalMetadata::Voter { candidates, .. }) = self.metadata.get() {
+                candidates.set_moved(has_moved);
             }
+            let has_response = (has_moved || self.pool.book().is_restricted()) && self.exchange().await;
+            let obstacle = self.obstacle();
+            match &obstacle {
+                Some(obstacle) => unreached.failed(obstacle),
+                None => unreached.succeeded(),
+            }
+            if let Some(obstacle) = obstacle.as_ref().filter(|_| pause >= PAUSE_MAX && !has_warned) {
+                tracing::warn!("{obstacle}");
+                has_warned = true;
+            }
+            let is_settled = has_response && !has_moved && obstacle.is_none();
+            let pause_max = if is_settled { SETTLED_PAUSE_MAX } else { PAUSE_MAX };
             match self.store().await {
                 Ok(()) => stall.succeeded(),
                 Err(error) => stall.failed(error),
             }
             sleep(PAUSE_MIN).await;
             let has_changed = timeout(pause, self.addresses.changed.notified()).await.is_ok();
-            pause = if has_changed { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
+            pause = if has_changed { PAUSE_MIN } else { pause_max.min(pause * 2) };
         }
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        let unknown = self.addresses.voters().into_iter().filter(|voter| self.pool.book().get(*voter).is_none());
+        let unknown: Vec<String> = unknown.map(|voter| voter.to_string()).collect();
+        (!unknown.is_empty()).then(|| {
+            format!(
+                "this node or its controllers have moved, so it does not use the stored address of voter {}: list \
+                 every voter in controller.quorum.voters",
+                unknown.join(", ")
+            )
+        })
     }
 
     /// Such a voter must announce its address before it can register (`voter_admission`).
@@ -150,17 +182,18 @@ impl AddressExchange {
         broker.is_some_and(|broker| broker.record.peer_address.to_string() != self.configured.peer)
     }
 
-    async fn exchange(&self) {
+    /// Returns whether a voter responded.
+    async fn exchange(&self) -> bool {
         let probes = self.addresses.candidates().into_iter().map(|(address, caller)| async move {
             if self.pool.identify(&address, RESPONSE_MAX).await.is_some_and(|found| found.incarnation == caller) {
                 self.addresses.confirm(vec![address]);
             }
         });
         let requests = self.addresses.voters().into_iter().map(|voter| self.exchange_with(voter));
-        join(join_all(probes), join_all(requests)).await;
+        join(join_all(probes), join_all(requests)).await.1.contains(&true)
     }
 
-    async fn exchange_with(&self, voter: NodeId) {
+    async fn exchange_with(&self, voter: NodeId) -> bool {
         let request = message::encode(&AddressRequest { address: self.configured.peer.clone() });
         let response = self.pool.call(voter, Lane::Controller, KIND_ADDRESSES, request, RESPONSE_MAX).await;
         match response.and_then(|body| message::decode(&body)) {
@@ -169,8 +202,12 @@ impl AddressExchange {
             Ok(AddressResponse { confirmed: None }) | Err(PeerError::UnknownKind(_)) => {
                 self.addresses.set_trust(Trust::Metadata);
             }
-            Err(error) => tracing::debug!(%error, "cannot confirm addresses with a voter"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot confirm addresses with a voter");
+                return false;
+            }
         }
+        true
     }
 
     async fn store(&mut self) -> std::io::Result<()> {
@@ -206,6 +243,7 @@ mod tests {
         let moved = StoredAddresses { confirmed: Some(set("bcd")), ..original.clone() };
         assert_eq!(at("a", "bx").trust_after(Some(&original)), Trust::Metadata);
         assert_eq!(at("a", "bx").trust_after(Some(&moved)), Trust::Only(set("bcdx")));
+        assert_eq!(original.trust_after(None), Trust::Undecided(set("abc")));
         for stored in [original, moved, StoredAddresses::default()] {
             assert_eq!(at("x", "bc").trust_after(Some(&stored)), Trust::Only(set("bc")));
             assert_eq!(at("a", "xy").trust_after(Some(&stored)), Trust::Only(set("xy")));

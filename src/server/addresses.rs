@@ -33,7 +33,7 @@ pub const ADDRESS_BYTES_MAX: usize = 300;
 /// Which addresses of the metadata a node uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
-    /// The directory does not say where it ran. Holds the controller addresses of the settings.
+    /// The directory does not say where it ran. Holds the addresses of the node's settings.
     Undecided(BTreeSet<String>),
     #[default]
     Metadata,

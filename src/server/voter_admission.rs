@@ -31,7 +31,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-const RESPONSE_MAX: Duration = Duration::from_secs(1);
+/// As long as an ordinary connect and handshake may take.
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// How long the result of a failed probe applies, so that a clone causes few probes.
 const REFUSAL_LASTS: Duration = Duration::from_millis(200);
 
@@ -90,8 +91,13 @@ impl VoterAdmission {
         }
         let image = self.metadata.image();
         let id = QuorumNodeId { node_id: from.node_id, directory_id: from.directory_id };
-        image.cluster.voters().iter().any(|voter| voter.id == id)
-            && image.features.is_finalized(FeatureLevel::METADATA_7)
+        let is_voter = image.cluster.voters().iter().any(|voter| voter.id == id);
+        if is_voter && !image.features.is_finalized(FeatureLevel::METADATA_7) {
+            // Otherwise finalizing the upgrade would hold every heartbeat behind a probe.
+            self.with(from, |voter| voter.admitted = Some(from.incarnation));
+            return false;
+        }
+        is_voter
     }
 
     fn with<T>(&self, from: &PeerIdentity, access: impl FnOnce(&mut VoterProcesses) -> T) -> T {
@@ -148,9 +154,15 @@ impl VoterAdmission {
             }
             _ => false,
         };
+        let remedy = match found {
+            Some(_) => "Another process responds there: stop the copy, or run `rookery restore --new-cluster` on it",
+            None => {
+                "Check DNS and firewalls. If it has moved, update controller.quorum.voters on every node; if it \
+                     is a copy, stop it"
+            }
+        };
         let reason = format!(
-            "node {} refuses a process as voter {node}, because it does not respond at [{}]. If it has moved, update \
-             controller.quorum.voters on every node; if it is a copy, stop it or run `rookery restore --new-cluster`",
+            "node {} refuses a process as voter {node}, because it does not respond at [{}]. {remedy}",
             self.me,
             known.join(", ")
         );

@@ -133,8 +133,9 @@ fn secured_controllers_move_one_at_a_time_or_together() {
     let mut cluster = Cluster::start_secured(3);
     cluster.rookery(&["topic", "create", "t", "--partitions", "3"], "");
     cluster.produce("t", 0..100);
-    // The other two still have the old voter list.
+    // The other two still have the old voter list, and elect a controller that it does not know.
     assert!(cluster.terminate(2).success());
+    cluster.until("the controller changes", || cluster.quorum(&["transfer"], 0).status.success().then_some(()));
     [cluster.nodes[2].peer] = free_ports();
     launch(&mut cluster, 2..3);
     cluster.wait_in_sync(2);

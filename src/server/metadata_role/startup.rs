@@ -2,6 +2,7 @@
 //! the tasks that keep the directory and the quorum's membership consistent.
 
 use super::{MetadataRole, VoterParts, addresses, candidates, publishers};
+use crate::broker::log_reports::RESTORE_MARKER;
 use crate::broker::{LocalMetadata, MetadataObserver, QuorumLane};
 use crate::peer::PeerEvent;
 use crate::server::context::NodeContext;
@@ -81,6 +82,9 @@ async fn open_voter(
     };
     let role = MetadataRole::start_voter(node, parts).await.map_err(|error| cannot_open(directory, &error))?;
     let quorum = role.quorum().expect("the role was started as a voter");
+    if config.data_dir.join(RESTORE_MARKER).exists() {
+        quorum.note_rollback();
+    }
     let keeper = QuorumKeeper {
         quorum: quorum.clone(),
         path: config.data_dir.clone(),
