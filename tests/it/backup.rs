@@ -193,6 +193,25 @@ fn rolling_backups_become_a_new_cluster_beside_the_original() {
 }
 
 #[test]
+fn a_dedicated_controller_and_a_broker_are_restored_and_end_the_restore() {
+    let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
+    cluster.launch_all();
+    cluster.rookery(&["topic", "create", "orders"], "");
+    cluster.produce("orders", 0..100);
+    let backups = [1, 0].map(|node| (node, back_up(&cluster, node, "backup")));
+    for (node, backup) in backups {
+        cluster.kill(node);
+        cluster.wipe(node);
+        succeed(&restore_args(&backup, &cluster.data_dir(node), &[]));
+    }
+    let markers = [0, 1].map(|node| cluster.data_dir(node).join("restored.json"));
+    assert!(markers.iter().all(|marker| marker.exists()));
+    cluster.launch_all();
+    cluster.until("the markers are removed", || markers.iter().all(|marker| !marker.exists()).then_some(()));
+    assert_eq!(cluster.consume("orders"), expected(100));
+}
+
+#[test]
 fn a_plain_copy_becomes_a_new_cluster_after_a_failed_attempt() {
     let mut original = one_node_with_records();
     let mut drill = Cluster::planned(&[Role::Both]);
