@@ -10,7 +10,7 @@ use rookery_raft::controller::{
     CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse, VoterFeatures,
 };
 use rookery_raft::history::Stamp;
-use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
+use rookery_raft::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{Leadership, QuorumError, QuorumNode, Report};
 use std::collections::BTreeSet;
@@ -72,9 +72,9 @@ impl LocalMetadata {
     }
 
     /// Passes on the stamp with which the broker opened its store, as evidence of a rollback.
-    pub(crate) fn note_store(&self, directory: DirectoryId, stamp: Stamp) {
+    pub(crate) fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
         match self {
-            LocalMetadata::Voter { quorum, .. } => quorum.note_store(directory, stamp),
+            LocalMetadata::Voter { quorum, .. } => quorum.note_store(incarnation, directory, stamp),
             LocalMetadata::Observer { observer, .. } => observer.note_store(stamp),
         }
     }

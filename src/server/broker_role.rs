@@ -120,7 +120,7 @@ impl BrokerRole {
         let admission = Admission::reporting_to(node.pool.stalls().clone(), ConnectionBounds::default());
         let bounds = Arc::new(FollowedBounds::new(config.broker_configs.clone(), admission.clone()));
         if let Some((metadata, stamp)) = node.metadata.get().zip(replicas.directory().stamp().synced()) {
-            metadata.note_store(wiring.store.identity().directory_id, stamp);
+            metadata.note_store(node.identity.current().incarnation, wiring.store.identity().directory_id, stamp);
         }
         node.replica_lane.open(replicas.clone());
         node.publishers.begin(vec![replicas.clone(), group_elections, transaction_elections, bounds]);

@@ -26,6 +26,7 @@ use super::lease::Lease;
 use super::observer::{MetadataObserver, ObserverConfig};
 use super::publication::Publication;
 use super::raft_handle::Raft;
+use super::restart_poll::OpenedStore;
 use super::run::{Run, StandIn, Surroundings, until};
 use super::snapshot_store::{MemorySnapshots, SnapshotStore};
 use super::stall::ReplicationStall;
@@ -39,7 +40,7 @@ use crate::controller::{
 };
 use crate::delta::MetadataPublisher;
 use crate::history::Stamp;
-use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
+use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::MetadataImage;
 use crate::record::Observation;
 use bytes::Bytes;
@@ -360,8 +361,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     /// Reports the stamp with which this node's broker opened its store. If a polled voter knows
     /// of a later one, that has the effect of [`Self::note_rollback`].
     #[doc(hidden)]
-    pub fn note_store(&self, directory: DirectoryId, stamp: Stamp) {
-        self.inner.surroundings.poll.lock().note_store(directory, stamp.offset);
+    pub fn note_store(&self, incarnation: IncarnationId, directory: DirectoryId, stamp: Stamp) {
+        self.inner.surroundings.poll.lock().note_store(OpenedStore { incarnation, directory, offset: stamp.offset });
     }
 
     /// On the leader: the voters that respond to heartbeats, but to which entries or a snapshot

@@ -26,7 +26,8 @@
 
 use super::types::LogIndexId;
 use crate::history::History;
-use crate::ids::{DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
+use crate::ids::{DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId};
+use crate::image::MetadataImage;
 use crate::planted::planted;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,6 +63,14 @@ enum Phase {
     Finished,
 }
 
+/// The store of this node's broker at startup.
+pub(super) struct OpenedStore {
+    pub(super) incarnation: IncarnationId,
+    pub(super) directory: DirectoryId,
+    /// That of its stamp.
+    pub(super) offset: MetadataOffset,
+}
+
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct RestartPoll {
@@ -71,12 +80,13 @@ pub(crate) struct RestartPoll {
     term: u64,
     deadline: Option<Instant>,
     is_rolled_back: bool,
-    /// The directory of this node's broker, and the offset of its stamp at startup.
-    store: Option<(DirectoryId, MetadataOffset)>,
+    store: Option<OpenedStore>,
+    /// Since when this voter has had no leader, and an older log than a reported one.
+    behind_since: Option<Instant>,
 }
 
 impl RestartPoll {
-    /// Sets the other voters. Reports from an earlier open of the log remain.
+    /// Sets the other voters. Their earlier reports remain.
     pub(super) fn begin(&mut self, voters: impl Iterator<Item = QuorumNodeId>) {
         self.reports = voters.map(|id| (id, self.reports.get(&id).copied().flatten())).collect();
         if self.reports.is_empty() {
@@ -88,13 +98,17 @@ impl RestartPoll {
         self.is_rolled_back = true;
     }
 
-    pub(super) fn note_store(&mut self, directory: DirectoryId, offset: MetadataOffset) {
-        self.store = Some((directory, offset));
+    pub(super) fn note_store(&mut self, store: OpenedStore) {
+        self.store = Some(store);
     }
 
     /// Detects a rollback from another voter's record of what this node's broker had synced.
-    pub(super) fn compare_store(&mut self, me: NodeId, history: &History) {
-        self.is_rolled_back |= self.store.is_some_and(|(id, offset)| Some(offset) < history.synced_offset(me, id));
+    pub(super) fn compare_store(&mut self, me: NodeId, history: &History, published: &MetadataImage) {
+        // Once this process has registered, it advances that record itself.
+        let registered = published.cluster.broker(me).map(|broker| broker.record.incarnation);
+        let store = self.store.as_ref().filter(|store| registered != Some(store.incarnation));
+        self.is_rolled_back |=
+            store.is_some_and(|store| Some(store.offset) < history.synced_offset(me, store.directory));
     }
 
     pub(super) fn is_polling(&self) -> bool {
@@ -133,10 +147,19 @@ impl RestartPoll {
         if self.phase == Phase::CatchingUp && has_leader && last >= self.newest_log(now) {
             self.phase = Phase::Finished;
         }
+        let is_behind = self.phase == Phase::CatchingUp && !has_leader && last < self.newest_log(now);
+        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
     }
 
     /// Why the poll continues beyond its timeout, and the remedy.
     pub(super) fn obstacle(&self, now: Instant) -> Option<String> {
+        if self.behind_since.is_some_and(|since| now - since >= TIMEOUT * 2) {
+            let (_, voter) = self.newest_report(now)?;
+            return Some(format!(
+                "this voter has restarted, and supports only a leader that has the newer metadata log of voter \
+                 {voter}. Check that node's disk, and the network between the voters"
+            ));
+        }
         (self.is_rolled_back && self.is_overdue(now)).then(|| {
             let missing: Vec<String> = self.missing().iter().map(ToString::to_string).collect();
             format!(
@@ -171,7 +194,14 @@ impl RestartPoll {
     }
 
     fn newest_log(&self, now: Instant) -> Option<LogIndexId> {
-        let current = self.reports.values().flatten().filter(|(_, at)| now - *at < TIMEOUT);
-        current.filter_map(|(position, _)| position.last).max()
+        self.newest_report(now).map(|(last, _)| last)
+    }
+
+    fn newest_report(&self, now: Instant) -> Option<(LogIndexId, NodeId)> {
+        let current = self.reports.iter().filter_map(|(id, report)| {
+            let (position, _) = report.filter(|(_, at)| now - *at < TIMEOUT)?;
+            Some((position.last?, id.node_id))
+        });
+        current.max()
     }
 }

@@ -20,9 +20,12 @@
 use super::divergence::{Divergence, Fork, Source};
 use super::lineage::{Lineage, Relation, TermSpan, continues};
 use super::log_store::LogStore;
+use super::membership::votes;
 use super::network::{CallError, Peers};
 use super::restart_poll::{Objection, RestartPoll, VoterPosition};
+use super::run::HANGS;
 use super::standby::SILENT;
+use super::state_machine::offset_of;
 use super::status::Leadership;
 use super::storage::QuorumStorageError;
 use super::types::{LogIndexId, QuorumNode, VoteValue, records_len};
@@ -34,6 +37,7 @@ use crate::limits::REPLICATION_BATCH_BYTES;
 use crate::planted::planted;
 use futures_util::future::join_all;
 use openraft::AsyncRuntime;
+use openraft::async_runtime::Select2;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,6 +48,8 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After a voter has reported, and after the timeout.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+type Voters = BTreeMap<QuorumNodeId, QuorumNode>;
 
 /// See the module documentation. It belongs to one run.
 pub(crate) struct RollbackGuard<Rt> {
@@ -270,9 +276,8 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
     /// Responds to a poll. The request is a report too, so that voters that start together do not
     /// wait for each other's next attempt.
     pub(super) fn respond_to_poll(&self, from: QuorumNodeId, position: VoterPosition, lineage: &Lineage) -> Reply {
-        // A failed voter cannot be elected, so its log must not block other candidates.
-        if let Some(failure) = &self.leadership.borrow().failure {
-            return refusal(failure);
+        if !self.can_report() {
+            return refusal("its metadata log has failed or is stalled");
         }
         self.record(from, position, lineage);
         Reply::Polled(self.position(), self.lineage())
@@ -288,35 +293,68 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
         if is_forked && position.is_active {
             self.record_fork(from, lineage.position());
         }
+        let published = self.published.borrow().clone();
         let mut poll = self.poll.lock();
         if let Some(history) = lineage.history.as_ref().filter(|_| !is_forked) {
-            poll.compare_store(self.peers.me.node_id, history);
+            poll.compare_store(self.peers.me.node_id, history, &published);
         }
         poll.record(from, if is_forked { VoterPosition::default() } else { position }, Instant::now());
     }
 
-    /// Polls `voters` until the restart poll is finished.
-    pub(super) async fn run_poll(self: Arc<Self>, voters: BTreeMap<QuorumNodeId, QuorumNode>) -> Result<(), String> {
-        let advancing = async {
-            let mut is_logged = false;
-            while !self.poll.lock().is_finished() {
-                Rt::sleep(POLL_INTERVAL).await;
-                let (last, has_leader) = (self.log.last(), self.has_leader());
-                let mut poll = self.poll.lock();
-                poll.advance(last, has_leader, Instant::now());
-                if !is_logged && let Some(obstacle) = poll.obstacle(Instant::now()) {
-                    tracing::warn!("{obstacle}");
-                    is_logged = true;
-                }
-            }
-        };
-        let polling = join_all(voters.iter().map(|(id, node)| self.poll_voter(*id, node)));
-        let _ = Rt::select2(Box::pin(advancing), polling).await;
+    /// Polls until the restart poll is finished. `voters` are the other voters in this log.
+    pub(super) async fn run_poll(self: Arc<Self>, mut voters: Voters) -> Result<(), String> {
+        while !self.poll.lock().is_finished() {
+            let polling = join_all(voters.iter().map(|(id, node)| self.poll_voter(*id, node)));
+            let Select2::First(Some(newer)) = Rt::select2(Box::pin(self.advance_poll(&voters)), polling).await else {
+                break;
+            };
+            voters = newer;
+            self.poll.lock().begin(voters.keys().copied());
+        }
         Ok(())
     }
 
+    /// Returns `None` when the poll is finished, or the new voters if `voters` are out of date.
+    async fn advance_poll(&self, voters: &Voters) -> Option<Voters> {
+        let mut is_logged = false;
+        while !self.poll.lock().is_finished() {
+            Rt::sleep(POLL_INTERVAL).await;
+            if let Some(newer) = self.observed_voters().filter(|newer| newer != voters) {
+                return Some(newer);
+            }
+            let (last, has_leader) = (self.log.last(), self.has_leader());
+            let mut poll = self.poll.lock();
+            poll.advance(last, has_leader, Instant::now());
+            if !is_logged && let Some(obstacle) = poll.obstacle(Instant::now()) {
+                tracing::warn!("{obstacle}");
+                is_logged = true;
+            }
+        }
+        None
+    }
+
+    /// The other voters, if the standby has fetched metadata beyond this log.
+    fn observed_voters(&self) -> Option<Voters> {
+        let image = self.published.borrow().clone();
+        let others = image.cluster.voters().iter().filter(|voter| voter.id != self.peers.me);
+        let others = others.map(|voter| (voter.id, QuorumNode { address: voter.address.clone() }));
+        (image.offset > offset_of(self.log.last()?.index)).then(|| others.collect())
+    }
+
+    /// A voter that cannot write cannot be elected, so its log must not block other candidates.
+    fn can_report(&self) -> bool {
+        self.leadership.borrow().failure.is_none() && self.log.storage().stalled_for() <= HANGS
+    }
+
+    /// Never returns.
     async fn poll_voter(&self, id: QuorumNodeId, node: &QuorumNode) {
-        while !self.poll.lock().is_finished() && self.leadership.borrow().failure.is_none() {
+        loop {
+            // A removed voter never gets a leader, and would otherwise poll forever.
+            let is_removed = self.observed_voters().is_some() && !votes(&self.published.borrow(), self.peers.me);
+            if !self.can_report() || (is_removed && !self.poll.lock().is_polling()) {
+                Rt::sleep(REFRESH_INTERVAL).await;
+                continue;
+            }
             let request = Request::Poll(self.position(), self.lineage());
             let mut interval = REFRESH_INTERVAL;
             match self.peers.call::<Rt>(id, node, &request, self.peers.timeouts.append).await {

@@ -50,7 +50,7 @@ use tokio_util::sync::CancellationToken;
 
 /// A disk that has not answered for so long hangs: before leaderships move away from it, so that this node learns of that at once. What it
 /// costs a disk that is only slow is a few questions to another voter.
-const HANGS: Duration = Duration::from_millis(500);
+pub(super) const HANGS: Duration = Duration::from_millis(500);
 /// The interval between checks of a disk that has a pending operation.
 const DISK_CHECK: Duration = Duration::from_millis(50);
 

@@ -142,8 +142,10 @@ fn a_restarted_voter_supports_no_candidate_that_lacks_a_reported_log() {
         cluster.drop_requests(|from, to, request| [from, to].contains(&1) && !matches!(request, Request::Poll(..)));
         cluster.start_all(&[1, 2, 3]).await;
         pass(20).await;
+        let report = cluster.voter(2).exclusion();
         cluster.drop_requests(|_, _, _| false);
         cluster.assert_leader_has(2).await;
+        assert!(report.expect("reported").contains("the newer metadata log of voter 1"));
         cluster.agree(2).await;
     });
 }
@@ -234,6 +236,28 @@ fn a_voter_that_knows_of_its_rollback_waits_until_the_missing_voter_returns_or_i
             assert_eq!(cluster.voter(2).exclusion(), None);
         });
     }
+}
+
+#[test]
+fn a_restored_voter_polls_the_voters_that_replaced_those_in_its_log() {
+    simulate(|| async {
+        let cluster = Cluster::formed_of(3, 5).await;
+        cluster.write(1).await;
+        cluster.agree(1).await;
+        cluster.kill(3).await;
+        for i in [4, 5] {
+            let new = cluster.start(i).await;
+            cluster.until("it has joined", || new.no_vote()).await;
+            cluster.take_in(cluster.id(i)).await;
+            cluster.remove(i - 3).await;
+        }
+        cluster.until_voters(&[3, 4, 5]).await;
+        cluster.kill(1).await;
+        let restored = cluster.start(3).await;
+        restored.note_rollback();
+        let offset = cluster.voter(4).status().applied;
+        cluster.until("its own log catches up", || (restored.status().applied >= offset).then_some(())).await;
+    });
 }
 
 #[test]
