@@ -1,6 +1,6 @@
 //! Rookery's nodes, each in its namespace, and what they say of themselves over HTTP.
 
-use crate::cluster::{Cluster, address};
+use crate::cluster::{Cluster, KAFKA_PORT};
 use crate::http;
 use crate::lab::{Lab, Port};
 use crate::processes::Processes;
@@ -201,9 +201,40 @@ impl Nodes {
         operate(&self.binary, &["config", "set", "topic", topic, config, "--bootstrap", &self.bootstrap()])
     }
 
-    /// Run `rookery quorum rebuild` for a node that is stopped.
-    pub fn rebuild_metadata_log(&self, id: i32) -> Result<()> {
-        operate(&self.binary, &["quorum", "rebuild", "--data-dir", &self.data_of(id).to_string_lossy()])
+    /// The command that runs node `id` on `host`, without `--voters`.
+    pub fn command(&self, lab: &Lab, id: i32, host: Port, data: &Path) -> Result<Command> {
+        let mut environment: Vec<String> =
+            self.environment.iter().filter(|(node, ..)| *node == id).map(|(_, k, v)| format!("{k}={v}")).collect();
+        if !self.preload.is_empty() {
+            let libraries: Vec<String> = self.preload.iter().map(|l| l.display().to_string()).collect();
+            environment.push(format!("LD_PRELOAD={}", libraries.join(":")));
+            environment.push(format!("FAULTS_DATA={}", data.display()));
+        }
+        let role = self.roles[usize::try_from(id - 1)?];
+        let mut command = lab.command(host, "env");
+        command.args(environment).arg(&self.binary).arg("server");
+        command.args(["--node-id", &id.to_string(), "--roles", role.setting()]);
+        let mut listener = format!("{}:{KAFKA_PORT}", host.address());
+        if let Some(credentials) = security::credentials() {
+            command.arg("--config").arg(credentials.properties("server"));
+            listener.insert_str(0, "SASL_SSL://");
+        }
+        command
+            .args(["--set", &format!("broker.rack={}", rack(id))])
+            .args(["--listen", &listener, "--http", &format!("{}:{HTTP_PORT}", host.address())])
+            .args(["--peer", &peer(host)])
+            .arg("--data-dir")
+            .arg(data);
+        for setting in &self.settings {
+            command.args(["--set", setting]);
+        }
+        Ok(command)
+    }
+
+    /// The value of `--voters`, with node `id` on `host`.
+    pub fn voter_list(&self, id: i32, host: Port) -> String {
+        let entry = |voter| format!("{voter}@{}", peer(if voter == id { host } else { Port::Node(voter) }));
+        self.with_roles(&[Role::Both, Role::Controller]).into_iter().map(entry).collect::<Vec<_>>().join(",")
     }
 
     /// Make another voter the active controller, as an operator would: any node is asked.
@@ -250,42 +281,13 @@ impl Cluster for Nodes {
     }
 
     fn start(&mut self, lab: &Lab, id: i32) -> Result<()> {
-        let voters: Vec<String> = self
-            .with_roles(&[Role::Both, Role::Controller])
-            .iter()
-            .map(|n| format!("{n}@{}:{PEER_PORT}", Port::Node(*n).address()))
-            .collect();
-        let data = self.data_of(id);
-        let mut environment: Vec<String> =
-            self.environment.iter().filter(|(node, ..)| *node == id).map(|(_, k, v)| format!("{k}={v}")).collect();
-        if !self.preload.is_empty() {
-            let libraries: Vec<String> = self.preload.iter().map(|l| l.display().to_string()).collect();
-            environment.push(format!("LD_PRELOAD={}", libraries.join(":")));
-            environment.push(format!("FAULTS_DATA={}", data.display()));
-        }
-        let role = self.roles[usize::try_from(id - 1)?];
-        let mut command = lab.command(Port::Node(id), "env");
-        command.args(environment).arg(&self.binary).arg("server");
-        command.args(["--node-id", &id.to_string(), "--roles", role.setting(), "--voters", &voters.join(",")]);
-        let mut listener = address(id).to_string();
-        if let Some(credentials) = security::credentials() {
-            command.arg("--config").arg(credentials.properties("server"));
-            listener.insert_str(0, "SASL_SSL://");
-        }
-        command
-            .args(["--set", &format!("broker.rack={}", rack(id))])
-            .args(["--listen", &listener, "--http", &admin(id).to_string()])
-            .args(["--peer", &format!("{}:{PEER_PORT}", Port::Node(id).address())])
-            .arg("--data-dir")
-            .arg(data);
-        for setting in &self.settings {
-            command.args(["--set", setting]);
-        }
+        let mut command = self.command(lab, id, Port::Node(id), &self.data_of(id))?;
+        command.args(["--voters", &self.voter_list(id, Port::Node(id))]);
         self.spawn(id, command)
     }
 
     fn ready(&self, id: i32) -> Result<()> {
-        let (status, body) = http::get(admin(id), "/health/ready", HEALTH_MAX)?;
+        let (status, body) = readiness(Port::Node(id))?;
         if status != 200 {
             bail!("{body}");
         }
@@ -332,6 +334,22 @@ pub fn admin(id: i32) -> SocketAddr {
     (Port::Node(id).address(), HTTP_PORT).into()
 }
 
+/// The same, as the value of `--http`.
+pub fn admin_url(id: i32) -> String {
+    let scheme = if security::credentials().is_some() { "https" } else { "http" };
+    format!("{scheme}://{}", admin(id))
+}
+
+/// The peer address of a node on `host`.
+pub fn peer(host: Port) -> String {
+    format!("{}:{PEER_PORT}", host.address())
+}
+
+/// The status and body of the readiness check of the node on `host`.
+pub fn readiness(host: Port) -> Result<(u16, String)> {
+    http::get((host.address(), HTTP_PORT).into(), "/health/ready", HEALTH_MAX)
+}
+
 /// Each node has a rack of its own.
 pub fn rack(id: impl std::fmt::Display) -> String {
     format!("rack-{id}")
@@ -355,8 +373,7 @@ pub fn operate(binary: &Path, arguments: &[&str]) -> Result<()> {
 
 /// `add` or `remove` a voter through the node `ask`.
 pub fn change_voters(binary: &Path, verb: &str, id: i32, ask: i32) -> Result<()> {
-    let scheme = if security::credentials().is_some() { "https" } else { "http" };
-    operate(binary, &["quorum", verb, &id.to_string(), "--http", &format!("{scheme}://{}", admin(ask))])
+    operate(binary, &["quorum", verb, &id.to_string(), "--http", &admin_url(ask)])
 }
 
 /// Who votes, as the active controller tells the node `ask`.
@@ -377,7 +394,7 @@ pub fn live(id: i32) -> bool {
 
 /// Why the node says that it is not ready; nothing if it is, or says nothing also when asked again. It may be cut off.
 pub fn complaint(lab: &Lab, id: i32) -> Result<Option<String>> {
-    let ask = || (0..ASKED).find_map(|_| http::get(admin(id), "/health/ready", HEALTH_MAX).ok());
+    let ask = || (0..ASKED).find_map(|_| readiness(Port::Node(id)).ok());
     Ok(lab.visit(Port::Node(id), ask)?.and_then(|(status, body)| (status != 200).then_some(body)))
 }
 

@@ -63,7 +63,7 @@ impl<'a> Schedule<'a> {
                 None => cards.extend(named(all, word)?.into_iter().map(|kind| vec![vec![kind]])),
             }
             if cards.last().is_some_and(Vec::is_empty) {
-                bail!("{word} cannot be at once: they are of one group, or may cost two voters of three");
+                bail!("{word} cannot be at once: they are of one group, or may lose data together");
             }
         }
         if wanted.iter().any(|word| mixing.contains(&word.as_str())) {
@@ -197,7 +197,7 @@ mod tests {
         let turns = dealt(3, &["all+voters"], 2000);
         for kind in catalogue().iter().filter(|kind| kind.group != "voters") {
             let came = turns.iter().any(|(names, _)| names[0].starts_with("voters") && names[1] == kind.name);
-            assert_eq!(came, kind.group != "damage", "{}", kind.name);
+            assert_eq!(came, !["damage", "recovery"].contains(&kind.group), "{}", kind.name);
         }
         assert!(Schedule::new(&catalogue(), &["voters+damage".to_owned()]).is_err());
     }

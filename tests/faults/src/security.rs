@@ -65,7 +65,8 @@ pub fn init(rookery: &Path, run: &Path) -> Result<()> {
         return Ok(());
     }
     let dir = run.join("security");
-    let hosts: Vec<String> = (1..=NODES_MAX).map(|id| format!("--host={}", Port::Node(id).address())).collect();
+    let hosts = (1..=NODES_MAX).map(Port::Node).chain([crate::faults::CLONE_HOST]);
+    let hosts: Vec<String> = hosts.map(|host| format!("--host={}", host.address())).collect();
     let mut arguments = vec!["security", "init", dir.to_str().context("the path is not UTF-8")?, "--admin", ADMIN];
     arguments.extend(hosts.iter().map(String::as_str));
     crate::nodes::operate(rookery, &arguments)?;

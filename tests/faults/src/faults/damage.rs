@@ -7,14 +7,14 @@
 //! | the newest segment of the journal is cut | says that synced data is missing, fetches what it lost from others |
 //! | a bit in it is flipped | corrects the bit and says so; nothing is missing |
 //! | bits flipped in a table and a sealed segment | serves them to nobody; an operator replaces the node |
-//! | the newest write-ahead log of the metadata log is cut | refuses to start; an operator rebuilds that log |
+//! | the newest write-ahead log of the metadata log is cut | keeps that log aside, and rebuilds it from the other voters |
 
 use super::{Active, Kind, Need, Target, World, power, wiped};
 use crate::cluster::Cluster;
 use crate::history::{Journal, Op};
 use crate::reader;
 use crate::run::{PARTITIONS, TOPIC};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::Signal;
@@ -40,8 +40,8 @@ enum Then {
     Goes,
     /// It says this, and heals by itself.
     Says(&'static str),
-    /// It says this and ends: an operator rebuilds its metadata log.
-    Refuses(&'static str),
+    /// It says this, and rebuilds its metadata log once the other voters have a majority.
+    Rebuilds(&'static str),
     /// It may find it at any time: an operator replaces it, after it was read from.
     Hides,
 }
@@ -82,7 +82,7 @@ pub fn kinds() -> Vec<Kind> {
             let mut damaged = Damaged { node, off, edit, then, said: None };
             match then {
                 Then::Goes => {}
-                Then::Says(what) | Then::Refuses(what) => damaged.said = listen(world, node, before, what)?,
+                Then::Says(what) | Then::Rebuilds(what) => damaged.said = listen(world, node, before, what)?,
                 Then::Hides => damaged.said = read_from(world, node, tag)?,
             }
             Ok(Box::new(damaged) as Box<dyn Active>)
@@ -113,7 +113,7 @@ pub fn kinds() -> Vec<Kind> {
         of(
             "flip-table",
             "power loss, and a bit flipped in each block of a table and of a sealed segment of the partition logs; \
-             mended by an operator: directory moved away, `rookery quorum add`",
+             mended by an operator: directory moved away",
             Then::Hides,
             |data, random| {
                 let mut sealed = files(&data.join("log"), &["journal"])?;
@@ -125,9 +125,8 @@ pub fn kinds() -> Vec<Kind> {
         ),
         of(
             "cut-metadata",
-            "power loss, and the newest write-ahead log of the metadata log has lost its second half; \
-             repaired by an operator: `rookery quorum rebuild`",
-            Then::Refuses("rookery quorum rebuild"),
+            "power loss, and the newest write-ahead log of the metadata log has lost its second half",
+            Then::Rebuilds("rebuilds its metadata log"),
             |data, _| cut(&newest_wal(&data.join("quorum/log"))?),
         ),
     ]
@@ -299,7 +298,7 @@ impl Active for Damaged {
     }
 
     fn needs_the_others(&self) -> bool {
-        matches!(self.then, Then::Refuses(_) | Then::Hides)
+        matches!(self.then, Then::Rebuilds(_) | Then::Hides)
     }
 
     fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
@@ -321,14 +320,12 @@ impl Active for Damaged {
                 wiped::stop(world, self.node)?;
                 wiped::replace(world, self.node)
             }
-            Then::Refuses(_) => {
-                let status = world.nodes.wait(self.node)?;
-                if status.success() {
-                    bail!("node {} left with code 0 although its metadata log is damaged", self.node);
+            Then::Rebuilds(_) => {
+                // It exits if a second fault silences the other voters for long.
+                if world.nodes.ended(self.node)?.is_some() {
+                    world.nodes.start(&world.lab, self.node)?;
                 }
-                world.nodes.rebuild_metadata_log(self.node)?;
-                world.nodes.mark(self.node, "its metadata log was rebuilt");
-                Box::new(self.off).heal(world)
+                wiped::await_vote(world, self.node)
             }
         }
     }

@@ -6,6 +6,7 @@
 
 mod balancer;
 mod clock;
+mod clone;
 mod damage;
 mod delay;
 mod disk_full;
@@ -14,21 +15,25 @@ mod disk_slow;
 mod kill;
 mod later;
 mod loss;
+mod majority;
 mod operator;
 mod partition;
 mod pause;
 mod power;
 mod reassign;
 mod recycled;
+mod rollback;
 mod rolling;
 mod shim;
 mod sync_error;
 mod voters;
 mod wiped;
 
+pub use clone::CLONE_HOST;
 pub use delay::{Delay, Order, Pump};
 pub use disk_slow::sweep as sweep_throttles;
 pub use later::LATER;
+pub use rollback::remove_snapshots;
 pub use shim::Shim;
 
 pub use operator::insist;
@@ -183,7 +188,8 @@ impl Kind {
     pub fn goes_with(&self, other: &Kind) -> bool {
         // Of two voters, one that loses its disk takes the quorum with it for ever.
         let costs_a_vote = |kind: &Kind| [damage::GROUP, voters::GROUP].contains(&kind.group);
-        self.group != other.group && !(costs_a_vote(self) && costs_a_vote(other))
+        let comes_alone = [self.group, other.group].contains(&rollback::GROUP);
+        self.group != other.group && !comes_alone && !(costs_a_vote(self) && costs_a_vote(other))
     }
 
     /// Whether `mix` may deal it. Not those that need a healthy cluster for a long time, nor those
@@ -233,6 +239,9 @@ pub fn catalogue() -> Vec<Kind> {
         voters::kinds(),
         reassign::kinds(),
         balancer::kinds(),
+        rollback::kinds(),
+        clone::kinds(),
+        majority::kinds(),
     ]
     .into_iter()
     .flatten()

@@ -1,10 +1,9 @@
-//! A voter loses its disk with all that was on it, starts with an empty one, and is made a voter again (`rookery quorum
-//! add`), as an operator would. Seen by: the node that was wiped says that it is not ready.
+//! A voter loses its disk, starts with an empty one, and regains its vote without an operator. Seen
+//! by: the node has a new directory id.
 
-use super::operator::insist;
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;
-use crate::nodes::{change_voters, complaint};
+use crate::run::PATIENCE;
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::fs;
@@ -12,6 +11,7 @@ use std::fs;
 struct Wiped {
     node: i32,
     detail: String,
+    old_directory: String,
 }
 
 /// A leader's, the controller's.
@@ -25,23 +25,16 @@ pub fn kinds() -> Vec<Kind> {
         inject: Box::new(move |world: &mut World, _: &str| {
             let node = world.target(target)?;
             let detail = world.role(node);
+            let old_directory = directory_id(world, node)?;
             stop(world, node)?;
             world.held.insert(node);
             start_empty(world, node)?;
-            Ok(Box::new(Wiped { node, detail }) as Box<dyn Active>)
+            Ok(Box::new(Wiped { node, detail, old_directory }) as Box<dyn Active>)
         }),
     };
     vec![
-        of(
-            "wiped-leader",
-            "a leader loses its disk and starts with an empty one; mended by an operator: `rookery quorum add`",
-            Target::Leader,
-        ),
-        of(
-            "wiped-controller",
-            "the active controller loses its disk; mended by an operator: `rookery quorum add`",
-            Target::Controller,
-        ),
+        of("wiped-leader", "a leader loses its disk and starts with an empty one", Target::Leader),
+        of("wiped-controller", "the active controller loses its disk", Target::Controller),
     ]
 }
 
@@ -55,7 +48,20 @@ pub fn stop(world: &mut World, node: i32) -> Result<()> {
     Ok(())
 }
 
-fn start_empty(world: &mut World, node: i32) -> Result<()> {
+/// Kills running nodes at once, so that none reacts to the end of another.
+pub fn stop_together(world: &mut World, nodes: &[i32]) -> Result<()> {
+    nodes.iter().try_for_each(|node| world.nodes.signal(*node, Signal::KILL))?;
+    nodes.iter().try_for_each(|node| stop(world, *node))
+}
+
+fn directory_id(world: &World, node: i32) -> Result<String> {
+    let stored: serde_json::Value =
+        serde_json::from_slice(&fs::read(world.nodes.data_of(node).join("directory.json"))?)?;
+    Ok(stored.get("directory_id").context("directory.json has no directory id")?.to_string())
+}
+
+/// Starts a stopped node with an empty directory.
+pub fn start_empty(world: &mut World, node: i32) -> Result<()> {
     let data = world.nodes.data_of(node);
     // An operator would move it away; here nobody will look at it.
     fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
@@ -66,19 +72,12 @@ fn start_empty(world: &mut World, node: i32) -> Result<()> {
 /// The directory of a node that does not run is of no use any more: it starts with an empty one and is made a voter again.
 pub fn replace(world: &mut World, node: i32) -> Result<()> {
     start_empty(world, node)?;
-    make_voter(world, node)
+    await_vote(world, node)
 }
 
-/// A node with a new directory is made a voter, once it asks for that.
-fn make_voter(world: &mut World, node: i32) -> Result<()> {
-    let asks_for_it = |node| {
-        let says = complaint(&world.lab, node)?.unwrap_or_else(|| "nothing".to_owned());
-        says.contains("quorum add").then_some(()).with_context(|| format!("it asks for no vote, it says {says}"))
-    };
-    insist(&[node], &world.stop, asks_for_it)?;
-    let others: Vec<i32> = world.nodes.ids().into_iter().filter(|id| *id != node).collect();
-    insist(&others, &world.stop, |ask| change_voters(&world.nodes.binary, "add", node, ask))?;
-    world.nodes.mark(node, "made a voter again");
+/// Waits until a node with a new metadata log votes again. It is not ready before.
+pub fn await_vote(world: &mut World, node: i32) -> Result<()> {
+    world.nodes.wait_ready(node, PATIENCE, &world.stop)?;
     world.held.remove(&node);
     Ok(())
 }
@@ -93,10 +92,11 @@ impl Active for Wiped {
     }
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
-        Ok(complaint(&world.lab, self.node)?.map(|_| "the node with the empty directory is not ready".to_owned()))
+        let new = directory_id(world, self.node).ok().filter(|id| *id != self.old_directory);
+        Ok(new.map(|id| format!("its directory id is now {id}")))
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
-        make_voter(world, self.node)
+        await_vote(world, self.node)
     }
 }

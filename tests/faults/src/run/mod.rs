@@ -193,6 +193,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     if code == ExitCode::SUCCESS && !arguments.place.keep {
         // What lay on disks of its own went with them.
         data.iter().filter(|data| data.exists()).try_for_each(std::fs::remove_dir_all)?;
+        crate::faults::remove_snapshots(&dir)?;
         images.iter().try_for_each(std::fs::remove_file)?;
     }
     Ok(code)
