@@ -14,6 +14,7 @@
 //!    trust. That constant is part of the format.
 
 use crate::ids::{DirectoryId, MetadataOffset, NodeId};
+use crate::planted::planted;
 use crate::record::{Decoder, Encoder, RecordError};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
@@ -88,6 +89,9 @@ impl History {
 
     /// Whether this history includes `stamp`, and if not, whether it still can.
     pub fn ancestry(&self, stamp: Stamp) -> Ancestry {
+        if planted!(Mutation::IgnoreStamps) {
+            return Ancestry::Contained;
+        }
         let Some(head) = self.head else { return Ancestry::Ahead };
         if stamp.offset > head.offset {
             let has_ended = stamp.term_id != head.term_id && self.ended.values().any(|id| *id == stamp.term_id);

@@ -115,6 +115,8 @@ mod switch {
         SkipTermIdsOfTail,
         /// An observer fetches without its stamp.
         FetchWithoutStamp,
+        /// Every metadata history claims to contain every stamp.
+        IgnoreStamps,
         /// The balancer's move is accepted at any partition epoch.
         SkipPartitionEpochOfMove,
         /// An operator's reassignment leaves the balancer's mark unchanged.

@@ -131,7 +131,7 @@ impl World {
             let calm = self.rng.random_range(300..1_500);
             (0..calm).try_for_each(|_| self.tick_with(workload))?;
             if self.chance(if is_unclean { 60 } else { 25 }) {
-                self.fail_in_turn(workload)?;
+                self.fail_in_turn(workload, is_unclean)?;
             } else if self.chance(30) {
                 self.seen.add("outages");
                 let crash_percent = self.rng.random_range(0..3) * 50;
@@ -149,12 +149,13 @@ impl World {
 
     /// A node fails until it has left the ISRs, and another fails just as it returns. The first
     /// then lacks records, and may be the only replica that can lead.
-    fn fail_in_turn(&mut self, workload: &mut Workload) -> Result<(), Violation> {
+    fn fail_in_turn(&mut self, workload: &mut Workload, is_unclean: bool) -> Result<(), Violation> {
         let first = self.rng.random_range(0..self.machines.len());
         let second = (first + self.rng.random_range(1..self.machines.len())) % self.machines.len();
         for at in [first, second] {
             let duration = self.rng.random_range(1_000..2_500);
-            self.stop_machine(at, duration, 70);
+            // After a restart, an unclean election would wait until the second node has returned.
+            self.stop_machine(at, duration, if is_unclean && at == first { 0 } else { 70 });
             (0..duration).try_for_each(|_| self.tick_with(workload))?;
         }
         Ok(())

@@ -95,11 +95,17 @@ impl World {
         for _ in 0..2 {
             self.lossless_faults(2_500)?;
             self.heal();
+            let at = self.rng.random_range(0..self.machines.len());
+            let mut earlier = self.earlier_state(at);
+            if self.chance(40) {
+                // No metadata follows this copy, so only the other logs reveal the rollback.
+                self.until_writable()?;
+                earlier = self.machines[at].copy();
+                self.until_writable()?;
+            }
             if with_outage {
                 self.crash_all();
             }
-            let at = self.rng.random_range(0..self.machines.len());
-            let earlier = self.earlier_state(at);
             let down_for = self.rng.random_range(10..PROMPT_START);
             self.roll_back(at, earlier, down_for);
             if self.chance(40) {
