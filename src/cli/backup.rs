@@ -1,5 +1,6 @@
 //! `rookery backup` and `rookery restore`: they work on directories, not through a node's API.
 
+use super::confirm::Confirm;
 use super::output::{self, OutputArgument, counted};
 use crate::admin::rfc3339;
 use crate::storage::backup::{self, BackupProgress, BackupSummary, ExpectedOrigin, NewCluster, RestoredNode};
@@ -60,7 +61,7 @@ pub struct RestoreArguments {
     #[arg(long, value_name = "DIR", required_unless_present = "dry_run")]
     data_dir: Option<PathBuf>,
     /// Only verify and describe the backup
-    #[arg(long, requires = "from")]
+    #[arg(long, requires = "from", conflicts_with_all = ["data_dir", "new_cluster", "peer", "join"])]
     dry_run: bool,
     /// Refuse a backup of any other node
     #[arg(long, value_name = "ID", requires = "from")]
@@ -77,6 +78,8 @@ pub struct RestoreArguments {
     /// For each other node: the cluster id that the first restore printed
     #[arg(long, value_name = "ID")]
     join: Option<ClusterId>,
+    #[command(flatten)]
+    confirm: Confirm,
     #[command(flatten)]
     throttle: ThrottleArgument,
     #[command(flatten)]
@@ -101,16 +104,21 @@ pub fn back_up(arguments: &BackupArguments) -> Result<()> {
 pub fn restore(arguments: &RestoreArguments) -> Result<()> {
     let RestoreArguments { from, throttle, output, .. } = arguments;
     let origin = ExpectedOrigin { node_id: arguments.node_id.map(NodeId), cluster_id: arguments.cluster_id };
-    let Some(data_dir) = arguments.data_dir.as_ref().filter(|_| !arguments.dry_run) else {
+    if arguments.dry_run {
         let from = from.as_ref().expect("--dry-run requires --from");
         let summary = backup::verify(from, origin, &mut Meter::reporter(throttle))?;
         return output.show(&summary, || format!("Verified {}.\n{}", from.display(), describe(&summary)));
-    };
+    }
+    let data_dir = arguments.data_dir.as_ref().expect("it is required without --dry-run");
     let founder = arguments.peer.clone().map(|peer| NewCluster::Found { peer });
     let new_cluster = founder.or(arguments.join.map(NewCluster::Join));
     let RestoredNode { node_id, cluster_id } = match from {
         Some(from) => backup::restore(from, data_dir, origin, new_cluster.as_ref(), &mut Meter::reporter(throttle))?,
-        None => backup::make_new_cluster(data_dir, new_cluster.as_ref().expect("it is required without --from"))?,
+        None => {
+            let loss = format!("{} leaves its cluster for good: make sure that it is a copy", data_dir.display());
+            arguments.confirm.ask_for_name([loss], "convert")?;
+            backup::make_new_cluster(data_dir, new_cluster.as_ref().expect("it is required without --from"))?
+        }
     };
     let next_steps = match new_cluster {
         None => "Start it. If you restore the whole cluster, it waits until all nodes are running.".to_owned(),

@@ -229,7 +229,8 @@ fn a_plain_copy_becomes_a_new_cluster_after_a_failed_attempt() {
         fs::remove_dir(copied.join(obstacle)).unwrap();
         assert_does_not_start(&drill);
     }
-    succeed(&convert);
+    let converted = succeed(&convert);
+    assert_eq!(succeed(&convert), converted, "a repetition keeps the cluster id");
     drill.launch_all();
     drill.produce("orders", 100..110);
     assert_eq!(drill.consume("orders"), expected(110));
@@ -278,7 +279,7 @@ fn bad_backups_and_targets_are_refused_and_nothing_changes() {
     let backup = back_up(&cluster, 0, "backup");
     let complete = contents(&backup);
     let [target, bad] = ["target", "bad"].map(|name| data_dir.with_extension(name));
-    let described = succeed(&restore_args(&backup, &target, &["--dry-run"]));
+    let described = succeed(&["restore", "--dry-run", "--from", text(&backup)]);
     let own_id = described["cluster_id"].as_str().unwrap();
     for (args, cause) in [
         (backup_args(&data_dir, &backup), "already holds a complete backup"),
@@ -308,7 +309,7 @@ fn bad_backups_and_targets_are_refused_and_nothing_changes() {
         copy(&backup, &bad);
         content.map_or_else(|| fs::remove_file(bad.join(file)), |content| fs::write(bad.join(file), content)).unwrap();
         fail(&restore_args(&bad, &target, &[]), cause);
-        fail(&restore_args(&bad, &target, &["--dry-run"]), cause);
+        fail(&["restore", "--dry-run", "--from", text(&bad)], cause);
         fs::remove_dir_all(&bad).unwrap();
     }
     assert!(!target.exists() && contents(&data_dir) == stopped && contents(&backup) == complete);

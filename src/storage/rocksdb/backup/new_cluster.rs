@@ -4,7 +4,8 @@
 //! give up theirs, because logs of different ages would fork if each were rewritten.
 //!
 //! A marker file exists from before the first change until after the last. A node refuses to start
-//! while it does, and each step can be repeated.
+//! while it does, and each step can be repeated. `restored.json` records the request, so that a
+//! repetition before the node's first start keeps the id that other nodes may have joined.
 
 use super::super::data_directory::{DataDirectory, RESTORING};
 use super::super::quorum_rebuild::{self, at};
@@ -14,6 +15,7 @@ use super::files::{plain, refusal};
 use crate::storage::backup::{NewCluster, RestoredNode};
 use crate::storage::fs::{sync_parent, write_durably};
 use rookery_raft::ids::ClusterId;
+use serde_json::json;
 use std::path::Path;
 use std::{fs, io};
 
@@ -21,12 +23,26 @@ use std::{fs, io};
 pub(crate) fn make_new_cluster(data_dir: &Path, part: &NewCluster) -> io::Result<RestoredNode> {
     let mut directory = quorum_rebuild::lock(data_dir).map_err(plain)?;
     let old_id = directory.cluster_id().ok_or_else(|| refusal(data_dir, "does not belong to a cluster"))?;
-    if matches!(part, NewCluster::Join(id) if *id == old_id) && !data_dir.join(RESTORING).exists() {
+    let node_id = directory.voter_id().node_id;
+    let is_interrupted = data_dir.join(RESTORING).exists();
+    let is_repeated = fs::read_to_string(data_dir.join(RESTORED)).is_ok_and(|found| found == recorded(part));
+    let has_started = directory.read_addresses().map_err(plain)?.is_some();
+    if is_repeated && !is_interrupted && !has_started {
+        return Ok(RestoredNode { node_id, cluster_id: old_id });
+    }
+    if matches!(part, NewCluster::Join(id) if *id == old_id) && !is_interrupted {
         return Err(refusal(data_dir, format!("already belongs to cluster {old_id}")));
     }
     super::super::RocksDbStore::check_complete(&directory).map_err(plain)?;
     let cluster_id = convert(&mut directory, part).map_err(plain)?;
-    Ok(RestoredNode { node_id: directory.voter_id().node_id, cluster_id })
+    Ok(RestoredNode { node_id, cluster_id })
+}
+
+fn recorded(part: &NewCluster) -> String {
+    match part {
+        NewCluster::Found { peer } => json!({ "peer": peer }).to_string(),
+        NewCluster::Join(cluster_id) => json!({ "join": cluster_id.to_string() }).to_string(),
+    }
 }
 
 fn convert(directory: &mut DataDirectory, part: &NewCluster) -> Result<ClusterId, RecoverError> {
@@ -48,7 +64,7 @@ fn convert(directory: &mut DataDirectory, part: &NewCluster) -> Result<ClusterId
         }
     };
     directory.replace_cluster(cluster_id)?;
-    write_durably(&directory.path().join(RESTORED), b"{}\n")
+    write_durably(&directory.path().join(RESTORED), recorded(part).as_bytes())
         .and_then(|()| fs::remove_file(&marker))
         .and_then(|()| sync_parent(&marker))
         .map_err(at(directory.path()))?;
