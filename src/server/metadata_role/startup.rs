@@ -13,6 +13,7 @@ use crate::server::identity_check::IdentityCheck;
 use crate::server::log_repair::open_log;
 use crate::server::quorum_keeper::QuorumKeeper;
 use crate::server::quorum_membership::keep_voters_recorded;
+use crate::server::restore_marker::remove_when_caught_up;
 use crate::server::settings;
 use crate::storage::{DataDirectory, QuorumLog};
 use rookery_raft::ids::ClusterId;
@@ -82,8 +83,12 @@ async fn open_voter(
     };
     let role = MetadataRole::start_voter(node, parts).await.map_err(|error| cannot_open(directory, &error))?;
     let quorum = role.quorum().expect("the role was started as a voter");
-    if config.data_dir.join(RESTORE_MARKER).exists() {
+    let restore_marker = config.data_dir.join(RESTORE_MARKER);
+    if restore_marker.exists() {
         quorum.note_rollback();
+        if !config.is_broker {
+            tasks.spawn(remove_when_caught_up(restore_marker, node.controller_channel(), quorum.images()));
+        }
     }
     let keeper = QuorumKeeper {
         quorum: quorum.clone(),
