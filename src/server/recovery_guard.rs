@@ -3,6 +3,7 @@
 //! | this node | why it stops | it returns by |
 //! |---|---|---|
 //! | has a metadata log from before the recovery | old voters could elect a second controller | `--join` |
+//! | was recovered too, and has the shorter log | each would be a controller | `--join` |
 //! | has run replicas on metadata from before it | the new image does not continue the old one | a restart |
 //!
 //! Every log of a recovered quorum begins at the recovery's offset, so one that ends below it is
@@ -11,7 +12,7 @@
 
 use super::context::NodeContext;
 use super::error::StartError;
-use crate::admin::recovery::rpc;
+use crate::admin::recovery::rpc::{self, MetadataState};
 use crate::broker::{LocalMetadata, Metadata, MetadataQuorum};
 use crate::config::ServerConfig;
 use crate::peer::PeerPool;
@@ -55,15 +56,25 @@ async fn check_log(config: &ServerConfig, quorum: &MetadataQuorum, pool: &PeerPo
     others.extend(image.cluster.voters().iter().map(|voter| voter.id.node_id));
     others.remove(&config.node_id);
     let states = join_all(others.into_iter().map(|id| rpc::state(pool, id, POLL_TIMEOUT))).await;
-    let newest = states.into_iter().flatten().map(|state| state.recovered_at).fold(recovered_at(&image), Ord::max);
-    if !predates(log_end, newest) {
+    let states: Vec<MetadataState> = states.into_iter().flatten().collect();
+    let own = MetadataState::of(&image);
+    let newest = states.iter().map(|state| state.recovered_at).fold(own.recovered_at, Ord::max);
+    if !predates(log_end, newest) && !states.iter().any(|other| yields_to(&own, other)) {
         return Ok(());
     }
     Err(StartError::Refused(format!(
-        "the metadata quorum was recovered without this node; `rookery quorum recover --join --data-dir {}` moves \
+        "the metadata quorum was recovered on another node; `rookery quorum recover --join --data-dir {}` moves \
          its old metadata log aside and keeps its partition data",
         config.data_dir.display()
     )))
+}
+
+/// Whether two nodes were recovered separately, and the other one has done more since.
+fn yields_to(own: &MetadataState, other: &MetadataState) -> bool {
+    own.recovered_at.is_some()
+        && own.recovered_at == other.recovered_at
+        && own.first_voters != other.first_voters
+        && (own.offset, &own.first_voters) < (other.offset, &other.first_voters)
 }
 
 fn watch_replicas(node: &NodeContext) {

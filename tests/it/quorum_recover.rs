@@ -35,6 +35,7 @@ fn files(path: &Path) -> BTreeMap<PathBuf, u32> {
     BTreeMap::from([(path.to_owned(), checksum)])
 }
 
+#[track_caller]
 fn assert_refused(data: &Path, more: &[&str], cause: &str) {
     let before = files(data);
     let error = recover(data, more).unwrap_err();
@@ -219,6 +220,23 @@ fn either_side_of_forked_metadata_can_be_kept() {
     }
 }
 
+#[test]
+fn joining_too_early_and_recovering_two_nodes_can_both_be_corrected() {
+    let mut cluster = Cluster::start(3);
+    create(&cluster, "t", "3");
+    cluster.wait_in_sync(0);
+    (0..3).for_each(|i| cluster.kill(i));
+    recover(&cluster.data_dir(0), &["--join"]).unwrap();
+    for i in 0..2 {
+        recover(&cluster.data_dir(i), &[]).unwrap();
+    }
+    start(&mut cluster, 0);
+    wait_for_records(&cluster, 0, "t");
+    assert_start_is_refused(&cluster, 1, "recovered on another node");
+    recover(&cluster.data_dir(1), &["--join"]).unwrap();
+    start_as_voter(&mut cluster, 1, 0);
+}
+
 /// A running broker with the topics `a` and `b`, and a stopped controller from before them.
 fn with_restored_controller() -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
@@ -299,9 +317,6 @@ fn a_refusal_names_its_cause_and_changes_nothing() {
     assert_refused(&cluster.data_dir(3), &[], "run this command on a controller");
     cluster.kill(0);
     assert_refused(&data, &[], "the quorum is alive");
-    cluster.until("another voter is active", || {
-        recover(&data, &["--dry-run"]).err().filter(|error| error.contains("is the active controller"))
-    });
     assert_refused(&data, &["--join"], "nothing to join");
     cluster.kill(1);
     assert_refused(&data, &[], "the quorum is alive");

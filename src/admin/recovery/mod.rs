@@ -10,7 +10,7 @@ use axum::extract::rejection::JsonRejection;
 use futures_util::future::join_all;
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::recovery_control::RecoveryCommand;
-use rookery_raft::ids::{NodeId, TopicId};
+use rookery_raft::ids::{NodeId, TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,6 +49,8 @@ pub(crate) struct UnknownLogs {
     pub partitions: Vec<i32>,
     /// The brokers that have any of the logs.
     pub brokers: Vec<i32>,
+    /// False if the metadata has all these partitions, on other brokers.
+    pub adoptable: bool,
     /// The size of all copies.
     pub bytes: u64,
 }
@@ -102,6 +104,10 @@ async fn recovery_status(caller: Caller) -> Result<Json<RecoveryStatus>, Problem
         topic: image.topics.by_id(id).map(|topic| topic.name.to_string()),
         partitions: logs.holders.keys().copied().collect(),
         brokers: Vec::from_iter(logs.holders.values().flatten().map(|id| id.0).collect::<BTreeSet<_>>()),
+        adoptable: logs
+            .holders
+            .keys()
+            .any(|&partition| image.partition(TopicIdPartition { topic_id: id, partition }).is_none()),
         bytes: logs.bytes,
     });
     Ok(Json(RecoveryStatus {

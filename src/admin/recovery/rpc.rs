@@ -9,7 +9,7 @@ use crate::replica::ReplicaLane;
 use crate::storage::blocking;
 use bytes::Bytes;
 use rookery_raft::history::Stamp;
-use rookery_raft::ids::{MetadataOffset, NodeId, TopicIdPartition};
+use rookery_raft::ids::{MetadataOffset, NodeId, QuorumNodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, read_snapshot, write_snapshot};
 use rookery_raft::record::Voter;
 use serde::{Deserialize, Serialize};
@@ -35,8 +35,23 @@ pub(crate) struct MetadataState {
     pub stamp: Option<Stamp>,
     /// Where the last quorum recovery began.
     pub recovered_at: Option<MetadataOffset>,
+    /// The voters that formed the cluster, or began its last recovery.
+    pub first_voters: Vec<QuorumNodeId>,
     pub voters: Vec<Voter>,
     pub is_active_controller: bool,
+}
+
+impl MetadataState {
+    pub fn of(image: &MetadataImage) -> Self {
+        Self {
+            offset: image.offset,
+            stamp: image.cluster.history().stamp(),
+            recovered_at: image.cluster.history().recovery().map(|recovery| recovery.offset),
+            first_voters: image.cluster.formation().map(|formation| formation.voters.clone()).unwrap_or_default(),
+            voters: image.cluster.voters().to_vec(),
+            is_active_controller: false,
+        }
+    }
 }
 
 /// A log that the metadata does not assign to the broker that has it.
@@ -87,13 +102,7 @@ impl RecoveryService {
     fn state(&self) -> MetadataState {
         let image = self.metadata.image();
         let is_active = matches!(self.metadata.get(), Some(LocalMetadata::Voter { quorum, .. }) if quorum.is_active());
-        MetadataState {
-            offset: image.offset,
-            stamp: image.cluster.history().stamp(),
-            recovered_at: image.cluster.history().recovery().map(|recovery| recovery.offset),
-            voters: image.cluster.voters().to_vec(),
-            is_active_controller: is_active,
-        }
+        MetadataState { is_active_controller: is_active, ..MetadataState::of(&image) }
     }
 
     pub(super) async fn unknown_logs(&self) -> Result<Vec<UnknownLog>, PeerError> {
@@ -111,10 +120,13 @@ impl RecoveryService {
     }
 
     /// Encodes the image for each chunk, so that an abandoned transfer holds no memory.
-    async fn chunk(&self, request: ChunkRequest) -> Result<Bytes, PeerError> {
+    async fn chunk(&self, peer: NodeId, request: ChunkRequest) -> Result<Bytes, PeerError> {
         let image = self.metadata.image();
         if image.offset != request.offset {
             return Err(failed("its metadata is changing, so a controller is active"));
+        }
+        if request.position == 0 {
+            tracing::warn!(%peer, offset = %image.offset, "sending the metadata, with its credentials, for a recovery");
         }
         let encoded = blocking(move || {
             let mut bytes = Vec::new();
@@ -127,11 +139,11 @@ impl RecoveryService {
 }
 
 impl PeerService for RecoveryService {
-    fn call(&self, _: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
+    fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
             Ok(match kind {
                 KIND_METADATA_STATE => encode(&self.state()),
-                KIND_IMAGE => vec![self.chunk(decode(&body)?).await?],
+                KIND_IMAGE => vec![self.chunk(from.node_id, decode(&body)?).await?],
                 KIND_UNKNOWN_LOGS => encode(&self.unknown_logs().await?),
                 _ => return Err(PeerError::UnknownKind(kind)),
             })

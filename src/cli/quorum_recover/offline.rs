@@ -4,6 +4,7 @@ use super::QuorumRecoverArguments;
 use super::plan::{Plan, list};
 use super::survey::Survey;
 use crate::admin::recovery::rpc::{self, MetadataState};
+use crate::cli::output::say;
 use crate::storage::DataDirectory;
 use crate::storage::quorum_recover::{self, RecoverError};
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -34,6 +35,12 @@ pub async fn recover(arguments: &QuorumRecoverArguments, path: &Path) -> Result<
     }
     let me = directory.voter_id();
     let mut stored = quorum_recover::read(&directory).map_err(flat)?;
+    if stored.image.cluster.formation().is_none()
+        && let Some(image) = quorum_recover::last_known(&directory)
+    {
+        say("the metadata log is empty; using the newest intact one that was moved aside");
+        stored.image = image;
+    }
     if let Some(other) = stored.image.cluster.cluster_id().filter(|id| *id != cluster_id) {
         bail!("{} belongs to cluster {cluster_id}, but its metadata log to cluster {other}", path.display());
     }
@@ -89,9 +96,17 @@ pub async fn join(arguments: &QuorumRecoverArguments, path: &Path) -> Result<()>
             bail!("node {id} is the active controller of a quorum that was not recovered: there is nothing to join")
         }
         Some((_, state)) => state.voters.iter().any(|voter| voter.id == me),
+        None if running_voters(&survey, &image).len() * 2 > image.cluster.voters().len() => {
+            bail!("a majority of this node's own quorum is running: there is nothing to join")
+        }
         None => matches!(image.cluster.voters(), [only] if only.id == me),
     };
-    ensure!(!is_needed, "node {} is a current voter, so it must keep its metadata log: start it", me.node_id);
+    ensure!(
+        !is_needed,
+        "node {} is a current voter, so it must keep its metadata log. If you recovered another node too, start only \
+         that one, and repeat this command with --nodes and its peer address",
+        me.node_id
+    );
     let loss = format!(
         "node {} gives up its metadata, which ends at offset {}; another controller must have been recovered",
         me.node_id, image.offset
@@ -114,15 +129,20 @@ fn check_no_quorum(survey: &Survey, me: QuorumNodeId, image: &MetadataImage) -> 
         bail!("the quorum is alive: node {id} is the active controller. {instead}");
     }
     let voters = image.cluster.voters();
-    let votes = |id: &QuorumNodeId| voters.iter().any(|voter| voter.id == *id);
-    let running: Vec<NodeId> = survey.running.values().map(|node| node.id).filter(votes).map(|id| id.node_id).collect();
+    let is_voter = voters.iter().any(|voter| voter.id == me);
+    let running = running_voters(survey, image);
     ensure!(
-        running.is_empty() || (running.len() + usize::from(votes(&me))) * 2 <= voters.len(),
+        running.is_empty() || (running.len() + usize::from(is_voter)) * 2 <= voters.len(),
         "the quorum is alive, or will be when this node starts; running voters: {}. To replace its metadata, stop \
          all voters first",
         list(&running)
     );
     Ok(())
+}
+
+fn running_voters(survey: &Survey, image: &MetadataImage) -> Vec<NodeId> {
+    let runs = |id: &QuorumNodeId| survey.running.get(&id.node_id).is_some_and(|node| node.id == *id);
+    image.cluster.voters().iter().map(|voter| voter.id).filter(runs).map(|id| id.node_id).collect()
 }
 
 /// A broker keeps its metadata only in memory, so this is the last chance to use it.
@@ -171,7 +191,10 @@ fn report(arguments: &QuorumRecoverArguments, directory: &DataDirectory, outcome
     let old_logs: Vec<_> = quorum_recover::old_logs(directory).iter().map(|path| path.display().to_string()).collect();
     let result = json!({ "node_id": node_id, "directory_id": directory_id.to_string(), "old_logs": old_logs });
     arguments.output.show(&result, || {
-        format!("Node {node_id} {outcome}\nAfter the recovery, delete the old logs:\n  {}", old_logs.join("\n  "))
+        format!(
+            "Node {node_id} {outcome}\nOnce the recovery is finished, delete the old logs:\n  {}",
+            old_logs.join("\n  ")
+        )
     })
 }
 

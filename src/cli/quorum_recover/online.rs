@@ -44,7 +44,7 @@ fn effects(status: &RecoveryStatus) -> Vec<String> {
             list(&logs.brokers)
         )
     }));
-    if !status.unknown_logs.is_empty() {
+    if status.unknown_logs.iter().any(|logs| logs.adoptable) {
         lines
             .push("to keep a topic or its added partitions, run `rookery quorum recover --adopt TOPIC_ID=NAME`".into());
     }
