@@ -7,8 +7,8 @@ use super::message::{
     ReplicaProgress,
 };
 use super::replica_manager::ReplicaManager;
+use super::replica_manager::leader_epochs::{self, KIND_DIVERGENCE};
 use super::replica_manager::repair::KIND_BATCH;
-use super::replica_manager::unassigned::{self, KIND_DIVERGENCE};
 use crate::peer::{PeerError, PeerIdentity, PeerService, ServiceFuture};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
@@ -70,7 +70,7 @@ impl PeerService for ReplicaLane {
                     }
                     _ => Ok(BatchResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
                 },
-                KIND_DIVERGENCE => Ok(vec![unassigned::serve(self.manager.get().map(|it| &**it), &body)]),
+                KIND_DIVERGENCE => Ok(vec![leader_epochs::serve(self.manager.get().map(|it| &**it), &body)]),
                 _ => Err(PeerError::UnknownKind(kind)),
             }
         })

@@ -138,10 +138,11 @@ async fn cluster_health(caller: Caller) -> Json<ClusterHealth> {
         true => stalls::add_reassignments(availability::partitions(&scene), &scene.image, &stalled),
         false => HealthCheck::new("partitions", HealthStatus::Degraded, "state unknown until this node has caught up"),
     };
+    let divergence = divergence::check(&stalled);
     let health = ClusterHealth::of(&scene, node, partitions, &caller.view().lagging_voters())
         .with(transactions::check(&blocking))
-        .with(stalls::check(&stalled));
-    Json(divergence::check(&stalled).into_iter().chain(queues).chain(balancer).fold(health, ClusterHealth::with))
+        .with(stalls::check(&stalled.without_held()));
+    Json(divergence.into_iter().chain(queues).chain(balancer).fold(health, ClusterHealth::with))
 }
 
 /// The first [`NAMED_MAX`] items and the number of the others.

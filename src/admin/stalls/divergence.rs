@@ -11,6 +11,12 @@ impl ClusterStalls {
         Self { image: self.image.clone(), reports: held.cloned().collect(), ..Self::default() }
     }
 
+    /// All other stalls.
+    pub fn without_held(mut self) -> Self {
+        self.reports.retain(|(_, report)| report.kind != Kind::Diverged.as_str());
+        self
+    }
+
     /// The operator's two choices for the first held replica.
     pub fn choices(&self) -> Option<String> {
         let (node, report) = self.reports.iter().find(|(_, report)| report.kind == Kind::Diverged.as_str())?;

@@ -6,14 +6,15 @@
 //! - A partition has at most one copy in progress, and no fetch stream waits for it.
 //! - Copies take turns step by step, so a long tail does not delay short ones. Their buffers count
 //!   against the budget for fetch responses.
+//! - A log that was unassigned while its broker was down is compared before it is deleted.
 //! - A held log outlives its assignment. After an unclean election it is saved, then deleted.
 
+use super::leader_epochs::LeaderEpochs;
 use super::logs::Logs;
 use super::reconcile::Reconciler;
 use super::repair::Repair;
 use super::reused_epochs::{ComparisonError, ContentComparison};
 use super::strays::{Stray, stray};
-use super::unassigned::first_missing;
 use crate::replica::context::ReplicaContext;
 use crate::replica::partition::Partition;
 use crate::replica::partition::hold::{awaits_election, is_loss_accepted, tail_header};
@@ -27,8 +28,10 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
@@ -44,6 +47,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// A failed copy waits for this multiple of its duration, so that it rarely fills the disk.
 const RETRY_FACTOR: u32 = 20;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
+/// How often a held log requests the leader's offsets for its report.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+struct HoldReport {
+    stall: StallGuard,
+    due: Instant,
+}
 
 pub(super) struct DivergedLogs {
     context: Arc<ReplicaContext>,
@@ -51,7 +61,7 @@ pub(super) struct DivergedLogs {
     logs: Arc<Logs>,
     reconciler: Arc<Reconciler>,
     comparison: ContentComparison,
-    /// Limits the unassigned logs that are compared at once.
+    /// Limits the logs that request their leader's epochs at once.
     requests: Semaphore,
     steps: Semaphore,
     saved: Notify,
@@ -115,91 +125,92 @@ impl DivergedLogs {
 
     /// Ends when the log is not held, and has nothing to save or compare.
     async fn resolve(&self, id: TopicIdPartition) {
+        let guard = |action: &'static str| self.context.stalls.guard(Work::new(Kind::Storage, action).on(id));
+        let mut unsaved = guard("save the diverged tail of");
+        let mut unchecked = guard("check the unassigned log of");
         let mut hold = None;
-        let mut failure = self.context.stalls.guard(Work::new(Kind::Storage, "save the diverged tail of").on(id));
-        let mut undeleted = self.context.stalls.guard(Work::new(Kind::Storage, "check the unassigned log of").on(id));
         let mut unreadable_since = None;
         loop {
             let Some(log) = self.logs.directory().get(&id) else { return };
-            self.report_hold(&log, &mut hold);
-            let Some(tail) = self.tail_to_save(&log) else {
-                if let Some(partition) = self.table.get(id).filter(|it| it.uncompared_leader().is_some()) {
-                    self.compare(&partition).await;
-                    continue;
-                }
-                if log.held_from().is_none() {
-                    if !self.is_unassigned(id) {
-                        return;
-                    }
-                    let started = Instant::now();
-                    match self.compare_unassigned(&log).await {
-                        Ok(()) if log.held_from().is_none() => return self.allow_deletion(id),
-                        Ok(()) => undeleted.succeeded(),
-                        Err(error) => {
-                            undeleted.failed(&error);
-                            sleep(if matches!(error, ComparisonError::Save(_)) { retry_pause(started) } else { PAUSE })
-                                .await;
-                        }
-                    }
-                    continue;
-                }
-                // A topic's deletion does not name the replicas that were unassigned before.
-                if self.table.image.load().partition(id).is_none() {
-                    self.reconciler.unfinished.lock().strays = true;
-                }
-                failure.succeeded();
-                sleep(PAUSE).await;
-                continue;
-            };
+            self.report_hold(&log, &mut hold).await;
+            let partition = self.table.get(id);
             let started = Instant::now();
-            match (self.save(&log, &tail).await, self.table.get(id)) {
-                (Ok(()), Some(partition)) => {
-                    partition.tail_saved(&tail);
-                    let (leader, leader_epoch) = partition.current_leader();
-                    self.reconciler.streams.tasks.resume(leader, id, leader_epoch);
-                }
-                (Ok(()) | Err(TailCopyError::Log(StorageError::Corrupt(_))), None) => {
-                    // The replica may have been unassigned while it saved a shorter tail.
-                    if log.held_from() >= Some(tail.start_offset) {
-                        log.release();
-                        return self.allow_deletion(id);
-                    }
-                }
-                (Err(error), partition) => {
-                    failure.failed(format_args!("{error}; the replica keeps its log and does not follow"));
-                    if let (TailCopyError::Log(error), Some(partition)) = (error, partition) {
+            if let Some(partition) = &partition
+                && let Some(tail) = partition.tail_to_save()
+            {
+                if let Err(error) = self.save_and_resume(partition, &tail).await {
+                    unsaved.failed(format_args!("{error}; the replica keeps its log and does not follow"));
+                    if let TailCopyError::Log(error) = error {
                         partition.give_up_unreadable(&error.into(), unreadable_since.get_or_insert(started).elapsed());
                     }
                     sleep(retry_pause(started)).await;
                 }
+            } else if let Some(partition) = partition.filter(|it| it.uncompared_leader().is_some()) {
+                self.compare(&partition).await;
+            } else if hold.is_none() && self.is_unassigned(id) {
+                match self.compare_unassigned(&log).await {
+                    Ok(true) => return self.allow_deletion(id),
+                    Ok(false) => {}
+                    Err(error) => {
+                        unchecked.failed(&error);
+                        let is_costly = matches!(error, ComparisonError::Save(_));
+                        sleep(if is_costly { retry_pause(started) } else { PAUSE }).await;
+                    }
+                }
+            } else if log.held_from().is_some() {
+                // A topic's deletion does not name the replicas that were unassigned before.
+                if self.table.image.load().partition(id).is_none() {
+                    self.reconciler.unfinished.lock().strays = true;
+                }
+                unsaved.succeeded();
+                unchecked.succeeded();
+                sleep(PAUSE).await;
+            } else {
+                return;
             }
         }
+    }
+
+    async fn save_and_resume(&self, partition: &Partition, tail: &TailHeader) -> Result<(), TailCopyError> {
+        self.save(&partition.log(), tail).await?;
+        partition.tail_saved(tail);
+        let (leader, leader_epoch) = partition.current_leader();
+        self.reconciler.streams.tasks.resume(leader, partition.id(), leader_epoch);
+        Ok(())
     }
 
     fn is_unassigned(&self, id: TopicIdPartition) -> bool {
         stray(&self.table.image.load(), self.context.node, id) == Some(Stray::NoReplica)
     }
 
-    /// Holds the log, or saves the records that the leader lacks.
-    async fn compare_unassigned(&self, log: &Arc<PartitionLog>) -> Result<(), ComparisonError> {
+    /// Holds the log, or saves the records that the leader lacks. Returns whether to delete it.
+    async fn compare_unassigned(&self, log: &Arc<PartitionLog>) -> Result<bool, ComparisonError> {
         let turn = self.requests.acquire().await;
         let image = self.table.image.load_full();
-        let Some(state) = image.partition(log.topic_id_partition()) else { return Ok(()) };
-        let pool = &self.reconciler.streams.surroundings.pool;
         let end = log.end();
-        let missing = first_missing(pool, log, state.leader, state.leader_epoch).await?;
+        let missing = self.leader_of(log, &image).first_missing(log).await?;
         drop(turn);
         // The log changes only if it was assigned again, and then its fetches decide.
-        let Some(from) = missing.filter(|_| log.end() == end) else { return Ok(()) };
+        if log.end() != end {
+            return Ok(false);
+        }
+        let Some(from) = missing.into_iter().chain(log.held_from()).min() else { return Ok(true) };
         let high_watermark = log.stored_high_watermark();
-        let kept = match from < high_watermark && !is_loss_accepted(&image, log, high_watermark) {
+        let must_hold = from < high_watermark && !is_loss_accepted(&image, log, high_watermark);
+        let kept = match must_hold {
             true => log.hold(from, high_watermark).map_err(TailCopyError::from),
             false => self.save(log, &tail_header(&image, log, from, high_watermark)).await,
         };
         match kept {
-            Err(TailCopyError::Log(StorageError::Corrupt(_))) => Ok(()),
-            kept => Ok(kept?),
+            Ok(()) if must_hold => return Ok(false),
+            Ok(()) | Err(TailCopyError::Log(StorageError::Corrupt(_))) => log.release(),
+            Err(error) => return Err(error.into()),
         }
+        Ok(true)
+    }
+
+    fn leader_of(&self, log: &PartitionLog, image: &MetadataImage) -> LeaderEpochs<'_> {
+        LeaderEpochs::new(&self.reconciler.streams.surroundings.pool, image, log.topic_id_partition())
     }
 
     fn allow_deletion(&self, id: TopicIdPartition) {
@@ -223,29 +234,42 @@ impl DivergedLogs {
         }
     }
 
-    fn report_hold(&self, log: &PartitionLog, stall: &mut Option<StallGuard>) {
+    async fn report_hold(&self, log: &PartitionLog, report: &mut Option<HoldReport>) {
         let id = log.topic_id_partition();
-        let image = self.table.image.load();
+        let image = self.table.image.load_full();
         let is_undecided = image.partition(id).is_some() && awaits_election(&image, log);
-        let Some(from) = log.held_from().filter(|_| is_undecided) else { return *stall = None };
-        if stall.is_none() {
-            tracing::error!(partition = %id, from, "the leader lacks committed records; keeping this log until you choose a side: see `rookery health --cluster`");
+        let Some(from) = log.held_from().filter(|_| is_undecided) else { return *report = None };
+        let last = log.offsets().log_end - 1;
+        let held = |from: i64| {
+            format!(
+                "a disk was rolled back; it holds offsets {from} to {last}, with committed records that the leader lacks"
+            )
+        };
+        let report = report.get_or_insert_with(|| {
+    tracing::error!(partition = %id, from, "the leader lacks committed records; keeping this log until you choose a side: see `rookery health --cluster`");
+    let mut stall = self.context.stalls.guard(Work::new(Kind::Diverged, "follow the leader of").on(id));
+    stall.failed(held(from));
+    HoldReport { stall, due: Instant::now() }
+});
+        if Instant::now() < report.due {
+            return;
         }
-        let guard = || self.context.stalls.guard(Work::new(Kind::Diverged, "follow the leader of").on(id));
-        stall.get_or_insert_with(guard).failed(format_args!(
-            "it holds offsets {from} to {}, with committed records that the leader lacks; a disk was rolled back",
-            log.offsets().log_end - 1
-        ));
+        report.stall.failed(match self.other_side(log, from).await {
+            Ok(other) if other.is_empty() => {
+                held(other.start) + "; the leader has written nothing in their place so far"
+            }
+            Ok(other) => format!("{}; the leader has other records up to offset {}", held(other.start), other.end - 1),
+            Err(_) => held(from),
+        });
+        report.due = Instant::now() + REPORT_INTERVAL;
     }
 
-    fn tail_to_save(&self, log: &PartitionLog) -> Option<TailHeader> {
-        let id = log.topic_id_partition();
-        if let Some(partition) = self.table.get(id) {
-            return partition.tail_to_save();
-        }
-        let image = self.table.image.load();
-        let from = log.held_from().filter(|_| self.is_unassigned(id) && !awaits_election(&image, log))?;
-        Some(tail_header(&image, log, from, log.stored_high_watermark()))
+    /// The leader's offsets from the divergence on, which electing the held log would remove.
+    async fn other_side(&self, log: &PartitionLog, held_from: i64) -> Result<Range<i64>, ComparisonError> {
+        let _turn = self.requests.acquire().await;
+        let leader = self.leader_of(log, &self.table.image.load());
+        let from = leader.first_missing(log).await?.map_or(held_from, |from| from.min(held_from));
+        Ok(from..leader.log_end().await?)
     }
 
     async fn save(&self, log: &Arc<PartitionLog>, tail: &TailHeader) -> Result<(), TailCopyError> {

@@ -251,6 +251,17 @@ impl Pair {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hold_reports_what_the_leader_has_written_in_its_place() {
+    let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+    pair.produce(ME, "cd", 1);
+    pair.elect(OTHER, LeaderRecoveryState::Recovered);
+    for (letters, text) in [("", "has written nothing"), ("XYZ", "other records up to offset 4")] {
+        pair.produce(OTHER, letters, 1);
+        pair.until(|pair| pair.manager(ME).stalls().list().iter().any(|stall| stall.cause.contains(text))).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hold_survives_a_restart_and_the_leaders_retention_and_its_tail_expires() {
     for (log_start, remaining) in [(4, "ZW"), (5, "W")] {
         let mut pair = Pair::holding().await;
@@ -421,5 +432,7 @@ async fn a_recovery_finds_different_records_in_one_epoch_and_suspends_retention_
         pair.run_for(Duration::from_secs(20)).await;
         assert_eq!([pair.log(ME), pair.log(OTHER), pair.saved(ME)], [log.as_str(), log.as_str(), saved]);
         assert_eq!(pair.partition(OTHER).compaction_state().clean_offset, 0);
+        pair.apply(&[MetadataRecord::RemoveTopic { topic_id: TOPIC }]);
+        assert_eq!(pair.log(OTHER), "deleted", "deleting a topic still frees its space");
     }
 }

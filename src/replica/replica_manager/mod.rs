@@ -15,7 +15,7 @@
 //! | `Maintenance` | `maintenance.rs` | the background task and its timers |
 //! | `Retention` | `retention.rs` | deletes expired data and reclaims space |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
-//! | `DivergedLogs` | `diverged.rs`, `unassigned.rs` | saves tails before a truncation; reports held logs |
+//! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation; reports held logs |
 //! | `ContentComparison` | `reused_epochs.rs` | finds divergence after a fork of the metadata |
 //! | `Scrub`, `Repair` | [`scrub`], [`repair`] | find damage; repair it from other replicas |
 //! | `ConsumerFetches`, `OffsetFinder` | `../consumer/` | Fetch and ListOffsets |
@@ -49,6 +49,7 @@ mod events;
 mod follower_read_tests;
 #[cfg(test)]
 mod idle_tests;
+pub(super) mod leader_epochs;
 pub(super) mod links;
 mod logs;
 mod maintenance;
@@ -71,7 +72,6 @@ mod strays;
 mod tests;
 #[cfg(test)]
 mod transaction_tests;
-pub(super) mod unassigned;
 
 pub use super::activity::ReplicaCounts;
 pub use super::consumer::fetch as consumer_fetch;

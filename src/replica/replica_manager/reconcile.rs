@@ -294,7 +294,8 @@ impl Reconciler {
                 self.streams.unfollow(*id, None);
                 partition.store_failed(); // fails the requests that wait on it
                 self.table.activity.remove(*id);
-                if image.cluster.history().is_recovering() || is_kept(image, &partition.log()) {
+                let is_reassigned = image.partition(*id).is_some();
+                if (is_reassigned && image.cluster.history().is_recovering()) || is_kept(image, &partition.log()) {
                     self.unfinished.lock().strays = true;
                     continue;
                 }

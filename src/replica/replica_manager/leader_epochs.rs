@@ -1,0 +1,106 @@
+//! Compares a log with its leader's by epochs, without a fetch. Unassigned and held logs use this.
+
+use super::ReplicaManager;
+use super::reused_epochs::ComparisonError;
+use crate::peer::{Lane, PeerPool};
+use crate::replica::message::DivergingEpoch;
+use crate::replica::partition::divergence::diverges;
+use crate::storage::PartitionLog;
+use bytes::Bytes;
+use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use rookery_raft::image::MetadataImage;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// On [`Lane::Replication`], from `metadata.version` 7.
+pub(crate) const KIND_DIVERGENCE: u16 = 4;
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    id: TopicIdPartition,
+    leader_epoch: LeaderEpoch,
+    end_offset: i64,
+    last_epoch: LeaderEpoch,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Response {
+    /// The leader has that position, or its log starts above it.
+    Matches,
+    Diverges {
+        epoch: LeaderEpoch,
+        end_offset: i64,
+    },
+    /// The request is malformed, or this broker does not lead in that epoch.
+    Refused,
+}
+
+pub(in crate::replica) fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Bytes {
+    let respond = || {
+        let request: Request = rmp_serde::from_slice(body).ok()?;
+        let partition = manager?.partition(request.id)?;
+        let log = partition.log_as_leader(request.leader_epoch).ok()?;
+        let found = diverges(&log, request.end_offset, request.last_epoch);
+        let found = found.filter(|_| request.end_offset >= log.offsets().log_start);
+        // A former leader may have truncated meanwhile.
+        partition.log_as_leader(request.leader_epoch).ok()?;
+        Some(found.map_or(Response::Matches, |it| Response::Diverges { epoch: it.epoch, end_offset: it.end_offset }))
+    };
+    encode(&respond().unwrap_or(Response::Refused))
+}
+
+/// Sends requests to the leader of one partition, in one leader epoch.
+pub(super) struct LeaderEpochs<'a> {
+    pool: &'a PeerPool,
+    id: TopicIdPartition,
+    leader: NodeId,
+    leader_epoch: LeaderEpoch,
+}
+
+impl<'a> LeaderEpochs<'a> {
+    pub fn new(pool: &'a PeerPool, image: &MetadataImage, id: TopicIdPartition) -> Self {
+        let state = image.partition(id);
+        let leader = state.map_or(NodeId::NONE, |state| state.leader);
+        Self { pool, id, leader, leader_epoch: state.map_or(LeaderEpoch::NONE, |state| state.leader_epoch) }
+    }
+
+    /// The first offset of `log` that the leader lacks, if there is one (KIP-279).
+    pub async fn first_missing(&self, log: &PartitionLog) -> Result<Option<i64>, ComparisonError> {
+        let offsets = log.offsets();
+        let mut end = offsets.log_end;
+        while let Some(last_epoch) = log.epoch_of(end - 1).filter(|_| end > offsets.log_start) {
+            let Some(diverging) = self.compare(end, last_epoch).await? else { break };
+            let own_end = log.end_offset_for_epoch(diverging.epoch).map_or(end, |own| own.end_offset);
+            end = own_end.min(diverging.end_offset).clamp(offsets.log_start, end - 1);
+        }
+        Ok((end < offsets.log_end).then_some(end))
+    }
+
+    /// The end of the leader's current epoch.
+    pub async fn log_end(&self) -> Result<i64, ComparisonError> {
+        Ok(self.compare(i64::MAX, self.leader_epoch).await?.ok_or(ComparisonError::NoResponse)?.end_offset)
+    }
+
+    async fn compare(
+        &self,
+        end_offset: i64,
+        last_epoch: LeaderEpoch,
+    ) -> Result<Option<DivergingEpoch>, ComparisonError> {
+        if self.leader == NodeId::NONE {
+            return Err(ComparisonError::NoLeader);
+        }
+        let request = encode(&Request { id: self.id, leader_epoch: self.leader_epoch, end_offset, last_epoch });
+        let body = self.pool.call(self.leader, Lane::Replication, KIND_DIVERGENCE, vec![request], TIMEOUT).await;
+        let response = body.ok().and_then(|body| rmp_serde::from_slice::<Response>(&body).ok());
+        match response.ok_or(ComparisonError::NoResponse)? {
+            Response::Matches => Ok(None),
+            Response::Diverges { epoch, end_offset } => Ok(Some(DivergingEpoch { epoch, end_offset })),
+            Response::Refused => Err(ComparisonError::Refused("NOT_LEADER_OR_FOLLOWER")),
+        }
+    }
+}
+
+fn encode(message: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec_named(message).expect("a message is plain data").into()
+}
