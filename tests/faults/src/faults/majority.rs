@@ -59,6 +59,8 @@ impl Active for MajorityLost {
         for node in [joining, emptied] {
             insist(&[survivor], &world.stop, |via| change_voters(&binary, "add", node, via))?;
         }
+        // Finishing ends the automatic elections.
+        world.nodes.await_well(&world.stop)?;
         insist(&[survivor], &world.stop, |via| {
             operate(&binary, &["quorum", "recover", "--finish", "--yes", "--http", &admin_url(via)])
         })
