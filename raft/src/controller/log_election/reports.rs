@@ -142,17 +142,23 @@ impl<'a> Poll<'a> {
     /// The replica that leads now. [`Election::Any`] is an operator's request.
     pub fn winner(&self, election: Election) -> Winner {
         let comparison = &self.comparison;
+        let partition = comparison.partition;
         if let Some(member) = comparison.trusted() {
             return Winner::Elr(member);
         }
         let is_requested = election == Election::Any;
         if let Some(winner) = comparison.clean_winner() {
             let has_waited = comparison.eligible().any(|member| member.waited >= self.wait(is_requested));
-            return if has_waited { Winner::Elr(winner) } else { Winner::Nobody };
+            // A member in doubt may lack acknowledged records of the longer log, so it must leave.
+            let is_unclean = partition.is_in_doubt() && !partition.elr.contains(&winner);
+            return match () {
+                () if !has_waited => Winner::Nobody,
+                () if is_unclean => Winner::Unclean(winner),
+                () => Winner::Elr(winner),
+            };
         }
         let Some(winner) = comparison.unclean_winner() else { return Winner::Nobody };
         // A replica that is being added may have copied little, so it starts no election alone.
-        let partition = comparison.partition;
         let is_settled = |id| !partition.adding.contains(&id) || partition.last_known_elr.contains(&id);
         let is_enabled = election == Election::Unclean && comparison.available().any(|replica| is_settled(replica.id));
         // Such a topic prefers availability, so a failover to a running replica is not delayed.

@@ -256,18 +256,20 @@ fn a_recovery_elects_a_sole_survivor_unless_it_is_restored_or_wiped() {
 
 #[test]
 fn a_power_loss_without_syncs_elects_the_best_log_without_an_operator() {
-    let mut fixture = Fixture::after_outage(&[]);
-    for broker in 1..=3 {
-        let cluster = &mut fixture.cluster;
-        let mut request = cluster.registration(broker, &[(directory(broker, 0), DirectoryState::Online)]);
-        request.in_doubt = vec![fixture.id];
-        cluster.ask(ControllerRequest::RegisterBroker(request)).unwrap();
-        cluster.epochs.insert(NodeId(broker), cluster.image.cluster.broker(NodeId(broker)).unwrap().epoch());
-        cluster.heartbeat(broker);
+    for high_watermark in [10, 20] {
+        let mut fixture = Fixture::after_outage(&[]);
+        for broker in 1..=3 {
+            let cluster = &mut fixture.cluster;
+            let mut request = cluster.registration(broker, &[(directory(broker, 0), DirectoryState::Online)]);
+            request.in_doubt = vec![fixture.id];
+            cluster.ask(ControllerRequest::RegisterBroker(request)).unwrap();
+            cluster.epochs.insert(NodeId(broker), cluster.image.cluster.broker(NodeId(broker)).unwrap().epoch());
+            cluster.heartbeat(broker);
+        }
+        fixture.report(3, log(10, 10));
+        assert_eq!(fixture.report_all(&[log(20, high_watermark), log(30, high_watermark)]), Some(2));
+        assert_eq!((fixture.is_unclean(), fixture.state().elr), (true, list(&[])));
     }
-    fixture.report(3, log(10, 10));
-    assert_eq!(fixture.report_all(&[log(20, 20), log(30, 20)]), Some(2));
-    assert!(fixture.is_unclean());
 }
 
 #[test]
