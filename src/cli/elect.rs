@@ -57,8 +57,8 @@ pub async fn run(arguments: ElectArguments) -> Result<()> {
     let ElectArguments { topic, partition, unclean, broker, http, accept_data_loss, output, cluster } = arguments;
     if let Some((number, broker)) = partition.zip(broker) {
         let loss = format!(
-            "broker {broker} would lead {topic}-{number}, and the other replicas would drop all records that it lacks, \
-             even acknowledged ones"
+            "broker {broker} would lead {topic}-{number}, and records that it lacks would leave the topic, even \
+             acknowledged ones"
         );
         confirm_loss(vec![loss], accept_data_loss)?;
         let request = json!({ "topic": topic, "partition": number, "unclean": true, "broker": broker });
@@ -80,7 +80,8 @@ pub async fn run(arguments: ElectArguments) -> Result<()> {
         let well = if unclean { "has a leader" } else { "is led by its preferred replica" };
         let what = partition.map_or_else(|| format!("every partition of {topic}"), |n| format!("{topic}-{n}"));
         let nothing = json!({ "topic": topic, "partitions": [] });
-        return output.show(&nothing, || format!("{what} {well}: nothing to do"));
+        let hint = if unclean { "; to choose between diverged replicas, name a partition and --broker" } else { "" };
+        return output.show(&nothing, || format!("{what} {well}: nothing to do{hint}"));
     }
     if unclean {
         confirm_loss(abridged(needing.iter().map(|p| what_may_be_lost(&topic, p))), accept_data_loss)?;

@@ -95,7 +95,7 @@ fn an_operator_elects_a_named_broker() {
     start(&mut cluster, &[second, rolled_back]);
     wait_for_why(&cluster, "no remaining replica has all committed records");
     let health = cluster.rookery_fallible(&["health", "--cluster"], "");
-    assert!(String::from_utf8_lossy(&health.stdout).contains("topic elect orders --unclean"), "{health:?}");
+    assert!(String::from_utf8_lossy(&health.stdout).contains("topic elect orders 0 --unclean"), "{health:?}");
     let elect = |broker: usize, more: &[&str]| {
         let id = (broker + 1).to_string();
         cluster.rookery_fallible(&[&["topic", "elect", TOPIC, "0", "--unclean", "--broker", &id], more].concat(), "")

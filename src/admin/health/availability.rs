@@ -4,7 +4,7 @@ use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::{HealthCheck, list};
 use crate::admin::why::{Scene, broker_troubles, regain_vote};
 use crate::broker::VoterState;
-use rookery_raft::ids::NodeId;
+use rookery_raft::ids::{DirectoryId, NodeId};
 use rookery_raft::record::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,8 +133,17 @@ pub fn partitions(scene: &Scene) -> HealthCheck {
     let topics: BTreeSet<&str> = faults.values().flatten().map(|(topic, _)| *topic).collect();
     let topics = Vec::from_iter(topics);
     let mut repair = format!("`rookery why partition {topic} {number}` shows the cause");
-    if faults.contains_key(&Fault::NoCompleteReplica) && scene.undecidable().is_none() {
-        repair += &format!("; `rookery topic elect {topic} --unclean` elects a running replica, and may lose records");
+    if faults.contains_key(&Fault::NoCompleteReplica)
+        && scene.undecidable().is_none()
+        && let Some(p) = image.topics.by_name(topic).and_then(|topic| topic.partition(*number))
+    {
+        let (running, absent): (Vec<NodeId>, Vec<NodeId>) = p.replicas.iter().partition(|id| serving.contains(*id));
+        if !absent.is_empty() {
+            repair += &format!("; first bring these brokers back: {}", list(&absent));
+        }
+        if running.iter().any(|id| p.directory_of(*id) != Some(DirectoryId::LOST)) {
+            repair += &format!("; `rookery topic elect {topic} {number} --unclean` accepts the loss of records");
+        }
     }
     HealthCheck::new("partitions", status, format!("{}: {}", counts.join(", "), list(&topics)))
         .with_repair(repair)

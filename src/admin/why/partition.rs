@@ -150,15 +150,29 @@ impl Asked<'_> {
             said.push("no remaining replica has all committed records".to_owned());
             let lost = format!("{unclean} elects a remaining replica, which loses committed records");
             let lost = match given_up.is_empty() {
-                true if absent.is_empty() || !self.compares_logs() => lost,
-                true => format!("{lost}; if possible, first start brokers {}, which may have more", set(&absent)),
+                true if absent.is_empty() => lost,
+                true if absent == rest => format!(
+                    "start brokers {}, with an empty data directory where the disk is lost; if no leader is elected \
+                     then, {lost}",
+                    set(&absent)
+                ),
+                true => format!(
+                    "start brokers {}, which may have more records; if they are lost, or no leader is elected then, \
+                     {lost}",
+                    set(&absent)
+                ),
                 false => format!(
                     "{lost}; first start one of brokers {}, or start one of brokers {} with an empty data directory",
                     set(&rest),
                     set(&given_up)
                 ),
             };
-            ("an unclean election".to_owned(), lost)
+            let waiting_for = match () {
+                () if absent.is_empty() => "an unclean election".to_owned(),
+                () if absent == rest => format!("brokers {}", set(&absent)),
+                () => format!("brokers {}, or an unclean election", set(&absent)),
+            };
+            (waiting_for, lost)
         } else if self.compares_logs() && holders.iter().any(can_lead) {
             said.push("the controller compares the replicas' logs, in case a disk was rolled back".to_owned());
             let brokers = set(if absent.is_empty() { &rest } else { &absent });
@@ -173,9 +187,10 @@ impl Asked<'_> {
             let names = holders.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(" or ");
             let or_unclean = if others { ", or an unclean election" } else { "" };
             let alternative = if others {
+                let first = if absent == rest { "start another replica's broker; then " } else { "" };
                 format!(
-                    "; if that data is unrecoverable, {unclean} elects another replica and loses the records that \
-                     it lacks"
+                    "; if that data is unrecoverable, {first}{unclean} elects another replica and loses the records \
+                     that it lacks"
                 )
             } else {
                 "; no other broker has a replica".to_owned()

@@ -79,12 +79,14 @@ fn data_that_is_lost_and_an_unclean_election_are_said_loudly() {
     scenario.create("t", &[2]);
     scenario.kill(2);
     scenario.register(2, DirectoryState::LogLost);
+    let while_fenced = partition(&scenario.scene(&[]), "t", 0).unwrap().what_to_do.unwrap();
+    assert!(while_fenced.starts_with("start brokers {2}"), "{while_fenced}");
+    scenario.beat(2, false);
     let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
     assert!(why.summary.contains("no remaining replica has all committed records"), "{}", why.summary);
     assert_eq!(why.waiting_for.as_deref(), Some("an unclean election"));
     let to_do = why.what_to_do.unwrap();
     assert!(to_do.starts_with("`rookery topic elect t 0 --unclean` elects a remaining replica"), "{to_do}");
-    scenario.beat(2, false);
     scenario.elect_uncleanly();
     let why = partition(&scenario.scene(&[]), "t", 0).unwrap();
     assert!(!why.healthy && why.summary.contains("elected UNCLEANLY"), "{}", why.summary);
