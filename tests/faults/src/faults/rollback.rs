@@ -95,6 +95,9 @@ fn roll_back(world: &mut World, target: Target, with_outage: bool) -> Result<Box
     let first = snapshots(&world.scratch).join(format!("first-{node}"));
     let is_first = world.random.random_bool(0.5) && first.exists();
     replace(if is_first { &first } else { &newest }, &world.nodes.data_of(node))?;
+    // Otherwise a later power loss would tear the restored files.
+    let synced = Command::new("find").arg(world.nodes.data_of(node)).args(["-exec", "sync", "{}", "+"]).status()?;
+    ensure!(synced.success(), "cannot sync the restored directory");
     if !first.exists() {
         fs::rename(newest, first)?;
     }
