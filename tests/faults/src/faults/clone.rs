@@ -1,9 +1,6 @@
 //! A snapshot of a node starts on another host while the original runs. It must never become ready.
-//!
-//! | the clone advertises | seen by |
-//! |---|---|
-//! | its own peer address | it exits and names `--new-cluster` |
-//! | the original's | it runs, and reports that it is not ready |
+//! Seen by: it exits and names `--new-cluster`. A clone that advertises the original's address may
+//! instead keep running without being ready.
 
 use super::{Active, Kind, Need, Target, World, rollback};
 use crate::history::{Clock, Journal, Op, Time};
