@@ -127,6 +127,12 @@ impl World {
     /// Mixes the faults of the seed with outages of all nodes, and of two nodes in turn.
     fn run_outages(&mut self, workload: &mut Workload, is_unclean: bool) -> Result<(), Violation> {
         let end = self.now + TROUBLE;
+        // Other faults restart nodes, which delays unclean elections. So the first one comes now.
+        while is_unclean && self.unclean_epochs.is_empty() && self.now < end {
+            (0..500).try_for_each(|_| self.tick_with(workload))?;
+            self.fail_in_turn(workload, is_unclean)?;
+        }
+        let end = self.now + TROUBLE;
         while self.now < end {
             let calm = self.rng.random_range(300..1_500);
             (0..calm).try_for_each(|_| self.tick_with(workload))?;

@@ -221,7 +221,7 @@ fn administration_under_faults_stalls_no_replica_and_no_consumer() {
         "unclean_elections",
         "retained_records",
     ];
-    these_see(seeds(3, 4), schedules::administration, &expected);
+    these_see(seeds(4, 4), schedules::administration, &expected);
 }
 
 #[test]
