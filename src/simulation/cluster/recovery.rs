@@ -55,6 +55,8 @@ impl World {
         let earlier = self.machines[rolled_back].copy();
         // In the longer time, a stored high watermark covers records that the copy lacks.
         self.pass(if seed % 3 == 2 { 300 } else { 6_000 })?;
+        // If its queued writes survived the crash, they would reveal the rollback.
+        self.machines[lagging].store.crash(0);
         let mut owed = self.split_history(complete, rolled_back, earlier);
         self.until_writable_without(complete)?;
         self.may_hold = true;
