@@ -58,6 +58,7 @@ mod authentication;
 mod authorization;
 #[cfg(feature = "rocksdb")]
 mod backup;
+#[cfg(feature = "rocksdb")]
 mod bad_frames;
 #[cfg(feature = "rocksdb")]
 mod bad_input;
@@ -87,6 +88,7 @@ mod containers;
 mod copies;
 #[cfg(feature = "rocksdb")]
 mod disks;
+#[cfg(feature = "rocksdb")]
 mod divergence;
 #[cfg(feature = "rocksdb")]
 mod exactly_once_admin;
@@ -112,6 +114,7 @@ mod kafka_settings;
 mod listeners;
 #[cfg(feature = "rocksdb")]
 mod log_elections;
+#[cfg(feature = "rocksdb")]
 mod manual;
 #[cfg(feature = "rocksdb")]
 mod memory;
@@ -119,6 +122,7 @@ mod memory;
 mod no_quorum;
 #[cfg(feature = "rocksdb")]
 mod older_metadata;
+#[cfg(feature = "rocksdb")]
 mod post_mortem;
 #[cfg(feature = "rocksdb")]
 mod produce_input;
@@ -128,6 +132,7 @@ mod queues;
 mod quorum;
 #[cfg(feature = "rocksdb")]
 mod quorum_rebuild;
+#[cfg(feature = "rocksdb")]
 mod quorum_recover;
 #[cfg(feature = "rocksdb")]
 mod quotas;

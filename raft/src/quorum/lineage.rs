@@ -287,7 +287,7 @@ mod tests {
             }
             let index = last.map_or(0, |id| id.index + 1);
             let log_id = LogIndexId { leader_id: CommittedLeader::new(word[..1].parse().unwrap()), index };
-            let payload = word.bytes().nth(1).map_or(EntryPayload::Blank, |letter| {
+            let payload = word.as_bytes().get(1).copied().map_or(EntryPayload::Blank, |letter| {
                 let id = TermId(letter.into());
                 if history.stamp().is_some_and(|stamp| stamp.term_id == id) {
                     history.advance(offset_of(index));
