@@ -165,8 +165,8 @@ fn a_moved_node_grows_into_a_cluster_whose_unlisted_voters_restart_without_it() 
     launch(&mut cluster, 0..3);
     let peers = [1, 2].map(|i| format!("127.0.0.1:{}", cluster.nodes[i].peer));
     for (id, peer) in ["2", "3"].into_iter().zip(&peers) {
-        // The command fails while the new voter or one of two voters is slow.
-        cluster.until("it is added", || cluster.quorum(&["add", id, "--peer", peer], 0).status.success().then_some(()));
+        let added = cluster.quorum(&["add", id, "--peer", peer], 0);
+        assert!(added.status.success(), "{added:?}");
     }
     for i in 0..3 {
         cluster.until("the new voters' addresses are stored", || {
