@@ -246,11 +246,11 @@ impl DivergedLogs {
             )
         };
         let report = report.get_or_insert_with(|| {
-    tracing::error!(partition = %id, from, "the leader lacks committed records; keeping this log until you choose a side: see `rookery health --cluster`");
-    let mut stall = self.context.stalls.guard(Work::new(Kind::Diverged, "follow the leader of").on(id));
-    stall.failed(held(from));
-    HoldReport { stall, due: Instant::now() }
-});
+            tracing::error!(partition = %id, from, "the leader lacks committed records; keeping this log until you choose a side: see `rookery health --cluster`");
+            let mut stall = self.context.stalls.guard(Work::new(Kind::Diverged, "follow the leader of").on(id));
+            stall.failed(held(from));
+            HoldReport { stall, due: Instant::now() }
+        });
         if Instant::now() < report.due {
             return;
         }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The faults that need all other nodes healthy. With a second fault, a rollback can be undetectable.
+/// The faults that need all other nodes healthy. A second fault can hide a rollback.
 pub const GROUP: &str = "recovery";
 
 struct RolledBack {
