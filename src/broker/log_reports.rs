@@ -7,21 +7,16 @@
 use super::{ControllerChannel, Metadata, Registration};
 use crate::replica::ReplicaManager;
 use crate::stalls::{Kind, Work};
+use crate::storage::restore_marker::RestoreMarker;
 use rookery_raft::controller::ControllerCommand;
 use rookery_raft::controller::log_election::{ElectionCommand, LogReport, REPORTS_MAX};
 use rookery_raft::ids::NodeId;
 use rookery_raft::record::FeatureLevel;
 use std::convert::Infallible;
-use std::io::ErrorKind;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-
-/// `rookery restore` leaves this file in the data directory. It accepts the loss of the records
-/// that no replica has, and is removed once every local replica has been in its ISR.
-pub(crate) const RESTORE_MARKER: &str = "restored.json";
 
 const REPEAT: Duration = Duration::from_millis(250);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,8 +29,8 @@ pub(crate) struct LogReporter {
     pub metadata: Arc<dyn Metadata>,
     pub channel: ControllerChannel,
     pub registration: watch::Receiver<Option<Registration>>,
-    /// The path of [`RESTORE_MARKER`], while that file exists.
-    pub restore_marker: Option<PathBuf>,
+    /// Removed once every local replica has been in its ISR.
+    pub restore_marker: Option<RestoreMarker>,
 }
 
 impl LogReporter {
@@ -95,15 +90,12 @@ impl LogReporter {
     }
 
     async fn finish_restore(&mut self, me: NodeId) {
-        let Some(path) = self.restore_marker.clone().filter(|_| self.have_all_been_in_isr(me)) else { return };
-        match tokio::fs::remove_file(&path).await {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                self.channel.stalls().failed(Work::new(Kind::Storage, format!("remove {}", path.display())), error);
-            }
-            _ => {
-                tracing::info!("the restore is complete: every replica of this broker has been in sync");
-                self.restore_marker = None;
-            }
+        if let Some(marker) = &self.restore_marker
+            && self.have_all_been_in_isr(me)
+            && marker.remove(self.channel.stalls()).await
+        {
+            tracing::info!("the restore is complete: every replica of this broker has been in sync");
+            self.restore_marker = None;
         }
     }
 

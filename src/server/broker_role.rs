@@ -24,6 +24,7 @@ use crate::net::{Admission, ConnectionBounds};
 use crate::replica::{ProducerAdmission, ReplicaManager};
 use crate::share::manager::{ShareManager, ShareManagerParts, resume_dead_letters};
 use crate::state_budget::{StateBudget, StateKind};
+use crate::storage::restore_marker::RestoreMarker;
 use crate::storage::{LogConfig, LogDirectory, LogStore};
 use parking_lot::Mutex;
 use rand::RngExt;
@@ -47,7 +48,7 @@ pub struct BrokerParts {
     /// The file in which the scrub records its progress.
     pub scrub_progress: Option<PathBuf>,
     /// The file that `rookery restore` has left, if it exists.
-    pub restore_marker: Option<PathBuf>,
+    pub restore_marker: Option<RestoreMarker>,
     pub rng: StdRng,
 }
 
@@ -268,7 +269,7 @@ impl<'a> Wiring<'a> {
         shares
     }
 
-    fn start_log_reporter(&self, restore_marker: Option<PathBuf>) {
+    fn start_log_reporter(&self, restore_marker: Option<RestoreMarker>) {
         let reporter = LogReporter {
             replicas: self.replicas.clone(),
             metadata: Arc::new(self.node.metadata.clone()),

@@ -11,10 +11,11 @@ use super::room::{Room, Steps, until_there_is_room};
 use super::settings;
 use super::space_watch::SpaceWatch;
 use super::tasks::CLOSE_MAX;
-use crate::broker::log_reports::{RESTORE_MARKER, announce_start};
+use crate::broker::log_reports::announce_start;
 use crate::config::ServerConfig;
 use crate::replica::Clock;
 use crate::storage::disk_space::Watermarks;
+use crate::storage::restore_marker::RestoreMarker;
 use crate::storage::{
     DataDirectory, LogConfig, LogDirectory, LogStore, QuorumLog, RocksDbConfig, RocksDbStore, StorageError,
 };
@@ -119,7 +120,7 @@ impl Disk {
             log_config,
             space: self.space.clone(),
             scrub_progress: Some(node.config.data_dir.join("scrub.json")),
-            restore_marker: Some(node.config.data_dir.join(RESTORE_MARKER)).filter(|path| path.exists()),
+            restore_marker: RestoreMarker::find(&node.config.data_dir),
             rng: StdRng::from_seed(rand::random()),
         })
     }

@@ -76,7 +76,6 @@ mod peer_services;
 mod publishers;
 mod pulse;
 mod recovery_guard;
-mod restore_marker;
 mod room;
 pub(crate) mod settings;
 mod store_keeper;

@@ -7,6 +7,7 @@ use crate::broker::{ControllerChannel, Metadata, MetadataCell, QuorumAdmin, Vote
 use crate::peer::{Lane, PeerPool, message};
 use crate::stalls::{Kind, Stalls, Work};
 use crate::storage::quorum_rebuild::record_voters;
+use crate::storage::restore_marker::RestoreMarker;
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, QuorumDescription};
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId};
 use rookery_raft::image::MetadataImage;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Between two attempts to write the list of voters.
+/// Between two attempts to change a file in the data directory.
 const WRITE_RETRY: Duration = Duration::from_secs(10);
 /// Between two attempts to rejoin.
 const REJOIN_RETRY: Duration = Duration::from_secs(1);
@@ -75,6 +76,28 @@ pub async fn describe_quorum(channel: &ControllerChannel) -> Result<QuorumDescri
         Ok(ControllerResponse::DescribeQuorum(quorum)) => Ok(quorum),
         Ok(_) => Err("unexpected response to DescribeQuorum".to_owned()),
         Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Removes `marker` once this voter has all that an active controller has committed. On a broker,
+/// `broker::log_reports` removes it instead.
+pub async fn finish_restore(
+    marker: RestoreMarker,
+    channel: ControllerChannel,
+    mut images: watch::Receiver<Arc<MetadataImage>>,
+) {
+    let committed = loop {
+        match describe_quorum(&channel).await {
+            Ok(quorum) => break quorum.committed,
+            // Readiness reports that there is no controller.
+            Err(_) => sleep(REJOIN_RETRY).await,
+        }
+    };
+    if images.wait_for(|image| image.offset >= committed).await.is_err() {
+        return;
+    }
+    while !marker.remove(channel.stalls()).await {
+        sleep(WRITE_RETRY).await;
     }
 }
 

@@ -23,6 +23,15 @@ pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_parent(path)
 }
 
+/// Removes a file so that a crash cannot bring it back. A missing file is no error.
+pub fn remove_durably(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        // An earlier attempt may have removed the file and failed to sync.
+        _ => sync_parent(path),
+    }
+}
+
 /// Makes the creation, renaming or removal of a file durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.parent().expect("a file lies in a directory"))?.sync_all()

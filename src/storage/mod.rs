@@ -61,7 +61,7 @@ pub(crate) mod disk_quota;
 pub mod disk_reserve;
 pub mod disk_space;
 pub mod error;
-#[cfg(feature = "rocksdb")]
+#[cfg_attr(not(feature = "rocksdb"), allow(dead_code, reason = "the stores use most of it"))]
 mod fs;
 #[cfg(feature = "rocksdb")]
 mod journal;
@@ -77,6 +77,7 @@ pub mod open_files;
 pub mod partition_log;
 mod partition_meta;
 pub mod producer_state;
+pub(crate) mod restore_marker;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
 pub(crate) mod saved_tails;

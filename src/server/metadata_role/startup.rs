@@ -2,7 +2,6 @@
 //! the tasks that keep the directory and the quorum's membership consistent.
 
 use super::{MetadataRole, VoterParts, addresses, candidates, publishers};
-use crate::broker::log_reports::RESTORE_MARKER;
 use crate::broker::{LocalMetadata, MetadataObserver, QuorumLane};
 use crate::peer::PeerEvent;
 use crate::server::context::NodeContext;
@@ -12,9 +11,9 @@ use crate::server::error::StartError;
 use crate::server::identity_check::IdentityCheck;
 use crate::server::log_repair::open_log;
 use crate::server::quorum_keeper::QuorumKeeper;
-use crate::server::quorum_membership::keep_voters_recorded;
-use crate::server::restore_marker::remove_when_caught_up;
+use crate::server::quorum_membership::{finish_restore, keep_voters_recorded};
 use crate::server::settings;
+use crate::storage::restore_marker::RestoreMarker;
 use crate::storage::{DataDirectory, QuorumLog};
 use rookery_raft::ids::ClusterId;
 use rookery_raft::image::MetadataImage;
@@ -83,11 +82,10 @@ async fn open_voter(
     };
     let role = MetadataRole::start_voter(node, parts).await.map_err(|error| cannot_open(directory, &error))?;
     let quorum = role.quorum().expect("the role was started as a voter");
-    let restore_marker = config.data_dir.join(RESTORE_MARKER);
-    if restore_marker.exists() {
+    if let Some(restore_marker) = RestoreMarker::find(&config.data_dir) {
         quorum.note_rollback();
         if !config.is_broker {
-            tasks.spawn(remove_when_caught_up(restore_marker, node.controller_channel(), quorum.images()));
+            tasks.spawn(finish_restore(restore_marker, node.controller_channel(), quorum.images()));
         }
     }
     let keeper = QuorumKeeper {

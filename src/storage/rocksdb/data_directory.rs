@@ -3,7 +3,7 @@
 //! It also names the parts that the directory has had. A directory whose part is gone has lost what it promised under its id (votes, or
 //! records), which an empty part alone could not tell from a new one.
 
-use crate::storage::fs::{sync_parent, write_durably};
+use crate::storage::fs::{remove_durably, sync_parent, write_durably};
 use rookery_raft::ids::{ClusterId, DirectoryId, NodeId, QuorumNodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -235,10 +235,7 @@ impl DataDirectory {
         // In this order, because the addresses protect the original while the cluster id is shared.
         self.change(|properties| properties.cluster_id = Some(cluster_id))?;
         let path = self.path.join(ADDRESSES);
-        match fs::remove_file(&path).and_then(|()| sync_parent(&path)) {
-            Err(source) if source.kind() != io::ErrorKind::NotFound => Err(DirectoryError::Io { path, source }),
-            _ => Ok(()),
-        }
+        remove_durably(&path).map_err(|source| DirectoryError::Io { path, source })
     }
 
     /// The content of `addresses.json`, which says where the node last ran. Blocks.

@@ -6,7 +6,7 @@
 //!
 //! Where the system does not tell (Linux before 6.8 reuses the ids of mounts), every end without a close counts as the former.
 
-use crate::storage::fs::{sync_parent, write_durably};
+use crate::storage::fs::{remove_durably, write_durably};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -63,10 +63,7 @@ impl OpenMark {
 
     /// The store is closed, and everything is synced.
     pub fn end(&self) -> io::Result<()> {
-        match fs::remove_file(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => sync_parent(&self.path),
-        }
+        remove_durably(&self.path)
     }
 
     fn cache(&self) -> String {

@@ -36,7 +36,7 @@ use super::witness::{Evidence, Witnessed};
 use super::writer::{self, Engine, Writer};
 use super::{inspection, options, properties};
 use crate::storage::RocksDbConfig;
-use crate::storage::fs::{io_error, sync_parent, write_durably};
+use crate::storage::fs::{io_error, remove_durably, write_durably};
 use crate::storage::journal::{Location, Segments};
 use crate::storage::saved_tails::SavedTails;
 use ::rocksdb::{
@@ -543,11 +543,7 @@ impl LogStore for RocksDbStore {
         if self.commit_queue(generation).is_err() {
             return Ok(());
         }
-        match std::fs::remove_file(self.lost_flag()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_error(error)),
-            _ => {}
-        }
-        sync_parent(&self.lost_flag()).map_err(io_error)?;
+        remove_durably(&self.lost_flag()).map_err(io_error)?;
         self.open_mark.trust().map_err(io_error)?;
         *self.loss.lock() = Loss::Nothing;
         Ok(())

@@ -45,9 +45,9 @@ pub(crate) use new_cluster::make_new_cluster;
 pub(crate) use pins::release_pins;
 pub(crate) use restore::{restore, verify};
 
+use crate::storage::restore_marker::RESTORED;
+
 /// The subdirectory of a backup, or of an unfinished restore, that holds the node's files.
 const DATA: &str = "data";
 /// Tells the controller, at the next registration, that the partition logs lack synced data.
 const LOG_LOST: &str = "log.lost";
-/// Tells the controller that the operator accepts the loss of records that no replica has.
-const RESTORED: &str = "restored.json";
