@@ -196,16 +196,12 @@ impl DivergedLogs {
         }
         let Some(from) = missing.into_iter().chain(log.held_from()).min() else { return Ok(true) };
         let high_watermark = log.stored_high_watermark();
-        let must_hold = from < high_watermark && !is_loss_accepted(&image, log, high_watermark);
-        let kept = match must_hold {
-            true => log.hold(from, high_watermark).map_err(TailCopyError::from),
-            false => self.save(log, &tail_header(&image, log, from, high_watermark)).await,
-        };
-        match kept {
-            Ok(()) if must_hold => return Ok(false),
-            Ok(()) | Err(TailCopyError::Log(StorageError::Corrupt(_))) => log.release(),
-            Err(error) => return Err(error.into()),
+        if from < high_watermark && !is_loss_accepted(&image, log, high_watermark) {
+            log.hold(from, high_watermark).map_err(TailCopyError::from)?;
+            return Ok(false);
         }
+        self.save(log, &tail_header(&image, log, from, high_watermark)).await?;
+        log.release();
         Ok(true)
     }
 

@@ -6,7 +6,7 @@ use crate::replica::ReplicaLane;
 use crate::replica::testing::*;
 use crate::stalls::Kind;
 use crate::storage::saved_tails::RETENTION_MS;
-use crate::storage::{LogStore, MemoryStore, ReadLimit, inline};
+use crate::storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit, inline};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -95,10 +95,13 @@ fn recovered(image: Arc<MetadataImage>) -> Arc<MetadataImage> {
     Rewrite::new(vec![voter], TermId(1)).write(&source, &mut log, &snapshots).unwrap()
 }
 
-/// The first byte of each value.
+/// The first byte of each value, and `?` for a damaged batch.
 fn values(batches: Vec<Bytes>) -> String {
-    let records = batches.into_iter().flat_map(|batch| RecordBatch::parse(batch).unwrap().records(1 << 30).unwrap());
-    records.map(|record| char::from(record.unwrap().value.unwrap()[0])).collect()
+    let letters = |batch: Bytes| -> String {
+        let Ok(batch) = RecordBatch::parse(batch) else { return "?".to_owned() };
+        batch.records(1 << 30).unwrap().map(|record| char::from(record.unwrap().value.unwrap()[0])).collect()
+    };
+    batches.into_iter().map(letters).collect()
 }
 
 impl Pair {
@@ -327,6 +330,26 @@ async fn a_log_that_was_unassigned_while_its_broker_was_down_is_compared_before_
         }
         pair.until(|pair| pair.log(ME) == "deleted").await;
         assert_eq!(pair.saved(ME), tail);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_readable_part_of_a_damaged_tail_is_saved() {
+    for (replicas, log) in [(&[OTHER][..], "deleted"), (&[OTHER, ME], "ab")] {
+        let mut pair = Pair::new(FeatureLevel::METADATA_7).await;
+        pair.produce(ME, "cdefghijklm", 1);
+        pair.elect(OTHER, LeaderRecoveryState::Recovered);
+        pair.until(Pair::reports_hold).await;
+        pair.restart(ME);
+        pair.assign(replicas);
+        for offset in [3, 5, 6, 7, 8, 9] {
+            pair.brokers[&ME].store.corrupt_key(LocalPartitionId(0), LogClass::Infinite, offset);
+        }
+        pair.elect(OTHER, LeaderRecoveryState::Recovering);
+        pair.run_for(Duration::from_secs(30)).await;
+        assert_eq!(pair.saved(ME), "c?e?klm");
+        pair.elect(OTHER, LeaderRecoveryState::Recovered);
+        pair.until(|pair| pair.log(ME) == log).await;
     }
 }
 

@@ -6,8 +6,9 @@ use super::super::leader_epoch_cache::{EpochEntry, OffsetAndEpoch};
 use super::super::log_store::{Durability, StoreOp, StoreWrite};
 use super::super::partition_meta::PartitionMeta;
 use super::super::saved_tails::SavedTails;
-use super::super::saved_tails::format::{END, TailHeader, put_frame};
+use super::super::saved_tails::format::{END, TailHeader, UNREADABLE, put_frame};
 use super::{LogState, PartitionLog};
+use bytes::Bytes;
 use smallvec::smallvec;
 use std::io;
 use std::ops::Range;
@@ -114,12 +115,18 @@ impl TailCopy {
             let _removal = self.log.removal.lock();
             let end = OffsetAndEpoch { offset: self.header.end_offset, epoch: self.header.last_epoch };
             self.log.state.lock().check_end(end)?;
-            self.log.next_batches(&mut self.rest, max_bytes)?
+            match self.log.next_batches(&mut self.rest, max_bytes) {
+                Err(StorageError::Corrupt(_)) => {
+                    self.rest.start = self.end_of_damage()?;
+                    vec![Bytes::from_static(UNREADABLE)]
+                }
+                read => read?.into_iter().map(|stored| stored.batch).collect(),
+            }
         };
         let is_first = self.written_bytes == 0;
         let is_last = self.rest.is_empty();
         let mut bytes = if is_first { self.header.encode() } else { Vec::new() };
-        batches.into_iter().for_each(|stored| put_frame(&mut bytes, &stored.batch));
+        batches.iter().for_each(|batch| put_frame(&mut bytes, batch));
         if is_last {
             put_frame(&mut bytes, END);
         }
@@ -129,6 +136,22 @@ impl TailCopy {
             self.files.complete(&self.header)?;
         }
         Ok(is_last)
+    }
+
+    /// The offset from which the store can read again. The damage can span millions of offsets, so
+    /// the search doubles its steps. It can pass a short readable stretch between two damaged ones.
+    fn end_of_damage(&self) -> Result<i64, StorageError> {
+        let mut unreadable = self.rest.start;
+        let mut readable = self.rest.end;
+        while readable - unreadable > 1 {
+            let from = unreadable + (unreadable - self.rest.start).clamp(1, (readable - unreadable) / 2);
+            match self.log.next_batches(&mut (from..self.rest.end), 1) {
+                Ok(_) => readable = from,
+                Err(StorageError::Corrupt(_)) => unreadable = from,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(readable)
     }
 
     /// Deletes the partial file. **Blocks.**

@@ -16,6 +16,8 @@ use std::path::Path;
 const MAGIC: &[u8] = b"rookery saved tail 1\n";
 /// Not empty, so that a block of zeros cannot end a file.
 pub(crate) const END: &[u8] = b"end";
+/// In place of batches that the store could not read. To a reader, it is one damaged batch.
+pub(crate) const UNREADABLE: &[u8] = b"unreadable";
 const HEADER_BYTES_MAX: u32 = 4096;
 /// More than any batch.
 const FRAME_BYTES_MAX: u32 = 1 << 30;
