@@ -103,7 +103,7 @@ pub enum RegistrationRefused {
     /// Another process holds the node id.
     #[error(
         "node id {0} is used twice: another running process is registered with it; change this node's node.id, or \
-         stop the other process"
+         stop the other process; if one is a copy, `rookery restore --new-cluster` makes it a separate cluster"
     )]
     NodeIdUsedTwice(NodeId),
     /// What it registered is not acceptable.

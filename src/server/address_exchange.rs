@@ -131,6 +131,11 @@ impl AddressExchange {
         }
     }
 
+    /// The peer address at which the directory last ran.
+    pub fn stored_peer(&self) -> Option<&str> {
+        self.stored.as_ref().map(|stored| stored.peer.as_str())
+    }
+
     pub async fn run(mut self) {
         let mut stall = self.pool.stalls().guard(Work::new(Kind::Storage, "write addresses.json"));
         let mut unreached = self.pool.stalls().guard(Work::new(Kind::Peer, "find the other voters"));

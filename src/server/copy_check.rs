@@ -1,4 +1,4 @@
-//! Stops a node whose data directory is a copy of a running node's.
+//! Stops a node whose data directory is a copy of another node's.
 //!
 //! The original listens where the directory last ran or, if the settings were copied too, at this
 //! node's own advertised address. The check only requests an identity, which changes nothing there.
@@ -15,6 +15,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(1);
 /// A process that is shutting down releases its directory before it closes its peer port.
 const EXIT_MAX: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_secs(1);
+const FORMER_ADDRESS_ATTEMPTS: usize = 5;
 
 pub struct CopyCheck {
     me: PeerIdentity,
@@ -41,12 +42,43 @@ impl CopyCheck {
             return Ok(false);
         }
         Err(StartError::Refused(format!(
-            "node id {node} is used twice: {path} is a copy of the node that runs at {address}. To make it a separate \
-             cluster, give it its own addresses and run `rookery restore --new-cluster --data-dir {path} --peer \
-             HOST:PORT`; `rookery help restore` covers the other nodes",
-            node = self.me.node_id,
-            path = self.config.data_dir.display(),
+            "node id {} is used twice: {} is a copy of the node that runs at {address}. {}",
+            self.me.node_id,
+            self.config.data_dir.display(),
+            self.remedy(),
         )))
+    }
+
+    /// Fails if this controller has left `former`, but its voter list still names it there. A move
+    /// edits that list, so this is a copy that would replace a stopped original. The peer listener
+    /// must be running, because `former` may be another name for the same port.
+    pub async fn check_voter_list(&self, former: &str) -> Result<(), StartError> {
+        let ServerConfig { node_id, voters, peer_advertised, data_dir, .. } = &*self.config;
+        let is_listed_there =
+            voters.iter().any(|voter| voter.node_id == *node_id && voter.address.to_string() == former);
+        if !is_listed_there || voters.len() == 1 || peer_advertised.to_string() == former {
+            return Ok(());
+        }
+        for _ in 0..FORMER_ADDRESS_ATTEMPTS {
+            if self.check(former).await? {
+                return Ok(());
+            }
+            sleep(PAUSE).await;
+        }
+        Err(StartError::Refused(format!(
+            "{} last ran at {former}, and controller.quorum.voters still lists node {node_id} there. If the node has \
+             moved, list it at {peer_advertised}. Otherwise it is a copy. {}",
+            data_dir.display(),
+            self.remedy(),
+        )))
+    }
+
+    fn remedy(&self) -> String {
+        format!(
+            "To make it a separate cluster, give it its own addresses and run `rookery restore --new-cluster \
+             --data-dir {} --peer HOST:PORT`; `rookery help restore` covers the other nodes",
+            self.config.data_dir.display()
+        )
     }
 
     /// Waits until this process responds at its advertised address. An original may start there.

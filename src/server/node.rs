@@ -119,6 +119,9 @@ impl Node {
         let exchange = check_addresses(&context, directory).await?;
         let connections = context.peer_events.subscribe();
         let peers = endpoints::serve_peers(&context, ports.peer, peer_config, peer_security)?;
+        if let Some((copies, former)) = CopyCheck::new(&context).zip(exchange.stored_peer()) {
+            copies.check_voter_list(former).await?;
+        }
         let disk = Disk::monitor(&context).await?;
         security_tasks::start_audit(&context)?;
         let view = Arc::new(View::new(&context, &disk, directory, prometheus));

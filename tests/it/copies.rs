@@ -77,6 +77,40 @@ fn a_copy_refuses_to_start_beside_its_original_and_stays_apart_from_a_later_one(
 }
 
 #[test]
+fn a_copy_with_the_originals_voter_list_does_not_replace_its_stopped_original() {
+    let (mut original, copy) = original_and_copy(&[Role::Both; 3]);
+    launch(&mut original, 0..2);
+    let mut settings = args(&copy, 2, &original.voters());
+    settings.push(format!("--set=advertised.peer.listener=127.0.0.1:{}", copy.nodes[2].peer));
+    let (error, _) = refused(&settings);
+    assert!(error.contains(REMEDY) && error.contains("still lists node 3"), "{error}");
+    assert_only_own_brokers(&original, 0);
+
+    // Another name for the same port is no copy.
+    let alias = format!("--set=advertised.peer.listener=localhost:{}", original.nodes[2].peer);
+    original.launch_with(2, &[NO_RESERVE, &alias]);
+    original.wait_ready(2);
+    assert_eq!(original.consume("t"), expected(100));
+}
+
+#[test]
+fn a_broker_copy_counts_as_a_move_and_the_original_can_return_without_loss() {
+    let (mut original, mut copy) = original_and_copy(&[Role::Both, Role::Broker, Role::Broker]);
+    launch(&mut original, 0..2);
+    let mut command = Command::new(BINARY);
+    command.args(args(&copy, 2, &original.voters()));
+    copy.spawn(2, command);
+    copy.wait_ready(2);
+    original.produce("t", 100..200);
+    assert!(refused(&args(&original, 2, &original.voters())).0.contains(REMEDY));
+
+    copy.kill(2);
+    launch(&mut original, 2..3);
+    original.wait_in_sync(0);
+    assert_eq!(original.consume("t"), expected(200));
+}
+
+#[test]
 fn a_moved_cluster_sends_nothing_to_its_old_addresses() {
     let roles = [Role::Controller, Role::Broker, Role::Broker, Role::Broker];
     let (original, mut copy) = original_and_copy(&roles);
