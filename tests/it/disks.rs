@@ -291,11 +291,23 @@ fn the_metadata_log_keeps_what_it_synced_through_a_full_disk() {
 
 #[test]
 fn a_metadata_log_that_met_the_end_of_the_disk_is_opened_again_in_the_process() {
+    metadata_changes_fill_the_disk(&[Role::Controller, Role::Broker], &["the metadata log"]);
+}
+
+/// A broker stores a stamp for each change, so either store can be the first to fail.
+#[test]
+fn a_single_node_recovers_when_metadata_changes_fill_its_disk() {
+    metadata_changes_fill_the_disk(&[Role::Both], &["the metadata log", "the data directory"]);
+}
+
+/// The disk of the first node fills up, and one of its `stores` fails. The last node is the broker.
+fn metadata_changes_fill_the_disk(roles: &[Role], stores: &[&str]) {
     let Some(disk) = SmallDisk::new(256) else { return };
-    let mut cluster = Cluster::planned(&[Role::Both]);
+    let mut cluster = Cluster::planned(roles);
+    let broker = cluster.nodes[roles.len() - 1].kafka;
     disk.place(&cluster.data_dir(0));
-    cluster.launch_with(0, NO_WATERMARKS);
-    cluster.wait_ready(0);
+    (0..roles.len()).for_each(|i| cluster.launch_with(i, NO_WATERMARKS));
+    (0..roles.len()).for_each(|i| cluster.wait_ready(i));
     cluster.rookery(&["topic", "create", "kept", "--partitions", "1"], "");
     cluster.produce("kept", 0..500);
     // A clean restart leaves no high watermark to be written, which would meet the full disk first.
@@ -310,16 +322,18 @@ fn a_metadata_log_that_met_the_end_of_the_disk_is_opened_again_in_the_process() 
     let mut changes = 0;
     while reserve.exists() {
         let (config, value) = ("leader.replication.throttled.replicas", format!("{value},0:{changes}"));
-        let answer = alter(cluster.nodes[0].kafka, (TOPIC, "kept"), config, &value);
+        let answer = alter(broker, (TOPIC, "kept"), config, &value);
         changes += 1;
         assert!(changes < 2000, "never full: {answer:?}");
     }
     let log = || std::fs::read_to_string(cluster.log(0)).unwrap();
-    cluster.until("it is online again", || log().contains("the metadata log is online again").then_some(()));
-    assert!(log().contains("the metadata log is offline"), "{}", cluster.tail(0));
+    let store = cluster.until("it is online again", || {
+        stores.iter().find(|store| log().contains(&format!("{store} is online again")))
+    });
+    assert!(log().contains(&format!("{store} is offline")), "{}", cluster.tail(0));
     // With the space of the reserve.
     cluster.until("it takes changes", || {
-        let (error, _) = alter(cluster.nodes[0].kafka, (TOPIC, "kept"), "retention.ms", "86400000");
+        let (error, _) = alter(broker, (TOPIC, "kept"), "retention.ms", "86400000");
         (error == 0).then_some(())
     });
     cluster.wait_for_reason(0, "its reserve file is released");
