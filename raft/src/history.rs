@@ -74,7 +74,7 @@ pub struct History {
     head: Option<Stamp>,
     /// The terms before the head's, by the offset of their last decision.
     ended: RedBlackTreeMapSync<MetadataOffset, TermId>,
-    /// The last offset of the terms that were dropped from `ended`.
+    /// The last offset of the terms that precede those in `ended`.
     trimmed: Option<MetadataOffset>,
     recovery: Option<Recovery>,
     /// For each broker, a directory and the offset of a stamp that it has synced there.

@@ -1,8 +1,8 @@
 //! A run in which a node exists twice.
 //!
 //! The clone starts on another host from any earlier state of the original's disks, with unchanged
-//! settings. It can connect to every node, but its advertised address leads to the original. It must
-//! never become the active controller or a registered broker, even while the original is away.
+//! settings. It can connect to every node, but its advertised address leads to the original. It
+//! must never become the active controller or a registered broker, even while the original is away.
 
 use super::{Seen, Violation, World, run_world, stuck};
 use crate::simulation::{every_seed, seeds};
