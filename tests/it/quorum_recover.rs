@@ -308,6 +308,27 @@ fn a_broker_that_stays_out_joins_and_loses_only_the_logs_that_finishing_lists() 
 }
 
 #[test]
+fn finishing_is_refused_until_each_silent_broker_is_named() {
+    let mut cluster = Cluster::start(3);
+    create(&cluster, "t", "3");
+    cluster.wait_in_sync(0);
+    (0..3).for_each(|i| cluster.kill(i));
+    recover(&cluster.data_dir(0), &[]).unwrap();
+    start(&mut cluster, 0);
+    for more in ["--yes", "--without-brokers=2"] {
+        let error = online(&cluster, 0, &["--finish", more]).unwrap_err();
+        assert!(error.contains("--without-brokers 2,3`"), "{error}");
+    }
+    let url = cluster.url(0, "/admin/v1/quorum/recovery/finish");
+    let response = cluster.agent().post(&url).header("content-type", "application/json").send("{}");
+    assert!(matches!(response, Err(ureq::Error::StatusCode(409))), "{response:?}");
+    let status = || online(&cluster, 0, &["--finish", "--dry-run"]).unwrap();
+    assert_eq!(status()["in_progress"], true);
+    online(&cluster, 0, &["--finish", "--without-brokers", "2,3"]).unwrap();
+    cluster.until("it is finished", || (status()["in_progress"] == false).then_some(()));
+}
+
+#[test]
 fn a_refusal_names_its_cause_and_changes_nothing() {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Controller, Role::Controller, Role::Broker]);
     cluster.launch_all();

@@ -64,6 +64,29 @@ pub(crate) struct LogsToAdopt {
     pub topic: String,
 }
 
+/// The request to finish a recovery.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FinishRecovery {
+    /// The brokers that need not respond. They delete their unknown logs if they return.
+    #[serde(default)]
+    pub without_brokers: Vec<i32>,
+}
+
+impl FinishRecovery {
+    /// Fails unless it names all `unchecked` brokers, which may have the only copy of a topic.
+    pub fn check(&self, unchecked: &[i32]) -> Result<(), String> {
+        if unchecked.iter().all(|id| self.without_brokers.contains(id)) {
+            return Ok(());
+        }
+        let brokers = unchecked.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        Err(format!(
+            "brokers {brokers} did not list their logs, and would delete those that the metadata lacks: start them, \
+             or accept that with `rookery quorum recover --finish --without-brokers {brokers}`"
+        ))
+    }
+}
+
 #[derive(Default)]
 struct TopicLogs {
     holders: BTreeMap<i32, BTreeSet<NodeId>>,
@@ -144,8 +167,21 @@ async fn adopt_logs(
 }
 
 /// Finish a quorum recovery: delete unknown logs, and resume retention, compaction and the balancer
-#[utoipa::path(post, path = "/admin/v1/quorum/recovery/finish", responses((status = 200, body = RecoveryStatus)))]
-async fn finish_recovery(caller: Caller) -> Result<Json<RecoveryStatus>, Problem> {
+#[utoipa::path(
+    post,
+    path = "/admin/v1/quorum/recovery/finish",
+    request_body = FinishRecovery,
+    responses((status = 200, body = RecoveryStatus))
+)]
+async fn finish_recovery(
+    caller: Caller,
+    body: Result<Json<FinishRecovery>, JsonRejection>,
+) -> Result<Json<RecoveryStatus>, Problem> {
+    let Json(request) = body?;
+    if caller.image().cluster.history().is_recovering() {
+        let (_, unchecked) = collect(&caller).await?;
+        request.check(&unchecked).map_err(Problem::conflict)?;
+    }
     submit(&caller, RecoveryCommand::Finish).await?;
     Ok(Json(RecoveryStatus::default()))
 }

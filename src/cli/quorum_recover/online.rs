@@ -2,11 +2,10 @@
 
 use super::QuorumRecoverArguments;
 use super::plan::list;
-use crate::admin::recovery::{LogsToAdopt, RecoveryStatus};
+use crate::admin::recovery::{FinishRecovery, LogsToAdopt, RecoveryStatus};
 use crate::cli::http::CHANGE_MAX;
 use crate::cli::output::counted;
 use anyhow::Result;
-use serde_json::json;
 
 const ROUTE: &str = "/admin/v1/quorum/recovery";
 
@@ -23,11 +22,17 @@ pub fn finish(arguments: &QuorumRecoverArguments) -> Result<()> {
     if !status.in_progress {
         return output.show(&status, || "no recovery is in progress: nothing to do".to_owned());
     }
+    let request = FinishRecovery { without_brokers: arguments.without_brokers.clone() };
+    // The node checks too, but would accept a broker that returns after the logs were listed.
+    let checked = request.check(&status.unchecked_brokers);
     if *dry_run {
-        return output.show(&status, || effects(&status).join("\n"));
+        let mut lines = effects(&status);
+        lines.extend(checked.err().map(|cause| format!("it is refused now, because {cause}")));
+        return output.show(&status, || lines.join("\n"));
     }
+    checked.map_err(anyhow::Error::msg)?;
     confirm.ask(effects(&status), "Finish the recovery?")?;
-    address.post(&format!("{ROUTE}/finish"), &json!({}), CHANGE_MAX)?;
+    address.post(&format!("{ROUTE}/finish"), &request, CHANGE_MAX)?;
     status.in_progress = false;
     output.show(&status, || "the recovery is finished".to_owned())
 }
