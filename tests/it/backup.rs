@@ -295,6 +295,9 @@ fn bad_backups_and_targets_are_refused_and_nothing_changes() {
     ] {
         fail(&args, cause);
     }
+    fail(&restore_args(&backup, &data_dir, &["--dry-run"]), "already holds a node's data");
+    fail(&restore_args(&backup, &backup.join("inner"), &["--dry-run"]), "is inside");
+    assert_eq!(succeed(&restore_args(&backup, &target, &["--dry-run"])), described);
     let segment = "data/log/0000000000.journal";
     let mut flipped = complete[&backup.join(segment)].clone();
     flipped[100] ^= 1;
@@ -313,4 +316,29 @@ fn bad_backups_and_targets_are_refused_and_nothing_changes() {
         fs::remove_dir_all(&bad).unwrap();
     }
     assert!(!target.exists() && contents(&data_dir) == stopped && contents(&backup) == complete);
+}
+
+#[test]
+fn the_settings_of_the_node_expose_a_foreign_backup() {
+    let mut cluster = Cluster::start(1);
+    let other = Cluster::start(1);
+    let own = back_up(&cluster, 0, "backup");
+    let foreign = back_up(&other, 0, "backup");
+    let [target, file] = ["target", "toml"].map(|name| own.with_extension(name));
+    let config = ["--config", text(&file)];
+    fs::write(&file, "node.id = 2\n").unwrap();
+    fail(&restore_args(&own, &target, &config), "backup of node 1, not of node 2");
+    fs::write(&file, format!("node.id = 1\ncontroller.quorum.voters = \"{}\"\n", cluster.voters())).unwrap();
+    fail(&restore_args(&foreign, &target, &config), "is a backup of cluster");
+    succeed(&restore_args(&own, &target, &["--dry-run", "--config", text(&file)]));
+    for (log_dirs, code) in [(text(&target), 1), ("elsewhere", 0)] {
+        let mut command = Command::new(BINARY);
+        command.env("ROOKERY_NODE_ID", "2").env("ROOKERY_LOG_DIRS", log_dirs);
+        let output = command.args(restore_args(&own, &target, &["--dry-run"])).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
+    assert!(!target.exists());
+    // No voter runs while a whole cluster is restored.
+    cluster.kill(0);
+    succeed(&restore_args(&own, &target, &config));
 }

@@ -12,9 +12,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-/// Reads a whole backup and compares it with its manifest. Writes nothing. Blocks.
-pub(crate) fn verify(backup: &Path, origin: ExpectedOrigin, report: OnProgress) -> io::Result<BackupSummary> {
+/// Reads a whole backup and compares it with its manifest, and checks that `data_dir` could take
+/// it. Writes nothing. Blocks.
+pub(crate) fn verify(
+    backup: &Path,
+    data_dir: Option<&Path>,
+    origin: ExpectedOrigin,
+    report: OnProgress,
+) -> io::Result<BackupSummary> {
     let manifest = read_manifest(backup, origin)?;
+    if let Some(data_dir) = data_dir {
+        check_owner(data_dir)?;
+        Target::check(data_dir, TargetKind::DataDirectory, backup, manifest.summary.bytes)?;
+    }
     let mut step = Step::begin("verifying", manifest.summary.bytes, report);
     compare_files(backup, &manifest, |file, _| step.sum(file))?;
     Ok(manifest.summary)
@@ -38,11 +48,7 @@ pub(crate) fn restore(
         }
         _ => {}
     }
-    // The node could not read files that root creates.
-    let owner = data_dir.metadata().map_or(0, |directory| directory.uid());
-    if owner != 0 && rustix::process::geteuid().is_root() {
-        return Err(refusal(data_dir, format!("belongs to user id {owner}: run this command as that user")));
-    }
+    check_owner(data_dir)?;
     let target = Target::claim(data_dir, TargetKind::DataDirectory, backup)?;
     target.expect_space(manifest.summary.bytes)?;
     let data = target.data();
@@ -58,6 +64,15 @@ pub(crate) fn restore(
     }
     target.complete(&fs::read(data.join(PROPERTIES)).map_err(at(&data))?)?;
     Ok(node)
+}
+
+fn check_owner(data_dir: &Path) -> io::Result<()> {
+    // The node could not read files that root creates.
+    let owner = data_dir.metadata().map_or(0, |directory| directory.uid());
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        return Err(refusal(data_dir, format!("belongs to user id {owner}: run this command as that user")));
+    }
+    Ok(())
 }
 
 fn keep_cluster(data: &Path, manifest: &Manifest) -> io::Result<RestoredNode> {

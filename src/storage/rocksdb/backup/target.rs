@@ -10,10 +10,11 @@
 //! The marker is locked while a command runs. A node refuses a directory that holds the marker.
 
 use super::DATA;
-use super::files::{at, create_directory, if_present, is_at, names_in, protect_and_sync, refusal, remove};
+use super::files::{at, create_directory, files_below, if_present, is_at, names_in, protect_and_sync, refusal, remove};
 use crate::storage::disk_space::FileSystemSpace;
 use crate::storage::fs::sync_parent;
 use crate::storage::rocksdb::data_directory::{PROPERTIES, RESTORING, is_stray};
+use rustix::fs::Access;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -69,15 +70,7 @@ pub struct Target {
 impl Target {
     /// Claims a directory that is missing, empty or left by an interrupted run.
     pub fn claim(path: &Path, kind: TargetKind, source: &Path) -> io::Result<Self> {
-        let path = std::path::absolute(path).map_err(at(path))?;
-        let source = source.canonicalize().map_err(at(source))?;
-        let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
-        if existing.is_some_and(|existing| existing.starts_with(&source)) {
-            return Err(refusal(&path, format!("is inside {}, which is to be copied", source.display())));
-        }
-        if path.canonicalize().is_ok_and(|path| source.starts_with(path)) {
-            return Err(refusal(&path, format!("is not empty: it holds {}", source.display())));
-        }
+        let path = apart_from(path, source)?;
         kind.leftovers(&path)?;
         let was_created = !path.exists();
         create_directory(&path)?;
@@ -101,19 +94,26 @@ impl Target {
         Ok(target)
     }
 
+    /// Fails if `path` could not be claimed and filled with `bytes`. Writes and locks nothing.
+    pub fn check(path: &Path, kind: TargetKind, source: &Path, bytes: u64) -> io::Result<()> {
+        let path = apart_from(path, source)?;
+        let leftovers = kind.leftovers(&path)?;
+        let existing = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(path.as_path());
+        rustix::fs::access(existing, Access::WRITE_OK).map_err(io::Error::from).map_err(at(existing))?;
+        let freed: u64 = match leftovers.iter().any(|name| name == DATA) {
+            true => files_below(&path.join(DATA), |_| false)?.iter().map(|(_, bytes)| bytes).sum(),
+            false => 0,
+        };
+        expect_space_at(existing, bytes.saturating_sub(freed))
+    }
+
     /// Where the files go.
     pub fn data(&self) -> PathBuf {
         self.path.join(DATA)
     }
 
     pub fn expect_space(&self, bytes: u64) -> io::Result<()> {
-        // Some network file systems report no size.
-        match FileSystemSpace::of(&self.path) {
-            Ok(space) if space.total > 0 && space.available < bytes => {
-                Err(refusal(&self.path, format!("has {} bytes free, but {bytes} are needed", space.available)))
-            }
-            _ => Ok(()),
-        }
+        expect_space_at(&self.path, bytes)
     }
 
     /// Makes all files durable, and then adds the last one.
@@ -148,5 +148,29 @@ impl Drop for Target {
         if is_at(&self.marker, &marker) && self.clear().and_then(|()| remove(&marker)).is_ok() && self.was_created {
             let _ = fs::remove_dir(&self.path);
         }
+    }
+}
+
+/// Returns `path` as an absolute path. Fails if it contains `source` or is inside it.
+fn apart_from(path: &Path, source: &Path) -> io::Result<PathBuf> {
+    let path = std::path::absolute(path).map_err(at(path))?;
+    let source = source.canonicalize().map_err(at(source))?;
+    let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
+    if existing.is_some_and(|existing| existing.starts_with(&source)) {
+        return Err(refusal(&path, format!("is inside {}, which is to be copied", source.display())));
+    }
+    if path.canonicalize().is_ok_and(|path| source.starts_with(path)) {
+        return Err(refusal(&path, format!("is not empty: it holds {}", source.display())));
+    }
+    Ok(path)
+}
+
+fn expect_space_at(path: &Path, bytes: u64) -> io::Result<()> {
+    // Some network file systems report no size.
+    match FileSystemSpace::of(path) {
+        Ok(space) if space.total > 0 && space.available < bytes => {
+            Err(refusal(path, format!("has {} bytes free, but {bytes} are needed", space.available)))
+        }
+        _ => Ok(()),
     }
 }

@@ -1,14 +1,16 @@
 //! `rookery backup` and `rookery restore`: they work on directories, not through a node's API.
 
+mod origin;
+
 use super::confirm::Confirm;
 use super::output::{self, OutputArgument, counted};
 use crate::admin::rfc3339;
-use crate::storage::backup::{self, BackupProgress, BackupSummary, ExpectedOrigin, NewCluster, RestoredNode};
+use crate::storage::backup::{self, BackupProgress, BackupSummary, NewCluster, RestoredNode};
 use crate::storage::open_files;
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use indicatif::{BinaryBytes, ProgressBar};
-use rookery_raft::ids::{ClusterId, NodeId};
+use rookery_raft::ids::ClusterId;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -46,7 +48,7 @@ pub struct BackupArguments {
 Run it once for each node, as the user that runs the node. An interrupted run can be repeated.
 
   rookery restore --from /backups/monday --dry-run
-  rookery restore --from /backups/monday --data-dir /var/lib/rookery
+  rookery restore --from /backups/monday --data-dir /var/lib/rookery --config /etc/rookery/rookery.toml
 
 A copy that runs beside its original must be a new cluster. Begin with the controller that has the newest metadata. \
 Without --from, this converts a volume snapshot or a plain copy in DIR, which cannot be undone.
@@ -60,9 +62,12 @@ pub struct RestoreArguments {
     /// The node's data directory; with --from it must be new or empty
     #[arg(long, value_name = "DIR", required_unless_present = "dry_run")]
     data_dir: Option<PathBuf>,
-    /// Only verify and describe the backup
-    #[arg(long, requires = "from", conflicts_with_all = ["data_dir", "new_cluster", "peer", "join"])]
+    /// Only verify and describe the backup, and check --data-dir if it is given
+    #[arg(long, requires = "from", conflicts_with_all = ["new_cluster", "peer", "join"])]
     dry_run: bool,
+    /// The node's config file: refuse a backup that does not match its node.id or running voters
+    #[arg(long, value_name = "FILE", requires = "from")]
+    config: Option<PathBuf>,
     /// Refuse a backup of any other node
     #[arg(long, value_name = "ID", requires = "from")]
     node_id: Option<i32>,
@@ -103,10 +108,10 @@ pub fn back_up(arguments: &BackupArguments) -> Result<()> {
 
 pub fn restore(arguments: &RestoreArguments) -> Result<()> {
     let RestoreArguments { from, throttle, output, .. } = arguments;
-    let origin = ExpectedOrigin { node_id: arguments.node_id.map(NodeId), cluster_id: arguments.cluster_id };
+    let origin = origin::expected(arguments)?;
     if arguments.dry_run {
         let from = from.as_ref().expect("--dry-run requires --from");
-        let summary = backup::verify(from, origin, &mut Meter::reporter(throttle))?;
+        let summary = backup::verify(from, arguments.data_dir.as_deref(), origin, &mut Meter::reporter(throttle))?;
         return output.show(&summary, || format!("Verified {}.\n{}", from.display(), describe(&summary)));
     }
     let data_dir = arguments.data_dir.as_ref().expect("it is required without --dry-run");
@@ -121,7 +126,9 @@ pub fn restore(arguments: &RestoreArguments) -> Result<()> {
         }
     };
     let next_steps = match new_cluster {
-        None => "Start it. If you restore the whole cluster, it waits until all nodes are running.".to_owned(),
+        None => "Start it. If you restore the whole cluster, it waits until all nodes are running.\n\
+                 Before you start producers, end what `rookery transaction blocking` lists as hanging."
+            .to_owned(),
         Some(NewCluster::Found { .. }) => format!(
             "Restore each other node with `--new-cluster --join {cluster_id}`, and start all nodes.\n\
              When all partitions have leaders, run `rookery quorum recover --finish`."
