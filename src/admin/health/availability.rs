@@ -38,7 +38,8 @@ pub fn voters(scene: &Scene, lagging: &[NodeId]) -> HealthCheck {
     let mut repairs = Vec::new();
     if !unreachable.is_empty() {
         found.push(format!("unreachable: {}", list(&unreachable)));
-        repairs.push("start the unreachable voters, or restore the network to them".to_owned());
+        let if_lost = if is_formed { " (with an empty data directory only if the disk is lost)" } else { "" };
+        repairs.push(format!("start the unreachable voters{if_lost}, or restore the network to them"));
     }
     if is_formed && !without_vote.is_empty() {
         found.push(format!("without a vote: {}", list(&without_vote)));

@@ -154,3 +154,22 @@ fn the_responding_nodes_own_problems_count() {
     assert_eq!(availability::node(NodeId(1), &[], &problem).status, AtRisk);
     assert_eq!(availability::node(NodeId(1), &problem, &[]).status, Degraded);
 }
+
+#[test]
+fn a_partition_needs_a_leader_before_it_gets_more_replicas() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[2]);
+    scenario.kill(2);
+    let repair = repair(&scenario.scene(&[]), "replication");
+    assert!(repair.contains("repair the partitions without a leader, then `rookery reassign"), "{repair}");
+}
+
+#[test]
+fn a_majority_without_a_controller_has_a_remedy() {
+    let mut scenario = Scenario::with_brokers(3);
+    scenario.create("t", &[1, 2, 3]);
+    let scene = Scene { controller: None, ..scenario.scene(&[]) };
+    for why in [why::broker(&scene, NodeId(3)), why::partition(&scene, "t", 0)] {
+        assert!(why.unwrap().what_to_do.unwrap().contains("start all voters"));
+    }
+}

@@ -100,9 +100,13 @@ fn raise_replication_factor(image: &MetadataImage, topics: &[&str]) -> String {
         command.extend(topics.iter().flat_map(|topic| [" --topic ", topic]));
     }
     let usable = image.cluster.brokers().filter(|broker| !broker.fenced && !image.is_cordoned(broker.id())).count();
+    // New replicas copy from the leader, so the command would wait without end.
+    let mut affected = topics.iter().filter_map(|name| image.topics.by_name(name));
+    let is_offline = affected.any(|topic| topic.iter().any(|(_, partition)| !partition.has_leader()));
+    let first = if is_offline { "repair the partitions without a leader, then " } else { "" };
     match SAFE_COUNT.saturating_sub(usable) {
-        0 => format!("`{command}`"),
-        missing => format!("start {}, then `{command}`", more(missing, "broker")),
+        0 => format!("{first}`{command}`"),
+        missing => format!("start {}, then {first}`{command}`", more(missing, "broker")),
     }
 }
 

@@ -53,13 +53,28 @@ fn concerns(positions: &Positions, backlog: &Backlog) -> Vec<String> {
         };
         concerns.push(format!("{records} records may be unread: no offset is committed for {partitions}"));
     }
-    if let Some((id, at)) = positions.iter().find(|(_, at)| at.committed > at.end && at.end > 0) {
+    if let Some((id, at)) = positions.iter().find(|(_, at)| is_beyond_end(at)) {
         concerns.push(format!(
             "committed offset {} is beyond the end of {id} ({}), so records may be skipped",
             at.committed, at.end
         ));
     }
     concerns
+}
+
+/// The remedy for a committed offset beyond the end of its log, as after a restore.
+fn rewind(group: &str, positions: &Positions) -> Option<String> {
+    let (id, _) = positions.iter().find(|(_, at)| is_beyond_end(at))?;
+    Some(format!(
+        "stop its consumers; then `rookery group reset {} {} --partition {} --to earliest` makes it read {id} again",
+        escape(group),
+        id.topic,
+        id.partition
+    ))
+}
+
+fn is_beyond_end(at: &Position) -> bool {
+    at.committed > at.end && at.end > 0
 }
 
 /// Why a group is as it is. Only its coordinator knows its members: `state` is what that said.
@@ -150,6 +165,7 @@ pub fn group_with_backlog(
             }
         },
     };
+    let what_to_do = state.as_ref().ok().and_then(|(state, _)| rewind(id, state.positions.as_ref().ok()?));
     let members = state.map(|(state, _)| state.described.members).unwrap_or_default();
     let said = match members.len() {
         0 => format!("{how}; coordinated by broker {coordinator}: {place}"),
@@ -176,7 +192,7 @@ pub fn group_with_backlog(
     let waiting_for = waiting_for.map(str::to_owned);
     let answer = match below {
         Some(below) => Why { subject, waiting_for: waiting_for.or(below.waiting_for.clone()), ..below },
-        None => Why { waiting_for, ..Chain::default().answer(scene, subject, String::new(), None) },
+        None => Why { waiting_for, what_to_do, ..Chain::default().answer(scene, subject, String::new(), None) },
     };
     let because = answer.because.into_iter().chain(members).collect();
     Ok(Why { healthy, summary, because, ..answer })

@@ -138,8 +138,13 @@ impl Scene {
 
     /// What to do where nothing can be decided.
     fn quorum_to_mend(&self) -> Option<String> {
-        self.has_lost_majority()
-            .then(|| format!("{REGAIN_MAJORITY}; `rookery quorum status` shows which voters are missing"))
+        if self.has_lost_majority() {
+            return Some(format!("{REGAIN_MAJORITY}; `rookery quorum status` shows which voters are missing"));
+        }
+        // A majority of restored voters waits for the others.
+        let advice = "if no controller is elected soon, start all voters; `rookery health` on each one shows what \
+                      it waits for";
+        self.controller.is_none().then(|| advice.to_owned())
     }
 
     /// What speaks against a node, in words. Gossip on a node that is alone accuses nobody: the voters are asked, too.

@@ -193,7 +193,10 @@ impl Asked<'_> {
                      that it lacks"
                 )
             } else {
-                "; no other broker has a replica".to_owned()
+                format!(
+                    "; no other broker has a replica, so if the data is lost, use `rookery restore`, or start with an \
+                     empty data directory and give up the records with {unclean}"
+                )
             };
             (format!("{names}{or_unclean}"), format!("bring {names} back{alternative}"))
         };

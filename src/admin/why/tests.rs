@@ -31,7 +31,9 @@ fn a_partition_whose_only_replica_was_killed() {
         format!("leader none: ISR was {{2}}; broker 2 fenced at 12:00:07 because {because}; waiting for broker 2")
     );
     assert_eq!((why.healthy, why.waiting_for.as_deref()), (false, Some("broker 2")));
-    assert_eq!(why.what_to_do.as_deref(), Some("bring broker 2 back; no other broker has a replica"));
+    let to_do = why.what_to_do.as_deref().unwrap();
+    assert!(to_do.starts_with("bring broker 2 back; no other broker has a replica"), "{to_do}");
+    assert!(to_do.contains("`rookery restore`") && to_do.ends_with("--unclean`"), "{to_do}");
     assert_eq!(
         texts(&why),
         format!(
@@ -362,6 +364,8 @@ fn uncommitted_partitions_old_records_and_offsets_beyond_the_end_make_a_group_un
     ] {
         let why = group_with_backlog(&scenario.scene(&[]), "g", Ok((state.unwrap(), backlog))).unwrap();
         assert!(!why.healthy && why.summary.starts_with("lagging: ") && why.summary.contains(expected), "{why:?}");
+        let rewinds = why.what_to_do.is_some_and(|text| text.contains("group reset g t --partition 0 --to earliest`"));
+        assert_eq!(rewinds, expected.contains("beyond the end"));
     }
 }
 
