@@ -132,7 +132,7 @@ pub mod no_backup {
 
     refused! {
         fn create(&Path, &Path, bool, OnProgress) -> BackupSummary;
-        fn verify(&Path, ExpectedOrigin, OnProgress) -> BackupSummary;
+        fn verify(&Path, Option<&Path>, ExpectedOrigin, OnProgress) -> BackupSummary;
         fn restore(&Path, &Path, ExpectedOrigin, Option<&NewCluster>, OnProgress) -> RestoredNode;
         fn make_new_cluster(&Path, &NewCluster) -> RestoredNode;
         fn release_pins(&Path, bool) -> ();
