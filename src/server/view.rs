@@ -344,7 +344,8 @@ impl NodeView for View {
 
     fn has_caught_up(&self) -> bool {
         // The listeners open once the broker has applied its own registration.
-        self.is_listening.load(Ordering::Acquire) || self.controller_watch.has_caught_up(&self.metadata.image())
+        self.is_listening.load(Ordering::Acquire)
+            || (self.controller_watch.has_caught_up(&self.metadata.image()) && exclusion(&self.metadata).is_none())
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {

@@ -56,6 +56,10 @@ fn an_intact_voter_stays_out_of_a_forked_quorum_and_the_remedy_keeps_its_metadat
     kill(&mut cluster, &[LAGGING, RESTORED, INTACT]);
     save(&cluster);
     start(&mut cluster, &[INTACT, RESTORED]);
+    // The intact voter's log stays the longer one.
+    for value in 100..130 {
+        cluster.rookery(&["config", "set", "broker", "all", &format!("log.retention.ms={value}000000")], "");
+    }
     commit_and_roll_back(&mut cluster);
     start(&mut cluster, &[RESTORED, LAGGING]);
     create(&cluster, "later");
@@ -72,6 +76,8 @@ fn an_intact_voter_stays_out_of_a_forked_quorum_and_the_remedy_keeps_its_metadat
         (text.contains("voter 1 refuses the log") && text.contains("`rookery quorum recover --join`")).then_some(())
     });
     wait_for_topics(&cluster, LAGGING, &["later"]);
+    let why = cluster.get(INTACT, "/admin/v1/why/partitions/kept/0").unwrap();
+    assert!(why["summary"].as_str().unwrap().contains("last known"), "{why}");
 
     kill(&mut cluster, &[INTACT, RESTORED, LAGGING]);
     for (i, options) in [(INTACT, &[][..]), (RESTORED, &["--join"]), (LAGGING, &["--join"])] {
