@@ -56,10 +56,6 @@ fn an_intact_voter_stays_out_of_a_forked_quorum_and_the_remedy_keeps_its_metadat
     kill(&mut cluster, &[LAGGING, RESTORED, INTACT]);
     save(&cluster);
     start(&mut cluster, &[INTACT, RESTORED]);
-    // The intact voter's log stays the longer one.
-    for value in 100..130 {
-        cluster.rookery(&["config", "set", "broker", "all", &format!("log.retention.ms={value}000000")], "");
-    }
     commit_and_roll_back(&mut cluster);
     start(&mut cluster, &[RESTORED, LAGGING]);
     create(&cluster, "later");
@@ -76,8 +72,6 @@ fn an_intact_voter_stays_out_of_a_forked_quorum_and_the_remedy_keeps_its_metadat
         (text.contains("voter 1 refuses the log") && text.contains("`rookery quorum recover --join`")).then_some(())
     });
     wait_for_topics(&cluster, LAGGING, &["later"]);
-    let why = cluster.get(INTACT, "/admin/v1/why/partitions/kept/0").unwrap();
-    assert!(why["summary"].as_str().unwrap().contains("last known"), "{why}");
 
     kill(&mut cluster, &[INTACT, RESTORED, LAGGING]);
     for (i, options) in [(INTACT, &[][..]), (RESTORED, &["--join"]), (LAGGING, &["--join"])] {
@@ -110,4 +104,37 @@ fn a_voter_whose_rollback_the_lagging_one_can_prove_waits_for_the_intact_one() {
         cluster.wait_ready(i);
         wait_for_topics(&cluster, i, &["kept"]);
     }
+}
+
+#[test]
+fn a_voter_that_is_ahead_of_a_rolled_back_majority_marks_its_state_as_outdated() {
+    let mut cluster = Cluster::start(3);
+    let all = [0, 1, 2];
+    let directories = [0, 1].map(|i| cluster.data_dir(i));
+    kill(&mut cluster, &all);
+    for directory in &directories {
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .args([directory, &directory.with_extension("old")])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+    start(&mut cluster, &all);
+    for n in 0..20 {
+        cluster.rookery(&["topic", "create", &format!("t{n}")], "");
+    }
+    kill(&mut cluster, &all);
+    for directory in &directories {
+        fs::remove_dir_all(directory).unwrap();
+        fs::rename(directory.with_extension("old"), directory).unwrap();
+    }
+    start(&mut cluster, &[0, 1]);
+
+    cluster.launch(2);
+    cluster.wait_for_reason(2, FORKED);
+    let why = cluster.get(2, "/admin/v1/why/partitions/t0/0").unwrap();
+    assert!(why["summary"].as_str().unwrap().contains("last known"), "{why}");
 }
