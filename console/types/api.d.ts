@@ -319,6 +319,27 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["Health"] } } };
     };
   };
+  "/admin/v1/quorum/recovery": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["RecoveryStatus"] } } };
+    };
+  };
+  "/admin/v1/quorum/recovery/adopt": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["LogsToAdopt"] } };
+      responses: { 200: { content: { "application/json": Schemas["LogsToAdopt"] } } };
+    };
+  };
+  "/admin/v1/quorum/recovery/finish": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["FinishRecovery"] } };
+      responses: { 200: { content: { "application/json": Schemas["RecoveryStatus"] } } };
+    };
+  };
   "/admin/v1/quorum/remove": {
     post: {
       parameters: { path?: never; query?: never };
@@ -1457,6 +1478,7 @@ interface Schemas {
   FaultyPartition: { partition: number; topic: string };
   FaultyPartitions: { count: number; examples: Array<Schemas["FaultyPartition"]> };
   FeatureStatus: { finalized: number; latest: number; name: string };
+  FinishRecovery: { without_brokers?: Array<number> };
   FoundData: { data: string; size: number; type: string };
   FoundHeader: { name: string; value?: Schemas["FoundData"] | null };
   FoundRecord: {
@@ -1543,7 +1565,12 @@ interface Schemas {
   HostedReplicaPage: { replicas: Array<Schemas["HostedReplica"]>; total: number };
   HostedReplicaRole: "offline" | "out_of_sync" | "copying" | "leader" | "follower";
   JsonOperator: "EQUALS" | "NOT_EQUALS" | "CONTAINS" | "GREATER" | "LESS";
-  LeadersToElect: { partition?: number | null; topic?: string | null; unclean?: boolean };
+  LeadersToElect: {
+    broker?: number | null;
+    partition?: number | null;
+    topic?: string | null;
+    unclean?: boolean;
+  };
   Link: { related: string };
   ListMetadata: { next?: string | null; self: string };
   List_AclData: {
@@ -1872,6 +1899,7 @@ interface Schemas {
   });
   LogLevel: { level: string };
   LoginMethod: "anonymous" | "basic" | "bearer" | "certificate" | "cookie";
+  LogsToAdopt: { topic: string; topic_id: string };
   MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
   Metadata: { resource_name: string; self: string };
   Move: {
@@ -2140,6 +2168,12 @@ interface Schemas {
     scanned_records: number;
   };
   RecordsError: { error: Schemas["Problem"]; partition_id: number };
+  RecoveryStatus: {
+    in_progress: boolean;
+    offline_partitions: number;
+    unchecked_brokers: Array<number>;
+    unknown_logs: Array<Schemas["UnknownLogs"]>;
+  };
   RedriveRequest: {
     max_records?: number | null;
     republish_to?: string | null;
@@ -2352,6 +2386,14 @@ interface Schemas {
     value?: Schemas["Data"] | null;
   };
   UnfinishedState: "unread" | "available" | "locked" | "delayed" | "backing_off" | "blocked" | "dead_lettering";
+  UnknownLogs: {
+    adoptable: boolean;
+    brokers: Array<number>;
+    bytes: Int64;
+    partitions: Array<number>;
+    topic?: string | null;
+    topic_id: string;
+  };
   UpdateConfigRequestData: { value?: string | null };
   UpdatePartitionCountRequestData: { partitions_count: number };
   UpgradeState: "blocked" | "ready" | "finalized";
