@@ -122,6 +122,14 @@ impl Authenticator {
         })
     }
 
+    /// Starts a session for a principal that the caller has verified. Returns the value of
+    /// `Set-Cookie`.
+    pub fn start_session(&self, principal: &Principal, not_after_ms: Option<i64>, is_https: bool) -> String {
+        let now_ms = now_ms();
+        let (value, expires_ms) = self.cookies.issue(principal.name(), None, not_after_ms, now_ms);
+        cookie::set(&value, expires_ms - now_ms, is_https)
+    }
+
     /// Whether the credential is still valid, for a request that runs long.
     pub fn is_current(&self, identity: &Identity) -> bool {
         let user = identity.principal.name();
