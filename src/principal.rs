@@ -12,6 +12,8 @@ const ANONYMOUS: &str = "ANONYMOUS";
 pub struct Principal {
     /// With the prefix, as ACLs name it.
     text: Arc<str>,
+    /// The user for whom a node acts. Only the audit log reads it.
+    initiator: Option<Arc<Principal>>,
 }
 
 impl Principal {
@@ -22,13 +24,22 @@ impl Principal {
 
     /// The principal `User:NAME`. Names are case-sensitive.
     pub(crate) fn user(name: &str) -> Self {
-        Self { text: [USER_PREFIX, name].concat().into() }
+        Self { text: [USER_PREFIX, name].concat().into(), initiator: None }
     }
 
     /// A node of this cluster, which passes every ACL check. No login yields it, and
     /// [`parse`](Self::parse) refuses it, because its type is not `User`.
     pub(crate) fn node() -> Self {
-        Self { text: NODE.into() }
+        Self { text: NODE.into(), initiator: None }
+    }
+
+    /// A [`node`](Self::node) that performs a step of an operation that `initiator` may request.
+    pub(crate) fn node_for(initiator: Self) -> Self {
+        Self { initiator: Some(Arc::new(initiator)), ..Self::node() }
+    }
+
+    pub(crate) fn initiator(&self) -> Option<&Self> {
+        self.initiator.as_deref()
     }
 
     pub(crate) fn is_node(&self) -> bool {

@@ -140,7 +140,8 @@ impl Caller {
         if self.access.is_none() {
             return self.clone();
         }
-        let origin = Origin { principal: Principal::node(), address: self.identity.remote.address };
+        let principal = Principal::node_for(self.identity.principal.clone());
+        let origin = Origin { principal, address: self.identity.remote.address };
         Self { kafka: Arc::new(Kafka::new(origin, self.node.brokers.clone())), ..self.clone() }
     }
 

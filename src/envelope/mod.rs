@@ -62,6 +62,9 @@ pub(crate) struct Dispatched {
 #[derive(Serialize, Deserialize)]
 struct RequestHeader {
     caller: WirePrincipal,
+    /// The name of the user for whom a node acts. Older versions neither send nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    initiator: Option<String>,
     address: IpAddr,
 }
 
@@ -80,14 +83,16 @@ impl From<&Origin> for RequestHeader {
     fn from(Origin { principal, address }: &Origin) -> Self {
         let caller =
             if principal.is_node() { WirePrincipal::Node } else { WirePrincipal::User(principal.name().to_owned()) };
-        Self { caller, address: *address }
+        Self { caller, initiator: principal.initiator().map(|user| user.name().to_owned()), address: *address }
     }
 }
 
 impl From<RequestHeader> for Origin {
     fn from(header: RequestHeader) -> Self {
         let principal = match header.caller {
-            WirePrincipal::Node => Principal::node(),
+            WirePrincipal::Node => {
+                header.initiator.as_deref().map(Principal::user).map_or_else(Principal::node, Principal::node_for)
+            }
             WirePrincipal::User(name) => Principal::user(&name),
         };
         Self { principal, address: header.address }
@@ -174,7 +179,7 @@ mod tests {
     #[test]
     fn no_user_name_becomes_the_node_principal() {
         let users = ["alice", "Node", Principal::node().as_str(), ""].map(Principal::user);
-        for principal in users.into_iter().chain([Principal::node()]) {
+        for principal in users.into_iter().chain([Principal::node(), Principal::node_for(Principal::user("alice"))]) {
             let (origin, envelope) = sealed(principal);
             assert_eq!(Origin::from(unseal::<RequestHeader>(envelope).unwrap().0), origin);
         }

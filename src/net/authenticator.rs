@@ -165,7 +165,11 @@ impl Authenticator {
             _ => LoginKind::Sasl,
         };
         tracing::debug!(peer = %self.info.peer, %principal, mechanism = mechanism.name(), "authenticated");
-        self.record(if is_first { "authenticated" } else { "reauthenticated" }, Some(principal), None);
+        let credential = match &identity.credential {
+            CredentialId::Token(id) => format!("DelegationToken:{id}"),
+            _ => String::new(),
+        };
+        self.record(if is_first { "authenticated" } else { "reauthenticated" }, Some(principal), &credential, None);
         let lifetime = self.server.session_lifetime(mechanism, &identity);
         self.state = State::Established { expires: lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime)) };
         self.identity.send_replace(Some(identity));
@@ -188,16 +192,17 @@ impl Authenticator {
         let ConnectionInfo { peer, listener, .. } = &*self.info;
         let mechanism = self.mechanism.map(Mechanism::name);
         tracing::warn!(%peer, %listener, mechanism, user, reason, "authentication failed");
-        self.record("failed", user.map(Principal::user).as_ref(), Some(reason));
+        self.record("failed", user.map(Principal::user).as_ref(), "", Some(reason));
     }
 
-    fn record(&self, result: &'static str, principal: Option<&Principal>, failure: Option<&str>) {
+    fn record(&self, result: &'static str, principal: Option<&Principal>, credential: &str, failure: Option<&str>) {
         let mechanism = self.mechanism.map_or("none", Mechanism::name);
         metrics::counter!("rookery_net_sasl_logins_total", "mechanism" => mechanism, "result" => result).increment(1);
         let principal = principal.map_or("", Principal::as_str);
-        self.audit.login(
+        self.audit.login_with(
             Actor { principal, address: self.info.peer.ip(), listener: &self.info.listener },
             mechanism,
+            credential,
             failure,
         );
     }

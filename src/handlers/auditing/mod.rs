@@ -68,8 +68,9 @@ fn enabled(handlers: &Handlers) -> Option<&Audit> {
 }
 
 fn begin_items(audit: &Audit, context: &RequestContext, items: &[Item]) -> Result<Change, AuditUnavailable> {
+    let principal = &context.session.principal;
     let actor = Actor {
-        principal: context.session.principal.as_str(),
+        principal: principal.initiator().unwrap_or(principal).as_str(),
         address: context.connection.peer.ip(),
         listener: &context.connection.listener,
     };

@@ -121,10 +121,18 @@ impl Audit {
 
     /// Records a login. `failure` must not contain a secret.
     pub fn login(&self, actor: Actor<'_>, mechanism: &str, failure: Option<&str>) {
+        self.login_with(actor, mechanism, "", failure);
+    }
+
+    /// Like [`Self::login`], with the public name of the credential as the entry's resource.
+    pub fn login_with(&self, actor: Actor<'_>, mechanism: &str, credential: &str, failure: Option<&str>) {
         let Some(log) = &self.0 else { return };
         let outcome = if failure.is_some() { AuditOutcome::Failure } else { AuditOutcome::Success };
         let error = entry::shorten(failure.unwrap_or_default(), entry::TEXT_BYTES_MAX);
-        log.observe(AuditEvent { error, ..AuditEvent::new(AuditKind::Login, outcome, actor, mechanism) });
+        log.observe(AuditEvent {
+            error,
+            ..AuditEvent::new(AuditKind::Login, outcome, actor, mechanism).on(credential, "")
+        });
     }
 
     /// Records that the ACLs deny `operation` on `resource`. `action` names the API or the route.
