@@ -3,7 +3,7 @@
 //! Kafka's broker configs are settings by Kafka's names, also those that do nothing here ([`config_def`]); the table of this file has what only this
 //! broker knows.
 
-use rookery_raft::image::config_def::ConfigType::{Boolean, Int, Long, OneOf, Text};
+use rookery_raft::image::config_def::ConfigType::{Boolean, Int, Long, OneOf, Password, Text};
 use rookery_raft::image::config_def::{self, ConfigDef};
 use rookery_raft::record::ConfigResourceType;
 
@@ -64,6 +64,28 @@ pub const OWN: &[ConfigDef] = &[
         Text,
         "",
         "IP addresses or CIDR ranges whose X-Forwarded-For and X-Forwarded-Proto headers count, comma-separated",
+    ),
+    ConfigDef::setting("http.oidc.issuer", Text, "", "URL of the OpenID Connect provider for the console's login"),
+    ConfigDef::setting("http.oidc.client.id", Text, "", "the console's client id at the OpenID Connect provider"),
+    ConfigDef::setting(
+        "http.oidc.client.secret",
+        Password,
+        "",
+        "the console's client secret, unless it is a public client",
+    ),
+    ConfigDef::setting("http.oidc.user.claim", Text, "sub", "claim of an ID token that holds the user name"),
+    ConfigDef::setting("http.oidc.scopes", Text, "profile,email", "scopes that the console requests besides `openid`"),
+    ConfigDef::setting(
+        "http.oidc.ca.file",
+        Text,
+        "",
+        "CA certificates of the OpenID Connect provider; by default the system's",
+    ),
+    ConfigDef::setting(
+        "oauth.proxy.url",
+        Password,
+        "",
+        "HTTP proxy for a node's HTTPS requests to a JWKS endpoint or an OpenID Connect provider",
     ),
     ConfigDef::setting("http.listener", Text, "127.0.0.1:8090", "HOST:PORT of the HTTP admin API; empty disables it"),
     ConfigDef::setting(
