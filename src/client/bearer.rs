@@ -45,16 +45,16 @@ impl TokenSource {
         if let Some(path) = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
             return Ok(Self::File(path.into()));
         }
-        let mut agent = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0);
-        if url.starts_with("https://") {
+        let config = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0);
+        let agent = if url.starts_with("https://") {
             let property = |name: &str| option(name).or_else(|| get(&name.replacen("ssl.", "https.", 1)));
-            agent = agent.tls_config(ClientTls::new(&property)?.for_http());
+            ClientTls::new(&property)?.http_agent(config.build())
         } else if url.starts_with("http://") {
             // A proxy would see the client secret.
-            agent = agent.proxy(None);
+            config.proxy(None).build().into()
         } else {
             return Err(format!("{URL}: expected an https, http or file URL"));
-        }
+        };
         let required = |name: &str, jaas_name: &str| {
             let java_name = format!("sasl.oauthbearer.client.credentials.{name}");
             let value =
@@ -68,7 +68,7 @@ impl TokenSource {
                 &required("client.secret", "clientSecret")?,
             ),
             scope: get("sasl.oauthbearer.scope").or_else(|| option("scope")),
-            agent: agent.build().into(),
+            agent,
             cached: Mutex::default(),
         }))
     }

@@ -21,10 +21,6 @@ pub fn agent(url: &str, security: &ClientSecurity, timeout: Duration) -> Result<
         .timeout_global(Some(timeout))
         .http_status_as_error(false);
     let is_https = url.starts_with("https://");
-    if is_https {
-        let tls = security.tls.clone().map_or_else(|| ClientTls::new(&|_| None), Ok).map_err(|why| anyhow!(why))?;
-        config = config.tls_config(tls.for_http());
-    }
     let uri = url.parse::<Uri>().unwrap_or_default();
     let is_local = uri.host().is_some_and(is_loopback);
     if is_local {
@@ -40,7 +36,11 @@ pub fn agent(url: &str, security: &ClientSecurity, timeout: Duration) -> Result<
             next.handle(request)
         });
     }
-    Ok(config.build().into())
+    if !is_https {
+        return Ok(config.build().into());
+    }
+    let tls = security.tls.clone().map_or_else(|| ClientTls::new(&|_| None), Ok).map_err(|why| anyhow!(why))?;
+    Ok(tls.http_agent(config.build()))
 }
 
 /// Left to itself, ureq also sends plain HTTP to `HTTPS_PROXY`.

@@ -77,13 +77,13 @@ impl Endpoint {
         let uri = uri.ok_or_else(|| {
             scope.invalid(JWKS_URL, "an https, http or file URL: OAUTHBEARER accepts only signed tokens")
         })?;
-        let mut config = ureq::Agent::config_builder().timeout_global(Some(LOAD_TIMEOUT)).max_redirects(0).proxy(None);
+        let config = ureq::Agent::config_builder().timeout_global(Some(LOAD_TIMEOUT)).max_redirects(0).proxy(None);
         if uri.scheme_str() == Some("https") {
             // As in Kafka, the login module's `ssl.*` options apply to this connection.
             let tls = ClientTls::new(&|name| module.options.get(name).map(|value| value.as_str().to_owned()));
             let tls =
                 tls.map_err(|error| ConfigError::Conflict(format!("TLS for {}: {error}", scope.key(JWKS_URL))))?;
-            config = config.tls_config(tls.for_http());
+            return Ok(Self::Http(tls.http_agent(config.build()), uri));
         }
         Ok(Self::Http(config.build().into(), uri))
     }

@@ -5,6 +5,8 @@ use super::mapping::MappingRules;
 use super::options::TlsOptions;
 use super::store::{self, Store};
 use super::subject::distinguished_name;
+use super::trust::Trust;
+use super::verifier::{self, ClientVerifier};
 use crate::config::{ConfigError, Scope, SecurityProtocol, ServerConfig, definitions};
 use crate::principal::Principal;
 use crate::security::reload::{Content, ReloadStatus};
@@ -178,8 +180,8 @@ impl Acceptor {
         // A silent client gets no TLS state.
         tcp.readable().await?;
         let config = self.loaded.load().config.clone();
-        let stream = self.in_turns(TlsStream::accept(config, tcp)).await?;
-        let Some((rules, der)) = self.rules.as_ref().zip(stream.peer_certificate()) else {
+        let (stream, path) = verifier::observe(self.in_turns(TlsStream::accept(config, tcp))).await?;
+        let Some((rules, der)) = self.rules.as_ref().zip(path.first()) else {
             return Ok(Accepted { stream, principal: None });
         };
         let certificate = store::parse(der).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
@@ -265,10 +267,13 @@ impl Loaded {
         } else {
             // Kafka falls back to the public CAs, any of which could then name a principal.
             let truststore = options.truststore.as_ref().ok_or("ssl.client.auth needs ssl.truststore.location")?;
-            let roots = store::roots(&truststore.trusted(&contents.truststore)?);
-            let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), options.provider.clone());
-            let builder = if client_auth == ClientAuth::Requested { builder.allow_unauthenticated() } else { builder };
-            builder.build().map_err(|error| error.to_string())?
+            let trust = Arc::new(Trust::new(truststore.trusted(&contents.truststore)?));
+            Arc::new(ClientVerifier {
+                issuer_names: trust.issuer_names(),
+                trust,
+                is_mandatory: client_auth == ClientAuth::Required,
+                algorithms: options.provider.signature_verification_algorithms,
+            })
         };
         let mut config = rustls::ServerConfig::builder_with_provider(options.provider.clone())
             .with_protocol_versions(&options.versions)

@@ -3,9 +3,10 @@
 //! | file | job |
 //! |---|---|
 //! | `acceptor` | the server side of one listener: handshakes, reload, expiry |
-//! | `client` | the client side, for the command line and for JWKS endpoints |
+//! | `client`, `https` | the client side, for the command line and for JWKS endpoints |
 //! | `unverified` | TLS for the peer port, where the cluster secret replaces certificates |
 //! | `options`, `store` | the settings of both sides; PEM and PKCS12 stores |
+//! | `trust`, `verifier`, `x509` | what a truststore admits; adapters for rustls and AWS-LC |
 //! | `subject`, `mapping` | from a client certificate to a principal |
 //! | `stream` | the encrypted stream and its buffers |
 //! | `authority` | issues certificates for `rookery security` |
@@ -16,6 +17,7 @@
 mod acceptor;
 pub(crate) mod authority;
 mod client;
+mod https;
 mod mapping;
 mod options;
 mod store;
@@ -23,7 +25,10 @@ mod stream;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod unverified;
+mod verifier;
+mod x509;
 
 pub(crate) use acceptor::{Accepted, Acceptor, Acceptors, HandshakeError};
 pub(crate) use client::ClientTls;

@@ -4,12 +4,12 @@
 //! PKCS12 since Java 9, also into files named `.jks`.
 
 use super::subject::distinguished_name;
+use super::x509::Certificate;
 use crate::config::{Secret, text};
 use crate::security::reload::{self, Content};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use p12_keystore::Pkcs12Archive;
-use rustls::RootCertStore;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -40,7 +40,6 @@ pub(super) struct Store {
 
 /// A private key and its certificate chain, the key's own certificate first.
 pub(super) struct Identity {
-    pub key: PrivateKeyDer<'static>,
     pub certified: CertifiedKey,
     /// When the first certificate of the chain expires, in seconds since the Unix epoch.
     pub expires: i64,
@@ -69,12 +68,10 @@ impl Store {
         self.decode(contents).and_then(Entries::into_identity).map_err(|why| self.error(&why))
     }
 
-    pub fn trusted(&self, contents: &[Content]) -> Result<Vec<CertificateDer<'static>>, String> {
+    pub fn trusted(&self, contents: &[Content]) -> Result<Vec<Certificate>, String> {
         let certificates = self.decode(contents).map_err(|why| self.error(&why))?.certificates;
-        if certificates.is_empty() || roots(&certificates).len() < certificates.len() {
-            return Err(self.error("it has no certificate, or a malformed one"));
-        }
-        Ok(certificates)
+        let parsed: Option<Vec<_>> = certificates.iter().map(|der| Certificate::parse(der)).collect();
+        parsed.filter(|all| !all.is_empty()).ok_or_else(|| self.error("it has no certificate, or a malformed one"))
     }
 
     fn error(&self, why: &str) -> String {
@@ -177,7 +174,7 @@ impl Entries {
         if chain.is_empty() {
             return Err("no certificate matches the private key".to_owned());
         }
-        Ok(Identity { key, certified: CertifiedKey::new(chain, signer), expires })
+        Ok(Identity { certified: CertifiedKey::new(chain, signer), expires })
     }
 }
 
@@ -193,11 +190,4 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, &'static str> {
     x509_parser::parse_x509_certificate(der)
         .map(|(_, certificate)| certificate)
         .map_err(|_| "a certificate is malformed")
-}
-
-/// Leaves out malformed certificates.
-pub(super) fn roots(certificates: &[CertificateDer<'static>]) -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.iter().cloned());
-    roots
 }

@@ -5,7 +5,7 @@
 //! number of them. Vectored writes are packed into full records and sent together.
 
 use bytes::{Buf, BytesMut};
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -42,10 +42,6 @@ impl TlsStream {
         let mut stream = Box::pin(TlsConnector::from(config).connect(name, Socket::new(tcp))).await?;
         stream.get_mut().1.set_buffer_limit(Some(WRITE_BYTES_MAX));
         Ok(Self(Box::new(stream.into())))
-    }
-
-    pub(super) fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
-        self.0.get_ref().1.peer_certificates()?.first()
     }
 
     /// A value that only the two ends of this connection share (RFC 9266).

@@ -1,5 +1,7 @@
 //! TLS between a listener and a client, over loopback.
 
+mod vouching;
+
 use super::authority::Authority;
 use super::store::{Input, Store};
 use super::*;
@@ -99,17 +101,9 @@ async fn a_trusted_client_certificate_names_the_principal() {
 
 #[tokio::test]
 async fn an_expired_client_certificate_gets_the_standard_alert() {
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
     let own = pki();
     let acceptor = listener(&[(KEY, &own.server), (TRUSTED, &own.ca), REQUIRED]).unwrap();
-    let [ca, expired] = [&own.ca, &own.expired].map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap());
-    let key = PrivateKeyDer::from_pem_slice(own.expired.as_bytes()).unwrap();
-    let builder = rustls::ClientConfig::builder_with_provider(options::provider().into());
-    let config = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(store::roots(&[ca]));
-    let config = Arc::new(config.with_client_auth_cert(vec![expired], key).unwrap());
-    let (near, far) = sockets().await;
-    let (client, server) =
-        tokio::join!(TlsStream::connect(config, "localhost".try_into().unwrap(), near), acceptor.accept(far));
+    let (client, server) = vouching::present(&acceptor, &own.expired, &own.expired, &rustls::version::TLS13).await;
     assert!(server.is_err_and(|error| error.is_refusal()));
     assert!(client.unwrap().read_u8().await.unwrap_err().to_string().contains("CertificateExpired"));
 }
@@ -253,8 +247,9 @@ fn damaged_pem_and_subjects_never_panic() {
     for _ in 0..1000 {
         let mut contents = store.read().unwrap();
         *contents[0].choose_mut(&mut rng).unwrap() = *b"-\n=\xFFAQZaz09+".choose(&mut rng).unwrap();
-        for der in store.trusted(&contents).unwrap_or_default() {
-            names.extend(store::parse(&der).map(|certificate| subject::distinguished_name(certificate.subject())));
+        for entry in store.trusted(&contents).unwrap_or_default() {
+            names
+                .extend(store::parse(&entry.der).map(|certificate| subject::distinguished_name(certificate.subject())));
         }
     }
     assert!(names.len() > 20);

@@ -1,7 +1,7 @@
 //! TLS 1.3 that encrypts but authenticates neither end. The caller must authenticate the
 //! [channel binding](TlsStream::channel_binding) before it trusts the connection.
 
-use super::client::AnyHost;
+use super::verifier::ServerVerifier;
 use super::{TlsStream, options};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::client::Resumption;
@@ -30,7 +30,8 @@ impl UnverifiedTls {
             .with_no_client_auth()
             .with_single_cert(vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
         server.send_tls13_tickets = 0;
-        let verifier = AnyHost { roots: None, algorithms: provider.signature_verification_algorithms };
+        let verifier =
+            ServerVerifier { trust: None, checks_host: false, algorithms: provider.signature_verification_algorithms };
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
