@@ -286,6 +286,7 @@ fn router(
         bounds,
     };
     let routes = Router::from(openapi::routes())
+        .layer(middleware::from_fn(access::auditing::record))
         .layer(middleware::from_fn_with_state((bounds, memory.clone()), bounds::whole_body))
         .layer(middleware::from_fn_with_state(memory, memory::count_answer))
         .layer(middleware::from_fn_with_state(callers, access::control));

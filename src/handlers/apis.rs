@@ -22,6 +22,12 @@ macro_rules! apis {
             }
         }
 
+        /// A pattern for the requests that have no handler.
+        macro_rules! unsupported_request {
+            () => { $(RequestKind::$unsupported(_))|* };
+        }
+        pub(super) use unsupported_request;
+
         /// Runs the request's handler.
         pub async fn call(handlers: &Handlers, context: &mut RequestContext, request: RequestKind) -> Outcome {
             match request {

@@ -38,7 +38,7 @@ const MODULES: &[&str] = &[
 ];
 
 /// Kafka's levels. No event here is more severe than an error, so FATAL logs nothing.
-const LEVELS: [(&str, LevelFilter); 6] = [
+pub(super) const LEVELS: [(&str, LevelFilter); 6] = [
     ("FATAL", LevelFilter::OFF),
     ("ERROR", LevelFilter::ERROR),
     ("WARN", LevelFilter::WARN),

@@ -2,7 +2,8 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | this one | the middleware: authenticate, authorize, audit |
+//! | this one | the middleware: authenticate and authorize |
+//! | `auditing` | what the audit log records for each route |
 //! | `table` | the operation of each route |
 //! | `freshness` | the metadata that each route needs |
 //! | `client` | the client's connection and address, also behind a proxy |
@@ -18,9 +19,9 @@
 //! 3. Wrong credentials never fall back to another identity.
 //! 4. Until a node has caught up with the metadata, its ACLs and users may be outdated. It then
 //!    serves only diagnostics, which an operator needs when there is no quorum.
-//! 5. A change that runs as the node is recorded in the audit log under its caller, or refused.
-//! 6. Until a node has caught up, no route says that something does not exist.
+//! 5. Until a node has caught up, no route says that something does not exist.
 
+pub mod auditing;
 mod client;
 mod cookie;
 mod freshness;
@@ -95,15 +96,8 @@ async fn admit(callers: &Arc<Callers>, head: &mut Parts) -> Result<Caller, Probl
     if Freshness::of(route.as_str()).check(caller.view())? {
         head.extensions.insert(OutdatedMetadata);
     }
-    if is_as_node && method != Method::GET {
-        head.extensions.insert(AuditedChange);
-    }
     Ok(if is_as_node { caller.acting_as_node() } else { caller })
 }
-
-/// Marks a request that the Kafka handlers would not record under its caller.
-#[derive(Clone)]
-struct AuditedChange;
 
 /// Marks a request whose route reads metadata from before this node's start.
 #[derive(Clone)]
@@ -111,16 +105,8 @@ struct OutdatedMetadata;
 
 async fn run(caller: Caller, mut request: Request, next: Next) -> Result<Response, Problem> {
     let is_outdated = request.extensions().get::<OutdatedMetadata>().is_some();
-    let security = caller.security().ok().filter(|_| request.extensions().get::<AuditedChange>().is_some());
-    let change = security
-        .map(|security| security.audit.begin_change(caller.identity().actor(), caller.route(), request.uri().path()));
-    let change = change.transpose().map_err(|error| Problem::unavailable(error.to_string()))?;
     request.extensions_mut().insert(caller);
     let response = next.run(request).await;
-    // After a server error, such as a timeout, the outcome stays unknown.
-    if let Some(change) = change.filter(|_| !response.status().is_server_error()) {
-        change.finish((!response.status().is_success()).then(|| response.status().to_string()).as_deref());
-    }
     if is_outdated {
         freshness::check_outdated_response(response.status())?;
     }

@@ -52,6 +52,7 @@ pub fn rule(method: &str, route: &str) -> Option<Rule> {
 
 fn admin(method: &str, route: &str) -> Option<Rule> {
     Some(match (method, route) {
+        ("GET", "login/oidc") | ("POST", "login/oidc/start" | "login/oidc/finish") => Public,
         ("GET", "whoami") | ("POST", "login" | "logout") => Session,
         ("GET", "cluster" | "brokers" | "events" | "health" | "quorum" | "storage" | "scrub" | "log/level")
         | ("GET", "reassignments" | "upgrade" | "blocking-transactions" | "security" | "quorum/recovery")

@@ -26,7 +26,8 @@ fn every_route_has_a_rule() {
         for method in item.as_object().unwrap().keys().filter(|key| *key != "parameters") {
             let rule = table::rule(&method.to_uppercase(), route);
             assert!(rule.is_some(), "add {method} {route} to admin/access/table.rs");
-            assert_eq!(rule == Some(Rule::Public), route.starts_with("/health/"), "{route}");
+            let is_public = route.starts_with("/health/") || route.starts_with("/admin/v1/login/oidc");
+            assert_eq!(rule == Some(Rule::Public), is_public, "{route}");
         }
     }
 }

@@ -297,7 +297,7 @@ async fn current_offsets(caller: &Caller, group: &Group) -> Result<Offsets, Clie
     group.committed(caller).await
 }
 
-/// Brokers do not audit OffsetCommit, which every consumer sends. `changes` are sorted.
+/// The broker's entry for OffsetCommit lacks the old offsets. `changes` are sorted.
 async fn commit_audited(caller: &Caller, group: &Group, changes: &[OffsetChange]) -> Result<(), Problem> {
     let resource = format!("Group:{}", group.id);
     let mut entries = Vec::new();

@@ -3,14 +3,24 @@
 //! This runs after authorization, which records its own denials, so a client without permissions
 //! cannot fill the queue. `requests.rs` copies selected fields and never prints a whole request,
 //! which may hold passwords or tokens (CVE-2026-33558). `responses.rs` finds the results.
+//!
+//! `requests::decide` has no default, so an API with a handler and no decision does not compile.
+//!
+//! # Resets of offsets
+//!
+//! A reset is an OffsetCommit from outside the group, exactly like that of a consumer that assigns
+//! its own partitions. Only a client's first such commits to a group are recorded. Its count starts
+//! again when it describes the group, which tools do before a reset and consumers never do.
 
 mod requests;
 mod responses;
 
-use super::Handlers;
 use super::context::RequestContext;
 use super::outcome::{Completion, Outcome};
-use crate::security::audit::{Actor, Audit, AuditUnavailable, Change};
+use super::{Handlers, delegation_tokens};
+use crate::coordinator::transaction::TransactionState;
+use crate::security::audit::{Actor, Audit, AuditUnavailable, Change, SeriesId};
+use requests::Decision;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::{ApiKey, RequestKind, ResponseKind};
 
@@ -39,18 +49,65 @@ pub(super) struct AuditedRequest {
 }
 
 /// `None` if the request is not audited. After an error it must not run.
-pub(super) fn begin(
+pub(super) async fn begin(
     handlers: &Handlers,
-    context: &RequestContext,
+    context: &mut RequestContext,
     request: &RequestKind,
 ) -> Result<Option<AuditedRequest>, AuditUnavailable> {
     let Some(audit) = enabled(handlers) else { return Ok(None) };
-    let items = requests::items(handlers, request);
+    // The futures are boxed, so that Produce does not pay for their size.
+    let items = match requests::decide(handlers, request) {
+        Decision::NoChange => return Ok(None),
+        Decision::Changes(items) => items,
+        Decision::TokenChange { hmac, period_ms } => {
+            let issuer = delegation_tokens::issuer(handlers, context);
+            let id = match issuer {
+                Ok(issuer) => Box::pin(delegation_tokens::find(handlers, issuer, hmac)).await.unwrap_or_default(),
+                Err(_) => String::new(),
+            };
+            vec![Item::new("DelegationToken", &id, format!("period_ms={period_ms}"))]
+        }
+        Decision::MemberRemoval(item) => return Ok(Some(begin_client_change(audit, context, item, None))),
+        Decision::Fencing(id) => {
+            let aborted = Box::pin(open_transaction(handlers, id)).await;
+            return Ok(aborted.map(|item| begin_client_change(audit, context, item, None)));
+        }
+        Decision::OutsideCommit(commit) => {
+            let series = commit_series(context, &commit.group_id);
+            let item = (!audit.is_routine(series)).then(|| requests::committed_offsets(handlers, commit));
+            return Ok(item.map(|item| begin_client_change(audit, context, item, Some(series))));
+        }
+        Decision::GroupInspection(groups) => {
+            groups.iter().for_each(|group| audit.restart_series(commit_series(context, group)));
+            return Ok(None);
+        }
+    };
     if items.is_empty() {
         return Ok(None);
     }
     let change = begin_items(audit, context, &items)?;
     Ok(Some(AuditedRequest { change, keys: items.into_iter().map(|item| item.key).collect() }))
+}
+
+fn commit_series(context: &RequestContext, group: &str) -> SeriesId {
+    SeriesId::of((actor(context), context.client_id.as_deref(), group))
+}
+
+async fn open_transaction(handlers: &Handlers, id: &str) -> Option<Item> {
+    let metadata = handlers.transactions().ok()?.describe(id).await.ok()?;
+    let detail = format!("abort producer_id={} epoch={}", metadata.producer.id, metadata.producer.epoch);
+    (metadata.state == TransactionState::Ongoing).then(|| Item::new("TransactionalId", id, detail))
+}
+
+fn begin_client_change(
+    audit: &Audit,
+    context: &RequestContext,
+    item: Item,
+    series: Option<SeriesId>,
+) -> AuditedRequest {
+    let action = context.api.map_or("", ApiKey::name);
+    let change = audit.begin_client_change(actor(context), action, &item.resource, &item.detail, series);
+    AuditedRequest { change, keys: vec![item.key] }
 }
 
 pub(super) fn begin_auto_creation(
@@ -67,15 +124,18 @@ fn enabled(handlers: &Handlers) -> Option<&Audit> {
     handlers.security.as_ref().map(|security| &security.audit).filter(|audit| audit.is_enabled())
 }
 
-fn begin_items(audit: &Audit, context: &RequestContext, items: &[Item]) -> Result<Change, AuditUnavailable> {
+fn actor(context: &RequestContext) -> Actor<'_> {
     let principal = &context.session.principal;
-    let actor = Actor {
+    Actor {
         principal: principal.initiator().unwrap_or(principal).as_str(),
         address: context.connection.peer.ip(),
         listener: &context.connection.listener,
-    };
+    }
+}
+
+fn begin_items(audit: &Audit, context: &RequestContext, items: &[Item]) -> Result<Change, AuditUnavailable> {
     let items = items.iter().map(|item| (item.resource.as_str(), item.detail.as_str()));
-    audit.begin_changes(actor, context.api.map_or("", ApiKey::name), items)
+    audit.begin_changes(actor(context), context.api.map_or("", ApiKey::name), items)
 }
 
 impl AuditedRequest {
@@ -92,7 +152,7 @@ impl AuditedRequest {
             }
             ResponseKind::DeleteAcls(response) => {
                 for (index, result) in response.filter_results.iter().enumerate() {
-                    self.change.add_detail(index, &format!("deleted={}", result.matching_acls.len()));
+                    self.change.add_detail(index, &requests::deleted_acls(&result.matching_acls));
                 }
             }
             _ => {}

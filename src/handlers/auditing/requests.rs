@@ -1,13 +1,18 @@
-//! What each administrative request changes.
+//! The decision for every API: whether a request is a change, and what it changes.
 
 use super::Item;
 use crate::handlers::Handlers;
+use crate::handlers::apis::unsupported_request;
+use crate::handlers::broker_loggers::LEVELS;
+use crate::security::audit::CHANGE_TEXT_BYTES_MAX;
+use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::alter_client_quotas::RequestEntryData;
 use rookery_protocol::messages::create_acls::AclCreation;
 use rookery_protocol::messages::create_topics::CreatableTopic;
-use rookery_protocol::messages::delete_acls::DeleteAclsFilter;
+use rookery_protocol::messages::delete_acls::{DeleteAclsFilter, DeleteAclsMatchingAcl};
+use rookery_protocol::messages::leave_group::MemberIdentity;
 use rookery_protocol::messages::{
-    AlterUserScramCredentialsRequest, DeleteTopicsRequest, ElectLeadersRequest, RequestKind,
+    AlterUserScramCredentialsRequest, DeleteTopicsRequest, ElectLeadersRequest, OffsetCommitRequest, RequestKind,
 };
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::config_def::{self, ConfigType};
@@ -16,10 +21,30 @@ use rookery_raft::record::{
 };
 use std::fmt::Debug;
 
-/// Empty if the request changes nothing, or only records, offsets and group membership.
-pub(super) fn items(handlers: &Handlers, request: &RequestKind) -> Vec<Item> {
+/// The default reason of Java's `Admin.removeMembersFromConsumerGroup`.
+const ADMIN_LEAVE_REASON: &str = "member was removed by an admin";
+
+pub(super) enum Decision<'a> {
+    NoChange,
+    Changes(Vec<Item>),
+    /// The HMAC is the token's password, so the entry shows the token's id instead.
+    TokenChange {
+        hmac: &'a [u8],
+        period_ms: i64,
+    },
+    /// A change, but a static member may also leave in this way.
+    MemberRemoval(Item),
+    /// A change if this transactional id has an open transaction, which the request aborts.
+    Fencing(&'a str),
+    /// A reset of offsets, unless it is a consumer's routine.
+    OutsideCommit(&'a OffsetCommitRequest),
+    /// No change, but a reset of these groups may follow.
+    GroupInspection(&'a [SmolStr]),
+}
+
+pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decision<'a> {
     use RequestKind::*;
-    match request {
+    Decision::Changes(match request {
         CreateTopics(r) if !r.validate_only => each(&r.topics, new_topic),
         DeleteTopics(r) => deleted_topics(handlers, r),
         CreatePartitions(r) if !r.validate_only => {
@@ -49,15 +74,20 @@ pub(super) fn items(handlers: &Handlers, request: &RequestKind) -> Vec<Item> {
             r.owner_principal_name.as_deref().filter(|name| !name.is_empty()).unwrap_or("(caller)"),
             list(&r.renewers, |renewer| renewer.principal_name.to_string())
         )),
-        RenewDelegationToken(r) => token(format!("period_ms={}", r.renew_period_ms)),
-        ExpireDelegationToken(r) => token(format!("period_ms={}", r.expiry_time_period_ms)),
+        RenewDelegationToken(r) => return Decision::TokenChange { hmac: &r.hmac, period_ms: r.renew_period_ms },
+        ExpireDelegationToken(r) => return Decision::TokenChange { hmac: &r.hmac, period_ms: r.expiry_time_period_ms },
         DeleteGroups(r) => each(&r.groups_names, |name| Item::new("Group", name, String::new())),
-        OffsetDelete(r) => offsets(&r.group_id, list(&r.topics, |t| t.name.to_string())),
-        AlterShareGroupOffsets(r) => offsets(&r.group_id, list(&r.topics, |t| t.topic_name.to_string())),
-        DeleteShareGroupOffsets(r) => offsets(&r.group_id, list(&r.topics, |t| t.topic_name.to_string())),
+        OffsetDelete(r) => vec![offsets(&r.group_id, &r.topics, |t| {
+            format!("{} partitions=[{}]", t.name, list(&t.partitions, |p| p.partition_index.to_string()))
+        })],
+        AlterShareGroupOffsets(r) => vec![offsets(&r.group_id, &r.topics, |t| {
+            format!("{} {}", t.topic_name, list(&t.partitions, |p| format!("{}={}", p.partition_index, p.start_offset)))
+        })],
+        DeleteShareGroupOffsets(r) => vec![offsets(&r.group_id, &r.topics, |t| t.topic_name.to_string())],
         WriteTxnMarkers(r) => each(&r.markers, |marker| {
             let topics = list(&marker.topics, |t| format!("{}={:?}", t.name, t.partition_indexes));
-            Item::new("Producer", &marker.producer_id.to_string(), topics)
+            let result = if marker.transaction_result { "commit" } else { "abort" };
+            Item::new("Producer", &marker.producer_id.to_string(), format!("{result} {topics}"))
         }),
         UpdateFeatures(r) if !r.validate_only => {
             each(&r.feature_updates, |u| Item::new("Feature", &u.feature, format!("level={}", u.max_version_level)))
@@ -65,8 +95,77 @@ pub(super) fn items(handlers: &Handlers, request: &RequestKind) -> Vec<Item> {
         AddRaftVoter(r) => node(r.voter_id),
         RemoveRaftVoter(r) => node(r.voter_id),
         UnregisterBroker(r) => node(r.broker_id),
-        _ => Vec::new(),
-    }
+        OffsetCommit(r) if r.generation_id_or_member_epoch < 0 => return Decision::OutsideCommit(r),
+        DescribeGroups(r) => return Decision::GroupInspection(&r.groups),
+        ConsumerGroupDescribe(r) => return Decision::GroupInspection(&r.group_ids),
+        StreamsGroupDescribe(r) => return Decision::GroupInspection(&r.group_ids),
+        InitProducerId(r) if r.producer_id < 0 => {
+            return r.transactional_id.as_deref().map_or(Decision::NoChange, Decision::Fencing);
+        }
+        LeaveGroup(r) if r.members.iter().any(is_removed) => {
+            let members = list(&r.members, |m| m.group_instance_id.as_ref().unwrap_or(&m.member_id).to_string());
+            return Decision::MemberRemoval(Item::new("Group", &r.group_id, format!("members=[{members}]")).keyed(""));
+        }
+        // With `validate_only`.
+        AlterClientQuotas(_)
+        | AlterConfigs(_)
+        | CreatePartitions(_)
+        | CreateTopics(_)
+        | IncrementalAlterConfigs(_)
+        | UpdateFeatures(_) => return Decision::NoChange,
+        // Their handlers record the topics that they create.
+        Metadata(_) | StreamsGroupHeartbeat(_) => return Decision::NoChange,
+        // A broker has one log directory, so nothing moves.
+        AlterReplicaLogDirs(_) => return Decision::NoChange,
+        // `net::authenticator` records logins.
+        SaslAuthenticate(_) | SaslHandshake(_) => return Decision::NoChange,
+        // The work of producers and consumers.
+        AddOffsetsToTxn(_)
+        | AddPartitionsToTxn(_)
+        | ConsumerGroupHeartbeat(_)
+        | EndTxn(_)
+        | Fetch(_)
+        | Heartbeat(_)
+        | InitProducerId(_)
+        | JoinGroup(_)
+        | LeaveGroup(_)
+        | OffsetCommit(_)
+        | Produce(_)
+        | ShareAcknowledge(_)
+        | ShareFetch(_)
+        | ShareGroupHeartbeat(_)
+        | SyncGroup(_)
+        | TxnOffsetCommit(_) => return Decision::NoChange,
+        // Reads.
+        ApiVersions(_)
+        | DescribeAcls(_)
+        | DescribeClientQuotas(_)
+        | DescribeCluster(_)
+        | DescribeConfigs(_)
+        | DescribeDelegationToken(_)
+        | DescribeLogDirs(_)
+        | DescribeProducers(_)
+        | DescribeQuorum(_)
+        | DescribeShareGroupOffsets(_)
+        | DescribeTopicPartitions(_)
+        | DescribeTransactions(_)
+        | DescribeUserScramCredentials(_)
+        | FindCoordinator(_)
+        | ListConfigResources(_)
+        | ListGroups(_)
+        | ListOffsets(_)
+        | ListPartitionReassignments(_)
+        | ListTransactions(_)
+        | OffsetFetch(_)
+        | OffsetForLeaderEpoch(_)
+        | ShareGroupDescribe(_) => return Decision::NoChange,
+        unsupported_request!() => return Decision::NoChange,
+    })
+}
+
+/// A member that leaves by itself sends its member id.
+fn is_removed(member: &MemberIdentity) -> bool {
+    member.member_id.is_empty() || member.reason.as_deref() == Some(ADMIN_LEAVE_REASON)
 }
 
 fn each<T>(entries: &[T], item: impl Fn(&T) -> Item) -> Vec<Item> {
@@ -78,8 +177,19 @@ fn numbered<T>(entries: &[T], item: impl Fn(&T) -> Item) -> Vec<Item> {
     entries.iter().enumerate().map(|(index, entry)| item(entry).keyed(index)).collect()
 }
 
+/// Ends where the entry would cut it.
 fn list<T>(entries: &[T], text: impl Fn(&T) -> String) -> String {
-    entries.iter().map(text).collect::<Vec<_>>().join(" ")
+    let mut list = String::new();
+    for entry in entries {
+        if list.len() > CHANGE_TEXT_BYTES_MAX {
+            break;
+        }
+        if !list.is_empty() {
+            list.push(' ');
+        }
+        list.push_str(&text(entry));
+    }
+    list
 }
 
 fn topic(name: &str, detail: String) -> Item {
@@ -90,13 +200,21 @@ fn node(id: i32) -> Vec<Item> {
     vec![Item::new("Node", &id.to_string(), String::new())]
 }
 
-/// A request identifies its token only by the HMAC, which is its password.
+/// Only the response has the id of a new token.
 fn token(detail: String) -> Vec<Item> {
     vec![Item { key: String::new(), resource: "DelegationToken".to_owned(), detail }]
 }
 
-fn offsets(group: &str, topics: String) -> Vec<Item> {
-    vec![Item::new("Group", group, format!("topics=[{topics}]")).keyed("")]
+fn offsets<T>(group: &str, topics: &[T], text: impl Fn(&T) -> String) -> Item {
+    Item::new("Group", group, list(topics, |topic| format!("topic={}", text(topic)))).keyed("")
+}
+
+pub(super) fn committed_offsets(handlers: &Handlers, request: &OffsetCommitRequest) -> Item {
+    let image = handlers.broker.image();
+    offsets(&request.group_id, &request.topics, |t| {
+        let name = image.topics.by_id(TopicId(t.topic_id)).map_or(t.name.as_str(), |known| &*known.name);
+        format!("{name} {}", list(&t.partitions, |p| format!("{}={}", p.partition_index, p.committed_offset)))
+    })
 }
 
 fn new_topic(new: &CreatableTopic) -> Item {
@@ -139,12 +257,13 @@ fn configs(resource_type: i8, name: &str, detail: String) -> Item {
     Item::new(type_name, name, detail).keyed(format!("{resource_type}:{name}"))
 }
 
-/// Shows a value only if its config is known not to be a password.
+/// Shows a value only if its config is known not to be a password, or if it is a log level.
 fn config(name: &str, operation: i8, value: Option<&str>) -> String {
     let definition = [ConfigResourceType::Topic, ConfigResourceType::Broker, ConfigResourceType::Group]
         .into_iter()
         .find_map(|kind| config_def::definition(kind, name));
-    let is_public = definition.is_some_and(|definition| !matches!(definition.kind, ConfigType::Password));
+    let is_level = LEVELS.iter().any(|(level, _)| value == Some(*level));
+    let is_public = definition.map_or(is_level, |definition| !matches!(definition.kind, ConfigType::Password));
     let value = if is_public { value.unwrap_or_default().trim() } else { "[hidden]" };
     match operation {
         1 => format!("-{name}"),
@@ -164,6 +283,22 @@ fn new_acl(acl: &AclCreation) -> Item {
         operation: acl.operation,
         permission_type: acl.permission_type,
     })
+}
+
+pub(super) fn deleted_acls(acls: &[DeleteAclsMatchingAcl]) -> String {
+    let shown = list(acls, |acl| {
+        let Item { resource, detail, .. } = new_acl(&AclCreation {
+            resource_type: acl.resource_type,
+            resource_name: acl.resource_name.clone(),
+            resource_pattern_type: acl.pattern_type,
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        });
+        format!("[{resource} {detail}]")
+    });
+    format!("deleted={} {shown}", acls.len())
 }
 
 fn acl_filter(filter: &DeleteAclsFilter) -> Item {
@@ -216,5 +351,6 @@ mod tests {
             assert_eq!(config(name, 0, Some("hunter2")), format!("{name}=[hidden]"));
         }
         assert_eq!(config("retention.ms", 0, Some("5")), "retention.ms=5");
+        assert_eq!(config("rookery.net", 0, Some("FATAL")), "rookery.net=FATAL");
     }
 }

@@ -5,6 +5,9 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ResponseKind;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A coordinator returns the second when its write times out.
+const TIMEOUTS: [ErrorCode; 2] = [ErrorCode::RequestTimedOut, ErrorCode::CoordinatorNotAvailable];
+
 #[derive(Default)]
 pub(super) struct Results {
     /// The response's own error code, if it has that field.
@@ -25,7 +28,9 @@ impl Results {
         let codes = own.cloned().unwrap_or_else(|| self.overall.into_iter().collect());
         let error = codes.iter().find(|code| **code != 0);
         let outcome = match error {
-            _ if codes.is_empty() || codes.contains(&ErrorCode::RequestTimedOut.code()) => AuditOutcome::Unknown,
+            _ if codes.is_empty() || TIMEOUTS.iter().any(|error| codes.contains(&error.code())) => {
+                AuditOutcome::Unknown
+            }
             None => AuditOutcome::Success,
             Some(_) if codes.contains(&0) => AuditOutcome::Partial,
             Some(_) => AuditOutcome::Failure,
@@ -72,6 +77,8 @@ impl Results {
             AlterClientQuotas(r) => self.add_numbered(codes!(r.entries)),
             AlterUserScramCredentials(r) => r.results.iter().for_each(|of| self.add(&of.user, [of.error_code])),
             DeleteGroups(r) => r.results.iter().for_each(|group| self.add(&group.group_id, [group.error_code])),
+            LeaveGroup(r) => self.add("", codes!(r.members)),
+            OffsetCommit(r) => self.add("", r.topics.iter().flat_map(|t| codes!(t.partitions))),
             OffsetDelete(r) => self.add("", r.topics.iter().flat_map(|t| codes!(t.partitions))),
             AlterShareGroupOffsets(r) => self.add("", r.responses.iter().flat_map(|t| codes!(t.partitions))),
             DeleteShareGroupOffsets(r) => self.add("", codes!(r.responses)),
@@ -92,6 +99,10 @@ fn overall_code(response: &ResponseKind) -> Option<i16> {
         CreateDelegationToken(r) => r.error_code,
         RenewDelegationToken(r) => r.error_code,
         ExpireDelegationToken(r) => r.error_code,
+        // The abort has begun, and the client repeats the request until it is complete.
+        InitProducerId(r) if r.error_code == ErrorCode::ConcurrentTransactions.code() => ErrorCode::None.code(),
+        InitProducerId(r) => r.error_code,
+        LeaveGroup(r) => r.error_code,
         OffsetDelete(r) => r.error_code,
         AlterShareGroupOffsets(r) => r.error_code,
         DeleteShareGroupOffsets(r) => r.error_code,
@@ -118,6 +129,7 @@ mod tests {
             (Some(invalid), vec![ok], Failure),
             (None, vec![ok, invalid], Partial),
             (None, vec![invalid, late], Unknown),
+            (None, vec![ErrorCode::CoordinatorNotAvailable.code()], Unknown),
             (None, vec![], Unknown),
         ] {
             let mut results = Results { overall, ..Default::default() };

@@ -90,7 +90,7 @@ pub(super) async fn call(handlers: &Handlers, context: &mut RequestContext, mut 
         Some(Ruling::Amend(amendment)) => Some(amendment),
         Some(Ruling::Refuse(response)) => return Outcome::Done(Completion::response(response)),
     };
-    let audited = match auditing::begin(handlers, context, &request) {
+    let audited = match auditing::begin(handlers, context, &request).await {
         Ok(audited) => audited,
         Err(error) => return Outcome::Done(Completion::Close(error.to_string())),
     };

@@ -1,9 +1,9 @@
 //! An administrative change that is running, and whose entries have space in the queue.
 
-use super::entry::{TEXT_BYTES_MAX, shorten};
-use super::{Actor, Audit, AuditEvent, AuditKind, AuditLog, AuditOutcome};
-use std::mem::take;
+use super::entry::{CHANGE_TEXT_BYTES_MAX, TEXT_BYTES_MAX, shorten};
+use super::{Actor, Audit, AuditEvent, AuditKind, AuditLog, AuditOutcome, SeriesId};
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The change must not run.
 #[derive(Debug, thiserror::Error)]
@@ -15,16 +15,14 @@ pub(crate) struct AuditUnavailable;
 pub(crate) struct Change {
     log: Option<Arc<AuditLog>>,
     events: Vec<AuditEvent>,
-    reserved_bytes: usize,
+    /// `None` if the queue had no space, and the change runs anyway.
+    reserved_bytes: Option<usize>,
+    series: Option<SeriesId>,
 }
 
 impl Audit {
     /// Call this after authorization and before the change takes effect.
-    pub fn begin_change(&self, actor: Actor<'_>, action: &str, resource: &str) -> Result<Change, AuditUnavailable> {
-        self.begin_changes(actor, action, [(resource, "")])
-    }
-
-    /// Like [`Self::begin_change`], for pairs of a resource and the details of its change.
+    /// Each item is a resource and the details of its change.
     pub fn begin_changes<'a>(
         &self,
         actor: Actor<'_>,
@@ -39,7 +37,34 @@ impl Audit {
             metrics::counter!("rookery_audit_refused_changes_total").increment(1);
             return Err(AuditUnavailable);
         }
-        Ok(Change { log: Some(log.clone()), events, reserved_bytes })
+        Ok(Change { log: Some(log.clone()), events, reserved_bytes: Some(reserved_bytes), series: None })
+    }
+
+    /// Begins a change by a request that producers or consumers also send. If the queue is full,
+    /// its entry is limited like that of a login. In a series, a failure is not recorded.
+    pub fn begin_client_change(
+        &self,
+        actor: Actor<'_>,
+        action: &str,
+        resource: &str,
+        detail: &str,
+        series: Option<SeriesId>,
+    ) -> Change {
+        let Some(log) = &self.0 else { return Change::default() };
+        let event = AuditEvent::new(AuditKind::Change, AuditOutcome::Unknown, actor, action).on(resource, detail);
+        let reserved_bytes = log.queue.lock().reserve(event.bytes()).then(|| event.bytes());
+        Change { log: Some(log.clone()), events: vec![event], reserved_bytes, series }
+    }
+
+    /// Whether the series is so long that its next change needs no entry.
+    pub fn is_routine(&self, series: SeriesId) -> bool {
+        self.0.as_ref().is_some_and(|log| log.series.lock().is_routine(series, Instant::now()))
+    }
+
+    pub fn restart_series(&self, series: SeriesId) {
+        if let Some(log) = &self.0 {
+            log.series.lock().forget(series);
+        }
     }
 }
 
@@ -60,7 +85,7 @@ impl Change {
     /// Adds what only the response shows.
     pub fn add_detail(&mut self, index: usize, detail: &str) {
         if let Some(event) = self.events.get_mut(index) {
-            event.detail.extend([" ", detail]);
+            event.detail = shorten(format!("{} {detail}", event.detail).trim(), CHANGE_TEXT_BYTES_MAX);
         }
     }
 }
@@ -68,12 +93,19 @@ impl Change {
 impl Drop for Change {
     fn drop(&mut self) {
         let Some(log) = self.log.take() else { return };
+        if let Some(series) = self.series {
+            // Retries must not use up the entries of the series.
+            self.events.retain(|event| event.outcome != AuditOutcome::Failure);
+            if !self.events.is_empty() {
+                log.series.lock().count(series, Instant::now());
+            }
+        }
         log.update(|queue| {
-            queue.release(self.reserved_bytes);
-            for mut event in self.events.drain(..) {
-                if event.outcome == AuditOutcome::Failure {
-                    let [resource, detail] = [&mut event.resource, &mut event.detail].map(take);
-                    queue.observe(event.on(&resource, &detail));
+            queue.release(self.reserved_bytes.unwrap_or(0));
+            for event in self.events.drain(..) {
+                if event.outcome == AuditOutcome::Failure || self.reserved_bytes.is_none() {
+                    let [resource, detail] = [&event.resource, &event.detail].map(|text| shorten(text, TEXT_BYTES_MAX));
+                    queue.observe(AuditEvent { resource, detail, ..event });
                 } else {
                     queue.push(event);
                 }

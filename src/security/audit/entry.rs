@@ -15,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The length at which text from clients is cut.
 pub(super) const TEXT_BYTES_MAX: usize = 300;
 /// The same for the resource and the details of a change, which must hold a whole ACL.
-const CHANGE_BYTES_MAX: usize = 10_000;
+pub(crate) const CHANGE_TEXT_BYTES_MAX: usize = 10_000;
 const MAC_FIELD: &str = ",\"mac\":\"";
 
 /// The action of an entry that follows one whose HMAC the node could not verify.
@@ -125,8 +125,7 @@ impl AuditEvent {
     }
 
     pub(super) fn on(self, resource: &str, detail: &str) -> Self {
-        let is_change = self.kind == AuditKind::Change && self.outcome != AuditOutcome::Failure;
-        let max = if is_change { CHANGE_BYTES_MAX } else { TEXT_BYTES_MAX };
+        let max = if self.kind == AuditKind::Change { CHANGE_TEXT_BYTES_MAX } else { TEXT_BYTES_MAX };
         Self { resource: shorten(resource, max), detail: shorten(detail, max), ..self }
     }
 

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `entry.rs` | the fields of an entry, and its signed line |
 //! | `queue.rs`, `change.rs` | limits what waits to be written; reserves space for a change |
+//! | `series.rs` | recognizes the changes that a client repeats as its routine |
 //! | `writer.rs`, `chain.rs`, `files.rs` | the thread; appending and rotation; names and readers |
 //! | `verify.rs`, `search.rs` | checks the files; lists recent entries |
 //!
@@ -21,6 +22,7 @@
 //! 4. A change runs only once its entries have space in the queue. Other events cannot use that
 //!    space; they are counted when they are dropped.
 //! 5. A request never waits for the disk.
+//! 6. A request that producers or consumers also send is exempt from 4: it is never refused.
 
 mod chain;
 mod change;
@@ -28,12 +30,14 @@ mod entry;
 mod files;
 mod queue;
 mod search;
+mod series;
 mod verify;
 mod writer;
 
 pub(crate) use change::{AuditUnavailable, Change};
-pub(crate) use entry::{AuditEntry, AuditEvent, AuditKind, AuditOutcome};
+pub(crate) use entry::{AuditEntry, AuditEvent, AuditKind, AuditOutcome, CHANGE_TEXT_BYTES_MAX};
 pub(crate) use search::{AuditQuery, SearchResult};
+pub(crate) use series::SeriesId;
 pub(crate) use verify::AuditReport;
 pub(crate) use verify::verify_directory;
 
@@ -44,13 +48,14 @@ use parking_lot::{Condvar, Mutex};
 use queue::Queue;
 use rookery_raft::controller::security_control::AuditAnchor;
 use rookery_raft::ids::NodeId;
+use series::SeriesCounts;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
 /// The client that caused an event.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Actor<'a> {
     /// Such as `User:alice`. Empty if it is not known.
     pub principal: &'a str,
@@ -68,6 +73,7 @@ pub(crate) struct AuditLog {
     records_access: bool,
     queue: Mutex<Queue>,
     queue_changed: Condvar,
+    series: Mutex<SeriesCounts>,
     /// The last entry that this process has fsynced.
     head: watch::Sender<Option<AuditAnchor>>,
     write_error: Mutex<Option<String>>,
@@ -105,6 +111,7 @@ impl Audit {
             records_access,
             queue: Mutex::default(),
             queue_changed: Condvar::new(),
+            series: Mutex::default(),
             head: watch::Sender::new(None),
             write_error: Mutex::new(None),
             readers: Arc::new(Semaphore::new(2)),

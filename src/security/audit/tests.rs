@@ -190,7 +190,7 @@ fn a_flood_of_failed_logins_is_counted_and_hides_no_other_event() {
     audit.login(ALICE, "PLAIN", None);
     audit.denial(ALICE, "Fetch", "Read", "Topic:t", true);
     audit.access(ALICE, "Fetch", "Read", "Topic:not-recorded");
-    audit.begin_change(ALICE, "DeleteTopics", "Topic:t").unwrap().finish(None);
+    audit.begin_changes(ALICE, "DeleteTopics", [("Topic:t", "")]).unwrap().finish(None);
     let mut queue = audit.log().unwrap().queue.lock();
     queue.end_window();
     let entries = queue.take();
@@ -203,7 +203,7 @@ fn a_flood_of_failed_logins_is_counted_and_hides_no_other_event() {
 fn changes_are_refused_while_the_queue_is_full_and_none_is_lost() {
     let audit = Audit::enabled(Node::new().config, false);
     let resource = "x".repeat(8 << 10);
-    let begin = || audit.begin_change(ALICE, "CreateAcls", &resource).ok();
+    let begin = || audit.begin_changes(ALICE, "CreateAcls", [(&*resource, "")]).ok();
     let running: Vec<Change> = std::iter::from_fn(begin).take(2000).collect();
     let admitted = running.len();
     assert!((900..=queue::CHANGE_BYTES_MAX / resource.len()).contains(&admitted));
@@ -215,6 +215,21 @@ fn changes_are_refused_while_the_queue_is_full_and_none_is_lost() {
     assert!(begin().is_some());
 }
 
+#[test]
+fn failures_do_not_use_up_a_series_and_a_full_queue_does_not_stop_it() {
+    let audit = Audit::enabled(Node::new().config, false);
+    let queue = &audit.log().unwrap().queue;
+    let series = SeriesId::of("g");
+    let commit = |error| audit.begin_client_change(ALICE, "OffsetCommit", "Group:g", "", Some(series)).finish(error);
+    (0..20).for_each(|_| commit(Some("NOT_COORDINATOR")));
+    assert!(!audit.is_routine(series) && queue.lock().take().is_empty());
+    assert!(queue.lock().reserve(queue::CHANGE_BYTES_MAX));
+    (0..20).for_each(|_| commit(None));
+    assert!(audit.is_routine(series));
+    queue.lock().end_window();
+    assert_eq!(queue.lock().take().iter().map(|entry| entry.count).collect::<Vec<_>>(), [1, 19]);
+}
+
 #[tokio::test]
 async fn text_from_clients_cannot_forge_a_line() {
     let mut node = Node::new();
@@ -222,7 +237,8 @@ async fn text_from_clients_cannot_forge_a_line() {
     let (audit, log) = node.start();
     let name = "User:a\"}\n{\u{1b}[2J\u{9b}\u{202e}\\,\"mac\":\"";
     for _ in 0..3 {
-        audit.begin_change(Actor { principal: name, ..ALICE }, "x", &"\0é".repeat(50_000)).unwrap().finish(None);
+        let resource = "\0é".repeat(50_000);
+        audit.begin_changes(Actor { principal: name, ..ALICE }, "x", [(&*resource, "")]).unwrap().finish(None);
     }
     log.stop().await;
     assert!(!fs::read_to_string(&node.paths()[0]).unwrap().contains(['\u{1b}', '\u{9b}', '\0']));

@@ -79,3 +79,23 @@ fn every_route_needs_exactly_its_grants() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
+
+#[test]
+fn every_successful_change_is_audited_under_its_caller() {
+    /// The last segments of routes that change nothing. The matrix sends an empty `acls:batch`.
+    const NO_CHANGE: [&str; 9] =
+        ["login", "logout", "records", "records:batch", "records:search", "receive", "preview", "verify", "acls:batch"];
+    let cluster = secured_node(&[]);
+    cluster.rookery(&["queue", "create", "g", "--topic", "t", "--partitions", "1", "--dead-letter-topic", "dlq.g"], "");
+    let admin = Client::admin(&cluster, 0);
+    let changes = || super::audit::entries(&admin, "change").lines().filter(|line| line.starts_with("success")).count();
+    for row in MATRIX.lines().filter(|line| line.starts_with('2')).map(Row::parse).filter(|row| row.method != "GET") {
+        let before = changes();
+        admin.ok(row.method, &row.path(), row.body);
+        if NO_CHANGE.contains(&row.route.rsplit('/').next().unwrap()) {
+            assert_eq!(changes(), before, "{row:?}");
+        } else {
+            cluster.until(&format!("{row:?} is audited"), || (changes() > before).then_some(()));
+        }
+    }
+}

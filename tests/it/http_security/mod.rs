@@ -1,6 +1,7 @@
 //! The HTTP API and the command line on secured clusters.
 
 mod acls;
+mod audit;
 mod bearer;
 mod commands;
 mod groups;
