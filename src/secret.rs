@@ -47,3 +47,37 @@ impl PartialEq for Secret {
 }
 
 impl Eq for Secret {}
+
+/// A setting's value for display. If it is an HTTP URL, its user, password and query are hidden.
+/// The URL need not be valid, because errors quote it too.
+pub(crate) fn without_url_credentials(name: &str, value: &str) -> String {
+    let (scheme, rest) = value.split_at(value.find("://").map_or(0, |at| at + "://".len()));
+    if !name.ends_with(".url") && !["http://", "https://"].contains(&scheme) {
+        return value.to_owned();
+    }
+    let start = rest.rfind('@').unwrap_or(0);
+    let end = rest.find('?').map_or(rest.len(), |at| at + 1);
+    let hidden = |is_hidden: bool| if is_hidden { "[hidden]" } else { "" };
+    match rest.get(start..end) {
+        Some(shown) => [scheme, hidden(start > 0), shown, hidden(end < rest.len())].concat(),
+        None => [scheme, hidden(true)].concat(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_url_credentials;
+
+    #[test]
+    fn a_url_is_shown_without_its_credentials() {
+        for (url, shown) in [
+            ("https://host/keys", "https://host/keys"),
+            ("https://u:p@/w@host/keys?key=k", "https://[hidden]@host/keys?[hidden]"),
+            ("https://u:p?w@host/keys", "https://[hidden]"),
+            ("u:pw@host", "[hidden]@host"),
+        ] {
+            assert_eq!(without_url_credentials("endpoint.url", url), shown);
+        }
+        assert_eq!(without_url_credentials("controller.quorum.voters", "1@host:9093"), "1@host:9093");
+    }
+}

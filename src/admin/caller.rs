@@ -5,8 +5,9 @@
 //! 1. [`access`](super::access) makes the handle, once per request and before the body is read.
 //! 2. The router's state holds only resource limits. A route reaches the metadata, the node and the
 //!    brokers through its `Caller`.
-//! 3. The metadata and the share router check no ACL. A route that uses them for a resource that is
-//!    not in its path calls [`Caller::authorize`] or [`Caller::may`].
+//! 3. The metadata and most peer services check no ACL. A route that uses them for a resource that
+//!    is not in its path calls [`Caller::authorize`] or [`Caller::may`]. Both apply the strictest
+//!    settings of all nodes.
 //! 4. An idempotent producer serves one principal for as long as it exists.
 
 use super::access::{Authenticator, Identity};
@@ -91,6 +92,11 @@ impl Caller {
         &self.identity
     }
 
+    /// The caller, for another node to authorize.
+    pub fn origin(&self) -> Origin {
+        Origin { principal: self.identity.principal.clone(), address: self.identity.remote.address }
+    }
+
     pub fn route(&self) -> &str {
         &self.route
     }
@@ -120,8 +126,7 @@ impl Caller {
 
     /// Like [`may`](Self::may), for at least one resource of a type, which need not exist.
     pub fn may_on_any(&self, operation: AclOperation, resource_type: ResourceType) -> bool {
-        let is_enforcing = self.node.authorizer().is_some_and(|authorizer| authorizer.is_enforcing());
-        let access = self.access.as_ref().filter(|_| is_enforcing);
+        let access = self.access.as_ref().filter(|access| access.authorizer().is_enforcing());
         self.identity.is_admitted
             && access.is_none_or(|access| access.is_granted_on_any(&self.image().acls, operation, resource_type))
     }
@@ -214,7 +219,7 @@ impl Caller {
 
     /// Fails with SECURITY_DISABLED if there is none.
     pub fn authorizer(&self) -> Result<&Arc<Authorizer>, Problem> {
-        self.node.authorizer().ok_or_else(|| {
+        self.access.as_deref().map(Access::authorizer).ok_or_else(|| {
             refusal(ErrorCode::SecurityDisabled, "no authorizer is configured: set authorizer.class.name")
         })
     }
@@ -278,7 +283,7 @@ impl Callers {
     pub fn caller(self: &Arc<Self>, identity: Identity, route: &str) -> Caller {
         let origin = Origin { principal: identity.principal.clone(), address: identity.remote.address };
         let access = self.authorizer().map(|authorizer| {
-            Arc::new(Access::new(authorizer.clone(), origin.principal.clone(), origin.address, HTTP_LISTENER.into()))
+            Arc::new(Access::new(authorizer, origin.principal.clone(), origin.address, HTTP_LISTENER.into()))
         });
         let kafka = Arc::new(Kafka::new(origin, self.brokers.clone()));
         Caller { node: self.clone(), identity, route: route.into(), access, kafka }
@@ -305,8 +310,8 @@ impl Callers {
         is_outdated
     }
 
-    fn authorizer(&self) -> Option<&Arc<Authorizer>> {
-        self.security()?.authorizer.as_ref()
+    fn authorizer(&self) -> Option<Arc<Authorizer>> {
+        self.security()?.cluster_authorizer.current(&self.view.image())
     }
 
     fn producers_of(&self, principal: &Principal) -> Arc<Producers> {

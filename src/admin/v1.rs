@@ -7,7 +7,7 @@ use super::pages::PageQuery;
 use super::positions::positions;
 use super::stalls::ClusterStalls;
 use super::transactions::{self, BlockingTransactions};
-use super::why::{self, GroupState, Why};
+use super::why::{self, GroupState, Scene, Why};
 use super::{
     Api, BrokerSummary, Caller, ClusterStatus, ControllerSummary, Problem, VoterToAdd, VoterToRemove, elections,
     health, quorum, recovery, storage, upgrade,
@@ -24,9 +24,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::{DirectoryId, NodeId, QuorumNodeId, TopicPartition};
+use rookery_raft::image::{EventsImage, MetadataImage};
 use rookery_raft::record::AclOperation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use utoipa::{IntoParams, ToSchema};
@@ -203,7 +205,21 @@ async fn event_page(
     query: Result<Query<EventQuery>, QueryRejection>,
 ) -> Result<Json<EventPage>, Problem> {
     let Query(query) = query?;
-    events::page(&caller.image().events, &query).map(Json)
+    events::page(&visible_events(&caller, &caller.image()), &query).map(Json)
+}
+
+/// The event log without the config values that the caller may not describe.
+fn visible_events(caller: &Caller, image: &MetadataImage) -> EventsImage {
+    image
+        .events
+        .with_configs_of(|of| caller.may(Action::configs(AclOperation::DescribeConfigs, Some(of.kind), &of.name)))
+}
+
+/// The scene for an explanation, which quotes events.
+async fn visible_scene(caller: &Caller) -> Scene {
+    let mut scene = caller.view().scene().await;
+    Arc::make_mut(&mut scene.image).events = visible_events(caller, &scene.image);
+    scene
 }
 
 /// Explain the state of a partition
@@ -216,7 +232,7 @@ async fn why_partition(
     let partition = number("partition", &partition)?;
     let id = TopicPartition { topic: topic.as_str().into(), partition };
     let (scene, blocking, stalls) = tokio::join!(
-        caller.view().scene(),
+        visible_scene(&caller),
         BlockingTransactions::in_partitions(caller.kafka(), vec![id]),
         ClusterStalls::of_partition(&caller, &topic, partition)
     );
@@ -228,7 +244,7 @@ async fn why_partition(
 #[utoipa::path(get, path = "/admin/v1/why/brokers/{broker}", responses((status = 200, body = Why)))]
 async fn why_broker(caller: Caller, id: Result<Path<String>, PathRejection>) -> Result<Json<Why>, Problem> {
     let id = NodeId(number("broker", &id?)?);
-    let (scene, stalls) = tokio::join!(caller.view().scene(), ClusterStalls::of_node(&caller, id));
+    let (scene, stalls) = tokio::join!(visible_scene(&caller), ClusterStalls::of_node(&caller, id));
     Ok(dated(&caller, stalls.explain(why::broker(&scene, id)?)))
 }
 
@@ -251,7 +267,7 @@ async fn why_group(
 ) -> Result<Json<Why>, Problem> {
     let Path(id) = id?;
     let (scene, described, stalls) = tokio::join!(
-        caller.view().scene(),
+        visible_scene(&caller),
         soon(caller.kafka().describe_group(&id)),
         ClusterStalls::of_coordinator(&caller, &id)
     );

@@ -38,7 +38,8 @@ pub(crate) const KIND_ENVELOPE: u16 = 0x400;
 pub(crate) const HTTP_LISTENER: &str = "HTTP";
 
 /// The client on whose behalf a request runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "RequestHeader", into = "RequestHeader")]
 pub(crate) struct Origin {
     pub principal: Principal,
     pub address: IpAddr,
@@ -84,6 +85,12 @@ impl From<&Origin> for RequestHeader {
         let caller =
             if principal.is_node() { WirePrincipal::Node } else { WirePrincipal::User(principal.name().to_owned()) };
         Self { caller, initiator: principal.initiator().map(|user| user.name().to_owned()), address: *address }
+    }
+}
+
+impl From<Origin> for RequestHeader {
+    fn from(origin: Origin) -> Self {
+        Self::from(&origin)
     }
 }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 pub async fn handle(
     handlers: &Handlers,
-    _context: &mut RequestContext,
+    context: &mut RequestContext,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
@@ -23,7 +23,7 @@ pub async fn handle(
         name: &resource.resource_name,
         changes: configs(handlers, resource),
     });
-    let outcomes = change(handlers, wanted.collect(), |resources| {
+    let outcomes = change(handlers, context, wanted.collect(), |resources| {
         ControllerRequest::AlterConfigs(Alter { resources, validate_only })
     })
     .await;

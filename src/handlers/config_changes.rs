@@ -3,14 +3,18 @@
 //! Each resource succeeds or fails on its own.
 
 use super::Handlers;
+use super::context::RequestContext;
 use super::errors::{channel_code, controller_code};
 use super::request::bounded_timeout;
+use crate::broker::ChannelError;
 use crate::share::policy::{OFFSET_RESET, OffsetReset};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, is_legal_topic_name};
-use rookery_raft::controller::{ControllerRequest, ControllerResponse};
-use rookery_raft::record::{ConfigResource, ConfigResourceType};
+use rookery_raft::controller::{
+    CommandResponse, ControllerCommand, ControllerError, ControllerRequest, ControllerResponse,
+};
+use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel};
 use std::collections::BTreeMap;
 
 // The requests have no time-out of their own; clients wait 30 s or more.
@@ -66,6 +70,7 @@ pub struct Wanted<'r, C> {
 /// Has the controller change what can be changed; the code and the message for each resource, in the order of the request.
 pub async fn change<C>(
     handlers: &Handlers,
+    context: &RequestContext,
     wanted: Vec<Wanted<'_, C>>,
     request: impl FnOnce(Vec<(ConfigResource, C)>) -> ControllerRequest,
 ) -> Vec<(i16, Option<SmolStr>)> {
@@ -85,7 +90,7 @@ pub async fn change<C>(
         }));
     }
     if !asked.is_empty() {
-        let answer = handlers.broker.ask_controller(request(asked), bounded_timeout(TIMEOUT_MS)).await;
+        let answer = send(handlers, context, request(asked)).await;
         let results = match answer {
             Ok(ControllerResponse::AlterConfigs(results)) if results.len() == places.len() => {
                 results.into_iter().map(|r| r.map_err(|error| (controller_code(&error), error.to_string()))).collect()
@@ -99,6 +104,26 @@ pub async fn change<C>(
         places.into_iter().zip(results).for_each(|(place, result)| outcomes[place] = result);
     }
     outcomes.into_iter().map(code_and_message).collect()
+}
+
+/// Names the client if ACLs apply to it: brokers copy dead letters with its rights.
+async fn send(
+    handlers: &Handlers,
+    context: &RequestContext,
+    request: ControllerRequest,
+) -> Result<ControllerResponse, ChannelError> {
+    let timeout = bounded_timeout(TIMEOUT_MS);
+    let principal = &context.session.principal;
+    let is_enforced = context.session.access.as_ref().is_some_and(|access| access.authorizer().is_enforcing());
+    let is_supported = handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_7);
+    if !is_enforced || !is_supported || principal.is_node() {
+        return handlers.broker.ask_controller(request, timeout).await;
+    }
+    let client = DeadLetterOwner::new(principal.to_string(), context.connection.peer.ip().to_string());
+    match handlers.broker.command(ControllerCommand::Configs { client, request: Box::new(request) }, timeout).await? {
+        CommandResponse::Configs(response) => Ok(*response),
+        _ => Err(ControllerError::Internal("unexpected response".to_owned()).into()),
+    }
 }
 
 /// The error fields of one resource in a response.

@@ -6,6 +6,7 @@ use super::config_changes::{Refusal, invalid};
 use super::context::RequestContext;
 use super::request::source_number;
 use crate::config::{Source, definitions};
+use crate::secret::without_url_credentials;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::describe_configs::{
@@ -195,7 +196,8 @@ fn client_metrics(image: &MetadataImage, resource: &DescribeConfigsResource) -> 
 fn entry(def: &'static ConfigDef, name: &str, values: &[SourcedValue<'_>]) -> Described {
     // Nothing is an empty list, but no number and no name.
     let told = |value: &str| {
-        (def.kind != ConfigType::Password && (def.kind.is_list() || !value.is_empty())).then(|| value.into())
+        (def.kind != ConfigType::Password && (def.kind.is_list() || !value.is_empty()))
+            .then(|| without_url_credentials(name, value).into())
     };
     let first = values.first();
     let synonym = |found: &SourcedValue<'_>| DescribeConfigsSynonym {

@@ -14,7 +14,7 @@ use rookery_raft::controller::{ConfigChange, ConfigOp, ControllerRequest, Increm
 
 pub async fn handle(
     handlers: &Handlers,
-    _context: &mut RequestContext,
+    context: &mut RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let validate_only = request.validate_only;
@@ -26,7 +26,7 @@ pub async fn handle(
         name: &resource.resource_name,
         changes: bounded_changes(handlers, resource),
     });
-    let outcomes = change(handlers, wanted.collect(), |resources| {
+    let outcomes = change(handlers, context, wanted.collect(), |resources| {
         ControllerRequest::IncrementalAlterConfigs(Alter { resources, validate_only })
     });
     let mut outcomes: Vec<_> = stored.iter().copied().zip(outcomes.await).collect();

@@ -49,15 +49,20 @@ async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
         budget: StateBudget::unlimited(StateKind::SharePartitions),
         stop: CancellationToken::new(),
     });
-    router.open(&manager, broker, groups, replicas);
+    router.open(&manager, broker, groups, replicas, None);
     f.handlers = f.handlers.clone().with_share_groups(manager, router.clone());
     transaction_tests::until(async || router.receive(receive(&[TOPIC], Duration::ZERO)).await.is_ok()).await;
     (f, router)
 }
 
+fn client() -> crate::envelope::Origin {
+    crate::envelope::Origin { principal: crate::principal::Principal::anonymous(), address: [127, 0, 0, 1].into() }
+}
+
 fn receive(topics: &[TopicId], wait: Duration) -> Receive {
     let topics = topics.to_vec();
     Receive {
+        client: client(),
         group: "g".into(),
         topics,
         consumer: "c".into(),
@@ -173,7 +178,8 @@ async fn waiting_receivers_each_get_one_record_although_another_leader_is_down()
 
     let mut receipts = [0, 1, 0, 1].map(|index| received[index].receipt);
     receipts[1].partition.topic_id = AWAY;
-    let results = router.acknowledge("g", receipts.map(|receipt| (receipt, Disposition::Accept)).into()).await;
+    let results =
+        router.acknowledge(&client(), "g", receipts.map(|receipt| (receipt, Disposition::Accept)).into()).await;
     let errors: Vec<_> = results.into_iter().map(|result| result.err().map(|error| error.code)).collect();
     assert_eq!(errors, [None, Some(ErrorCode::LeaderNotAvailable), Some(ErrorCode::InvalidRecordState), None]);
 }
@@ -220,6 +226,7 @@ async fn a_leader_with_old_metadata_does_not_make_a_topic_look_deleted() {
     log.entry(&alone("new", new));
     f.metadata.0.send_replace(log.0);
     let request = Receive {
+        client: client(),
         group: "g".into(),
         topics: vec![new],
         consumer: "c".into(),

@@ -51,7 +51,10 @@ pub(crate) struct Security {
     pub secret: Option<Arc<ClusterSecret>>,
     pub peer_mode: PeerMode,
     pub sasl: Arc<sasl::Sasl>,
+    /// Decides about this broker's partitions, groups and transactions.
     pub authorizer: Option<Arc<acl::Authorizer>>,
+    /// Decides about everything else.
+    pub cluster_authorizer: Arc<acl::ClusterAuthorizer>,
     pub quotas: Arc<Quotas>,
     pub audit: audit::Audit,
     pub http: http::HttpSettings,
@@ -68,11 +71,13 @@ impl Security {
         let secret = path.map(|path| ClusterSecret::load(Path::new(path))).transpose();
         let secret = secret.map_err(|why| settings.invalid(SECRET_FILE, format!("a cluster secret, but {why}")))?;
         let audit = audit::Audit::new(config, secret.clone())?;
+        let authorizer = acl::Authorizer::new(settings, audit.clone())?;
         Ok(Arc::new(Self {
             tls: tls::Acceptors::new(config)?,
             peer_mode: settings.peer_mode()?,
             sasl: sasl::Sasl::new(config, secret.clone())?,
-            authorizer: acl::Authorizer::new(settings, audit.clone())?,
+            cluster_authorizer: acl::ClusterAuthorizer::new(config.node_id, authorizer.clone(), audit.clone()),
+            authorizer,
             quotas: Quotas::new(config)?,
             http: http::HttpSettings::new(config)?,
             anonymous: anonymous::AnonymousClients::default(),

@@ -264,7 +264,8 @@ impl<'a> Wiring<'a> {
             budget,
             stop: self.coordinators.stop.clone(),
         });
-        node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone());
+        let authorizer = Some(node.security.cluster_authorizer.clone());
+        node.share_router.open(&shares, broker.clone(), groups.clone(), self.replicas.clone(), authorizer);
         node.tasks.spawn(resume_dead_letters(groups.clone(), node.share_router.clone(), node.metadata.images()));
         shares
     }

@@ -1,4 +1,5 @@
-//! Anchors the audit log and removes expired delegation tokens. Neither has a timer while idle.
+//! Publishes the authorizer's settings, anchors the audit log and removes expired delegation
+//! tokens. None of the tasks has a timer while idle.
 
 use super::NodeClock;
 use super::context::NodeContext;
@@ -10,7 +11,8 @@ use crate::stalls::{Kind, Work};
 use rookery_raft::controller::security_control::{DelegationToken, SecurityCommand, SecurityResponse};
 use rookery_raft::controller::{CommandResponse, ControllerCommand, ControllerError};
 use rookery_raft::ids::NodeId;
-use rookery_raft::record::{FeatureLevel, StateTable};
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::{AuthorizerSettings, FeatureLevel, StateTable};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -50,6 +52,12 @@ pub fn start_audit(node: &NodeContext) -> Result<(), StartError> {
 
 /// Call this once the cluster has accepted the node: a second process with its id must not anchor.
 pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
+    let authorizer = &node.security.cluster_authorizer;
+    for warning in authorizer.warnings(&node.metadata.image()) {
+        tracing::warn!("{warning}");
+    }
+    let settings = authorizer.own_settings().cloned();
+    node.tasks.spawn(publish_authorizer(SecurityChannel::new(node), node.config.node_id, settings));
     if let Some(log) = node.security.audit.log() {
         node.tasks.spawn(anchor_audit(SecurityChannel::new(node), node.config.node_id, log.clone()));
     }
@@ -57,6 +65,24 @@ pub fn spawn(node: &NodeContext) -> Result<(), StartError> {
     let interval = Duration::from_millis(interval.map_err(|error| StartError::Refused(error.to_string()))?);
     node.tasks.spawn(remove_expired_tokens(SecurityChannel::new(node), node.clock, interval));
     Ok(())
+}
+
+/// Sends the settings whenever the metadata has others. An unsecured cluster stores nothing.
+async fn publish_authorizer(channel: SecurityChannel, node: NodeId, settings: Option<AuthorizerSettings>) {
+    let command = ControllerCommand::Authorizer { node, settings: settings.clone() };
+    let is_due = |image: &Arc<MetadataImage>| {
+        image.cluster.is_authorizer_outdated(node, settings.as_ref()) && command.check_supported(image).is_ok()
+    };
+    let mut images = channel.metadata.images();
+    while images.wait_for(is_due).await.is_ok() {
+        let mut stall = channel.channel.stalls().guard(Work::new(Kind::Metadata, "publish the authorizer settings"));
+        while let Err(error) = channel.channel.command(command.clone(), COMMAND_TIMEOUT).await {
+            stall.failed(error);
+            sleep(RETRY_INTERVAL).await;
+        }
+        drop(stall);
+        sleep(RETRY_INTERVAL).await;
+    }
 }
 
 pub(super) async fn anchor_audit(channel: SecurityChannel, node: NodeId, log: Arc<AuditLog>) {

@@ -273,6 +273,7 @@ impl NodeView for View {
     fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.admin.outdated_settings().into_iter().collect();
         warnings.extend(self.security.warnings());
+        warnings.extend(self.security.cluster_authorizer.warnings(&self.metadata.image()));
         warnings.extend(self.state_budgets.get().into_iter().flatten().filter_map(StateBudget::warning));
         let problems = self.replicas.get().map(|replicas| replicas.compaction_problems()).unwrap_or_default();
         warnings.extend(compaction_warnings(&problems, &self.metadata.image()));

@@ -163,20 +163,33 @@ impl Batch {
 
     /// Adds a decision that consists of one small internal record. It makes no event.
     pub(super) fn push_internal(&mut self, record: InternalRecord) -> Result<(), ControllerError> {
+        let bytes = self.apply_internal(&record)?;
+        self.append(self.cause.unwrap_or(Cause::Observed), [], bytes);
+        self.internal.push((self.records.len(), record));
+        Ok(())
+    }
+
+    /// Adds a small internal record to the decision that was just pushed, in the same log entry.
+    pub(super) fn attach_internal(&mut self, record: InternalRecord) -> Result<(), ControllerError> {
+        self.entry_bytes += self.apply_internal(&record)?;
+        self.internal.push((self.records.len(), record));
+        Ok(())
+    }
+
+    /// Updates the image, and returns the record's size.
+    fn apply_internal(&mut self, record: &InternalRecord) -> Result<usize, ControllerError> {
         if !self.image.features.is_finalized(record.level()) {
             return Err(ControllerError::UnsupportedVersion(format!("this operation needs {}", record.level())));
         }
         let applied = self.image.offset;
         let mut delta = MetadataDelta::new(self.image.clone());
-        let replayed = delta.replay_internal(MetadataOffset(applied.0 + 1), &record);
+        let replayed = delta.replay_internal(MetadataOffset(applied.0 + 1), record);
         replayed.map_err(|why| ControllerError::Internal(why.to_string()))?;
         self.image = Arc::new(MetadataImage { offset: applied, ..delta.apply() });
         let mut frame = Encoder::new();
         record.encode(&mut frame);
         frame.count(frame.len());
-        self.append(self.cause.unwrap_or(Cause::Observed), [], frame.len());
-        self.internal.push((self.records.len(), record));
-        Ok(())
+        Ok(frame.len())
     }
 
     /// The epoch of a broker that registers in this batch.

@@ -4,15 +4,19 @@
 //! queued, batched and encoded like a request. New operations belong here.
 
 use super::balancer_control::{BalancerCommand, BalancerResponse};
+use super::config_control::ConfigControl;
 use super::log_election::ElectionCommand;
 use super::recovery_control::RecoveryCommand;
-use super::security_control::{SecurityCommand, SecurityResponse};
+use super::security_control::{NAME_BYTES_MAX, SecurityCommand, SecurityResponse};
 use super::{Batch, Controller, ControllerError, ControllerRequest, ControllerResponse, StampedRequest};
 use crate::ids::NodeId;
 use crate::image::MetadataImage;
-use crate::record::{FeatureLevel, InternalRecord};
+use crate::record::{AuthorizerSettings, DeadLetterOwner, FeatureLevel, InternalRecord};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+/// The total length of the super users that a node publishes.
+const SUPER_USERS_BYTES_MAX: usize = 256 << 10;
 
 /// An operation for the active controller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -34,6 +38,12 @@ pub enum ControllerCommand {
     /// Reports logs for an election, or chooses a leader.
     #[doc(hidden)]
     Election(ElectionCommand),
+    /// Publishes the settings with which a node enforces the ACLs, or that it does not.
+    #[doc(hidden)]
+    Authorizer { node: NodeId, settings: Option<AuthorizerSettings> },
+    /// AlterConfigs or IncrementalAlterConfigs, with the client that sent it.
+    #[doc(hidden)]
+    Configs { client: DeadLetterOwner, request: Box<ControllerRequest> },
 }
 
 /// The result of the [`ControllerCommand`] with the same name.
@@ -47,6 +57,9 @@ pub enum CommandResponse {
     /// The response to a stamped request.
     #[doc(hidden)]
     Stamped(Box<ControllerResponse>),
+    /// The response to a config change.
+    #[doc(hidden)]
+    Configs(Box<ControllerResponse>),
     /// The result of a command that returns nothing.
     #[doc(hidden)]
     Done,
@@ -64,9 +77,9 @@ impl ControllerCommand {
     pub fn speaker(&self) -> Option<NodeId> {
         match self {
             Self::Stamped(stamped) => stamped.request.speaker(),
-            Self::DedicatedController(node) => Some(*node),
+            Self::DedicatedController(node) | Self::Authorizer { node, .. } => Some(*node),
             Self::Election(command) => command.speaker(),
-            Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) => None,
+            Self::Security(_) | Self::Balancer(_) | Self::Recovery(_) | Self::Configs { .. } => None,
         }
     }
 
@@ -76,6 +89,7 @@ impl ControllerCommand {
             // A stamp proves that the level was finalized, even if the image was rolled back.
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
+            Self::Authorizer { .. } | Self::Configs { .. } => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
         if image.features.is_finalized(level) {
@@ -108,6 +122,28 @@ impl Controller {
                     batch.push_internal(InternalRecord::DedicatedController(node))?;
                 }
                 Ok(CommandResponse::Done)
+            }
+            ControllerCommand::Authorizer { node, settings } => {
+                let super_users = settings.iter().flat_map(|settings| &settings.super_users);
+                if super_users.map(String::len).sum::<usize>() > SUPER_USERS_BYTES_MAX {
+                    return Err(ControllerError::InvalidRequest("super.users is too long".into()));
+                }
+                if batch.image().cluster.is_authorizer_outdated(node, settings.as_ref()) {
+                    batch.push_internal(InternalRecord::Authorizer { node, settings })?;
+                }
+                Ok(CommandResponse::Done)
+            }
+            ControllerCommand::Configs { client, request } => {
+                if client.principal.len().max(client.host.len()) > NAME_BYTES_MAX {
+                    return Err(ControllerError::InvalidRequest("the principal is too long".into()));
+                }
+                let control = ConfigControl { cluster: &self.cluster, client: Some(&client) };
+                let response = match &*request {
+                    ControllerRequest::AlterConfigs(request) => control.replace(batch, request),
+                    ControllerRequest::IncrementalAlterConfigs(request) => control.incremental_alter(batch, request),
+                    _ => return Err(ControllerError::InvalidRequest("expected a config change".into())),
+                };
+                Ok(CommandResponse::Configs(Box::new(response)))
             }
             ControllerCommand::Recovery(command) => {
                 self.recovery_command(batch, command).map(|()| CommandResponse::Done)

@@ -9,7 +9,9 @@ use super::{
 };
 use crate::ids::NodeId;
 use crate::image::{MetadataImage, config_def};
-use crate::record::{Cause, ConfigResource, ConfigResourceType, FeatureLevel, MetadataRecord};
+use crate::record::{
+    Cause, ConfigResource, ConfigResourceType, DeadLetterOwner, FeatureLevel, InternalRecord, MetadataRecord,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_BYTES_MAX: usize = 256;
@@ -17,6 +19,8 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct ConfigControl<'c> {
     pub(super) cluster: &'c ClusterControl,
+    /// The sender of the request, if ACLs apply to it.
+    pub(super) client: Option<&'c DeadLetterOwner>,
 }
 
 impl ConfigControl<'_> {
@@ -38,7 +42,8 @@ impl ConfigControl<'_> {
                 }
                 apply_change(batch.image(), resource, &mut wanted, change)?;
             }
-            self.change(batch, resource, &present, &wanted, request.validate_only)
+            let names_topic = seen.contains(DeadLetterOwner::TOPIC_CONFIG);
+            self.change(batch, resource, &present, &wanted, names_topic, request.validate_only)
         };
         ControllerResponse::AlterConfigs(request.resources.iter().map(alter).collect())
     }
@@ -49,7 +54,15 @@ impl ConfigControl<'_> {
             let present = batch.image().configs.of(resource).cloned().unwrap_or_default();
             let normalized =
                 |(name, value): (&String, &String)| (name.clone(), config_def::normalize(resource.kind, name, value));
-            self.change(batch, resource, &present, &wanted.iter().map(normalized).collect(), request.validate_only)
+            // Clients of this API send back the values that they do not change.
+            self.change(
+                batch,
+                resource,
+                &present,
+                &wanted.iter().map(normalized).collect(),
+                false,
+                request.validate_only,
+            )
         };
         ControllerResponse::AlterConfigs(request.resources.iter().map(alter).collect())
     }
@@ -60,6 +73,7 @@ impl ConfigControl<'_> {
         resource: &ConfigResource,
         present: &BTreeMap<String, String>,
         wanted: &BTreeMap<String, String>,
+        names_dead_letter_topic: bool,
         validate_only: bool,
     ) -> Result<(), ControllerError> {
         let mut records = Vec::new();
@@ -82,16 +96,45 @@ impl ConfigControl<'_> {
             set(name, None);
         }
         config_def::validate_together(|name| wanted.get(name).cloned())?;
-        if validate_only || records.is_empty() {
+        if validate_only {
             return Ok(());
+        }
+        let owner = self.new_owner(batch.image(), resource, present, wanted, names_dead_letter_topic);
+        if records.is_empty() {
+            return owner.map_or(Ok(()), |owner| batch.push_internal(owner));
         }
         let before = batch.image().clone();
         let after = batch.preview(&records)?;
         // In the same entry: from its offset on, leaders commit by the new rule.
         records.extend(PartitionControl { cluster: self.cluster }.follow_configs(&before, &after, resource));
         batch.push(Cause::ConfigsRequested, records)?;
+        if let Some(owner) = owner {
+            batch.attach_internal(owner)?;
+        }
         tracing::info!(kind = ?resource.kind, name = %resource.name, "configs changed");
         Ok(())
+    }
+
+    /// A client owns a group's dead letters once it sets their topic or turns copying on.
+    fn new_owner(
+        &self,
+        image: &MetadataImage,
+        resource: &ConfigResource,
+        present: &BTreeMap<String, String>,
+        wanted: &BTreeMap<String, String>,
+        names_topic: bool,
+    ) -> Option<InternalRecord> {
+        let copies = |configs: &BTreeMap<String, String>| {
+            configs.get(DeadLetterOwner::COPY_CONFIG).is_none_or(|value| value.trim() == "true")
+        };
+        let topic = wanted.get(DeadLetterOwner::TOPIC_CONFIG);
+        let sets_topic = names_topic || topic != present.get(DeadLetterOwner::TOPIC_CONFIG);
+        let takes_over = sets_topic || (copies(wanted) && !copies(present));
+        let owner = self.client.filter(|_| topic.is_some_and(|topic| !topic.trim().is_empty()));
+        let is_new =
+            resource.kind == ConfigResourceType::Group && image.cluster.dead_letter_owner(&resource.name) != owner;
+        (takes_over && is_new)
+            .then(|| InternalRecord::DeadLetterOwner { group: resource.name.clone(), owner: owner.cloned() })
     }
 }
 

@@ -249,10 +249,10 @@ impl Controller {
             ControllerRequest::AlterPartitionReassignments(request) => self.partitions().reassign(batch, request),
             ControllerRequest::RebalanceLeaders => self.rebalance(batch, now),
             ControllerRequest::IncrementalAlterConfigs(request) => {
-                Ok(ConfigControl { cluster: &self.cluster }.incremental_alter(batch, request))
+                Ok(ConfigControl { cluster: &self.cluster, client: None }.incremental_alter(batch, request))
             }
             ControllerRequest::AlterConfigs(request) => {
-                Ok(ConfigControl { cluster: &self.cluster }.replace(batch, request))
+                Ok(ConfigControl { cluster: &self.cluster, client: None }.replace(batch, request))
             }
             ControllerRequest::UpdateFeatures(request) => FeatureControl::new(voters).update(batch, request),
             ControllerRequest::DescribeQuorum => Ok(self.cluster.describe_brokers(batch.image(), now)),

@@ -4,7 +4,7 @@ use super::Impossible;
 use crate::history::History;
 use crate::ids::{BrokerEpoch, MetadataOffset, NodeId};
 use crate::image::{BrokerRegistration, ClusterImage};
-use crate::record::{Formation, RegisterBroker, Voter};
+use crate::record::{AuthorizerSettings, DeadLetterOwner, Formation, RegisterBroker, Voter};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -58,6 +58,20 @@ impl ClusterDelta {
 
     pub(super) fn dedicate(&mut self, node: NodeId) {
         self.image.dedicated.insert_mut(node);
+    }
+
+    /// Also drops the settings of the nodes that have left the cluster.
+    pub(super) fn set_authorizer(&mut self, node: NodeId, settings: Option<AuthorizerSettings>) {
+        let others = self.image.authorizers().filter(|(other, _)| *other != node);
+        let others = others.map(|(other, settings)| (other, settings.clone()));
+        self.image.authorizers = others.chain(settings.map(|settings| (node, settings))).collect();
+    }
+
+    pub(super) fn set_dead_letter_owner(&mut self, group: &str, owner: Option<DeadLetterOwner>) {
+        self.image.dead_letter_owners.remove_mut(group);
+        if let Some(owner) = owner {
+            self.image.dead_letter_owners.insert_mut(group.to_owned(), owner);
+        }
     }
 
     pub(super) fn form(&mut self, formation: &Formation) -> Result<(), Impossible> {

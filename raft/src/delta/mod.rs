@@ -227,6 +227,10 @@ impl MetadataDelta {
             InternalRecord::RecoveryFinished => history.finish_recovery(),
             InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
             InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
+            InternalRecord::Authorizer { node, ref settings } => self.cluster.set_authorizer(node, settings.clone()),
+            InternalRecord::DeadLetterOwner { ref group, ref owner } => {
+                self.cluster.set_dead_letter_owner(group, owner.clone())
+            }
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use crate::history::History;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
-use crate::record::{DirectoryState, Formation, RegisterBroker, Voter};
+use crate::record::{AuthorizerSettings, DeadLetterOwner, DirectoryState, Formation, RegisterBroker, Voter};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,6 +52,9 @@ pub struct ClusterImage {
     pub(crate) history: History,
     /// The voters that have reported that they have no broker role.
     pub(crate) dedicated: RedBlackTreeSetSync<NodeId>,
+    pub(crate) authorizers: RedBlackTreeMapSync<NodeId, AuthorizerSettings>,
+    /// By share group.
+    pub(crate) dead_letter_owners: RedBlackTreeMapSync<String, DeadLetterOwner>,
 }
 
 impl ClusterImage {
@@ -100,6 +103,27 @@ impl ClusterImage {
             _ => self.voters.iter().map(|voter| voter.id.node_id).filter(|id| !self.dedicated.contains(id)).collect(),
         };
         self.len().max(voters.len()).max(1)
+    }
+    /// Whether `node` is a registered broker or a voter.
+    #[doc(hidden)]
+    pub fn is_member(&self, node: NodeId) -> bool {
+        self.brokers.contains_key(&node) || self.voters.iter().any(|voter| voter.id.node_id == node)
+    }
+    /// The members that enforce ACLs, with their settings.
+    #[doc(hidden)]
+    pub fn authorizers(&self) -> impl Iterator<Item = (NodeId, &AuthorizerSettings)> {
+        self.authorizers.iter().map(|(node, settings)| (*node, settings)).filter(|(node, _)| self.is_member(*node))
+    }
+    /// Whether `node` is a member whose stored authorizer settings differ from `settings`.
+    #[doc(hidden)]
+    pub fn is_authorizer_outdated(&self, node: NodeId, settings: Option<&AuthorizerSettings>) -> bool {
+        self.is_member(node) && self.authorizers.get(&node) != settings
+    }
+    /// `None` if the group's dead-letter topic was set while no node enforced ACLs, or before
+    /// `metadata.version` 7.
+    #[doc(hidden)]
+    pub fn dead_letter_owner(&self, group: &str) -> Option<&DeadLetterOwner> {
+        self.dead_letter_owners.get(group)
     }
     /// Whether `node` is a voter that counts for [`Self::expected_brokers`].
     #[doc(hidden)]

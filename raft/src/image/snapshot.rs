@@ -16,9 +16,9 @@ use super::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::history::History;
 use crate::ids::{LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition, TopicName};
 use crate::record::{
-    AccessControlEntry, ConfigResource, ConfigResourceType, Decoder, Encoder, FeatureLevel, METADATA_VERSION_FEATURE,
-    MetadataRecord, PartitionRegistration, QuotaEntity, RecordError, RegisterBroker, UserScramCredential,
-    decode_records, encode_records,
+    AccessControlEntry, AuthorizerSettings, ConfigResource, ConfigResourceType, DeadLetterOwner, Decoder, Encoder,
+    FeatureLevel, METADATA_VERSION_FEATURE, MetadataRecord, PartitionRegistration, QuotaEntity, RecordError,
+    RegisterBroker, UserScramCredential, decode_records, encode_records,
 };
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -52,10 +52,12 @@ mod tag {
     pub(super) const VOTERS: u64 = 13;
     /// From `metadata.version` 6.
     pub(super) const EPOCH_FLOOR: u64 = 14;
-    /// From `metadata.version` 7, like the next two.
+    /// From `metadata.version` 7, like those below.
     pub(super) const HISTORY: u64 = 15;
     pub(super) const UNCLEAN_EPOCH: u64 = 16;
     pub(super) const DEDICATED_CONTROLLER: u64 = 17;
+    pub(super) const AUTHORIZER: u64 = 18;
+    pub(super) const DEAD_LETTER_OWNER: u64 = 19;
 }
 
 /// Why a snapshot could not be written or read.
@@ -160,6 +162,18 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
     }
     for node in &image.cluster.dedicated {
         out.item(tag::DEDICATED_CONTROLLER, |e| e.i32(node.0))?;
+    }
+    for (node, settings) in &image.cluster.authorizers {
+        out.item(tag::AUTHORIZER, |e| {
+            e.i32(node.0);
+            settings.encode(e);
+        })?;
+    }
+    for (group, owner) in &image.cluster.dead_letter_owners {
+        out.item(tag::DEAD_LETTER_OWNER, |e| {
+            e.string(group);
+            owner.encode(e);
+        })?;
     }
     out.item(tag::PRODUCER_IDS, |e| e.i64(image.next_producer_id))?;
     for (entity, quotas) in image.quotas.iter() {
@@ -320,6 +334,12 @@ impl Builder {
                 self.image.topics.unclean_epochs.insert_mut(id, LeaderEpoch(input.i32()?));
             }
             tag::DEDICATED_CONTROLLER => self.image.cluster.dedicated.insert_mut(NodeId(input.i32()?)),
+            tag::AUTHORIZER => {
+                self.image.cluster.authorizers.insert_mut(NodeId(input.i32()?), AuthorizerSettings::decode(input)?);
+            }
+            tag::DEAD_LETTER_OWNER => {
+                self.image.cluster.dead_letter_owners.insert_mut(input.string()?, DeadLetterOwner::decode(input)?);
+            }
             tag::PRODUCER_IDS => self.image.next_producer_id = input.i64()?,
             tag::QUOTA => {
                 let entity = input.list(QuotaEntity::decode)?;

@@ -5,7 +5,7 @@
 //! next type number and a new level, replay it in `MetadataDelta::replay_internal`, and store its
 //! result in the snapshot.
 
-use super::{Decoder, Encoder, FeatureLevel, MetadataRecord, RecordError};
+use super::{AuthorizerSettings, DeadLetterOwner, Decoder, Encoder, FeatureLevel, MetadataRecord, RecordError};
 use crate::history::TermId;
 use crate::ids::{DirectoryId, MetadataOffset, NodeId};
 
@@ -13,8 +13,10 @@ const TERM_STARTED: u64 = 23;
 const RECOVERY_FINISHED: u64 = 24;
 const STAMP_SYNCED: u64 = 25;
 const DEDICATED_CONTROLLER: u64 = 26;
+const AUTHORIZER: u64 = 27;
+const DEAD_LETTER_OWNER: u64 = 28;
 /// The highest type number that this build knows.
-pub(super) const LAST_KIND: u64 = DEDICATED_CONTROLLER;
+pub(super) const LAST_KIND: u64 = DEAD_LETTER_OWNER;
 
 /// Any record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,15 +36,22 @@ pub(crate) enum InternalRecord {
     StampSynced { broker: NodeId, directory: DirectoryId, offset: MetadataOffset },
     /// A voter has no broker role.
     DedicatedController(NodeId),
+    /// A node enforces the ACLs with these settings, or not at all.
+    Authorizer { node: NodeId, settings: Option<AuthorizerSettings> },
+    /// The dead letters of a share group have this owner, or none.
+    DeadLetterOwner { group: String, owner: Option<DeadLetterOwner> },
 }
 
 impl InternalRecord {
     /// The level that must be finalized before the record is written.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
-            Self::TermStarted(_) | Self::RecoveryFinished | Self::StampSynced { .. } | Self::DedicatedController(_) => {
-                FeatureLevel::METADATA_7
-            }
+            Self::TermStarted(_)
+            | Self::RecoveryFinished
+            | Self::StampSynced { .. }
+            | Self::DedicatedController(_)
+            | Self::Authorizer { .. }
+            | Self::DeadLetterOwner { .. } => FeatureLevel::METADATA_7,
         }
     }
 
@@ -64,6 +73,16 @@ impl InternalRecord {
                 out.uuid(directory.0);
                 out.i64(offset.0);
             }
+            Self::Authorizer { node, settings } => {
+                header(AUTHORIZER);
+                out.i32(node.0);
+                out.option(settings.as_ref(), |out, settings| settings.encode(out));
+            }
+            Self::DeadLetterOwner { group, owner } => {
+                header(DEAD_LETTER_OWNER);
+                out.string(group);
+                out.option(owner.as_ref(), |out, owner| owner.encode(out));
+            }
             Self::DedicatedController(node) => {
                 header(DEDICATED_CONTROLLER);
                 out.i32(node.0);
@@ -82,6 +101,12 @@ impl InternalRecord {
                 offset: MetadataOffset(input.i64()?),
             },
             DEDICATED_CONTROLLER => Self::DedicatedController(NodeId(input.i32()?)),
+            AUTHORIZER => {
+                Self::Authorizer { node: NodeId(input.i32()?), settings: input.option(AuthorizerSettings::decode)? }
+            }
+            DEAD_LETTER_OWNER => {
+                Self::DeadLetterOwner { group: input.string()?, owner: input.option(DeadLetterOwner::decode)? }
+            }
             unknown => return Err(RecordError::UnknownType(unknown)),
         })
     }

@@ -19,6 +19,7 @@
 //! version looks like never changes; a new field is a new version, written only once `metadata.version` allows it.
 //! New types go into `internal`.
 
+mod authorization;
 mod balancer_cause;
 mod broker;
 mod codec;
@@ -36,6 +37,7 @@ mod version;
 pub(crate) mod arbitrary;
 
 pub use crate::limits::MAX_ENTRY_BYTES;
+pub use authorization::{AuthorizerSettings, DeadLetterOwner};
 pub(crate) use balancer_cause::BalancerCause;
 pub use balancer_cause::MoveReason;
 pub use broker::{Address, Directory, DirectoryState, FeatureRange, Listener, RegisterBroker, SecurityProtocol};

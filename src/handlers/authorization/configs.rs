@@ -3,13 +3,12 @@
 use super::caller::Caller;
 use super::{Ruling, TOPIC_DENIED, message, take_denied};
 use crate::security::acl::Action;
-use crate::security::acl::DEAD_LETTER_TOPIC_CONFIG;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResult;
 use rookery_protocol::messages::*;
 use rookery_raft::image::config_def::normalize;
 use rookery_raft::record::AclOperation::{self, AlterConfigs, DescribeConfigs, Write};
-use rookery_raft::record::ConfigResourceType;
+use rookery_raft::record::{ConfigResourceType, DeadLetterOwner};
 
 /// Kafka's `AlterConfigOp.OpType.DELETE`.
 const DELETE: i8 = 1;
@@ -68,13 +67,8 @@ pub(super) fn incremental_alter_configs(
     Ruling::append(denied, |response| &mut response.responses)
 }
 
-/// Brokers, loggers, client metrics and unknown types belong to the cluster.
 fn action(operation: AclOperation, config_resource_type: i8, name: &str) -> Action<'_> {
-    match u8::try_from(config_resource_type).ok().and_then(ConfigResourceType::from_id) {
-        Some(ConfigResourceType::Topic) => Action::topic(operation, name),
-        Some(ConfigResourceType::Group) => Action::group(operation, name),
-        _ => Action::cluster(operation),
-    }
+    Action::configs(operation, u8::try_from(config_resource_type).ok().and_then(ConfigResourceType::from_id), name)
 }
 
 /// The error code and message, unless the caller may set these values.
@@ -87,13 +81,13 @@ fn change_denial<'a>(
     if let Some(error_code) = caller.denial(action(AlterConfigs, config_resource_type, name)) {
         return Some((error_code, message(error_code)));
     }
-    // Brokers write to a dead-letter topic, and may create it, without a further check.
+    // The group's topics can change, so their leaders check Read when they copy a record.
     let may_use = |topic: &str| {
         caller.may(Action::topic(Write, topic))
             && (caller.image.topics.by_name(topic).is_some() || caller.may_create_topic(topic))
     };
-    let topics = values.filter_map(|(config, value)| value.filter(|_| config == DEAD_LETTER_TOPIC_CONFIG));
-    let mut stored = topics.map(|topic| normalize(ConfigResourceType::Group, DEAD_LETTER_TOPIC_CONFIG, topic));
+    let topics = values.filter_map(|(config, value)| value.filter(|_| config == DeadLetterOwner::TOPIC_CONFIG));
+    let mut stored = topics.map(|topic| normalize(ConfigResourceType::Group, DeadLetterOwner::TOPIC_CONFIG, topic));
     let is_allowed = stored.all(|topic| topic.is_empty() || may_use(&topic));
     let reason = "setting a dead-letter topic needs Write on it, and Create if it does not exist";
     (!is_allowed).then(|| (TOPIC_DENIED, Some(SmolStr::new_static(reason))))

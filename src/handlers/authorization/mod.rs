@@ -14,6 +14,7 @@
 //! 2. A topic id is authorized by the topic's name. An id that is unknown at the check is refused,
 //!    even if the topic appears a moment later.
 //! 3. A fetch returns records only if the ACLs allow it after its wait.
+//! 4. A broker with laxer settings changes no metadata that another node would refuse to change.
 
 mod caller;
 mod cluster;
@@ -85,6 +86,12 @@ pub(super) fn attach(handlers: &Handlers, connection: &ConnectionInfo, session: 
 
 /// Runs the request's handler on what the caller is authorized for.
 pub(super) async fn call(handlers: &Handlers, context: &mut RequestContext, mut request: RequestKind) -> Outcome {
+    if context.api.is_some_and(table::is_cluster_wide)
+        && let Some(access) = stricter_access(handlers, context)
+    {
+        // These requests are deferred, so the connection keeps its own session.
+        Arc::make_mut(&mut context.session).access = Some(Arc::new(access));
+    }
     let amendment = match with_caller(handlers, context, |caller| table::apply(caller, &mut request)) {
         None | Some(Ruling::Proceed) => None,
         Some(Ruling::Amend(amendment)) => Some(amendment),
@@ -106,6 +113,13 @@ pub(super) async fn call(handlers: &Handlers, context: &mut RequestContext, mut 
     };
     with_caller(handlers, context, |caller| amendment(caller, &mut response));
     Outcome::Done(Completion::response(response))
+}
+
+/// The caller's access under the cluster's settings, if they are stricter than this broker's.
+fn stricter_access(handlers: &Handlers, context: &RequestContext) -> Option<Access> {
+    let authorizer = handlers.security.as_ref()?.cluster_authorizer.stricter(&handlers.broker.image())?;
+    let connection = &context.connection;
+    Some(Access::new(authorizer, context.session.principal.clone(), connection.peer.ip(), connection.listener.clone()))
 }
 
 /// Runs `check` against the current metadata. Returns `None` without an authorizer.

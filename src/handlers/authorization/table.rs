@@ -117,3 +117,38 @@ rules! {
         SaslHandshake,
     }
 }
+
+/// Whether the API changes the cluster's metadata, or shows more of it than clients need to produce
+/// and consume. The strictest settings of all nodes then apply. No in-order API may be listed.
+pub(super) fn is_cluster_wide(api: ApiKey) -> bool {
+    use ApiKey::*;
+    matches!(
+        api,
+        AddRaftVoter
+            | AlterClientQuotas
+            | AlterConfigs
+            | AlterPartitionReassignments
+            | AlterUserScramCredentials
+            | CreateAcls
+            | CreateDelegationToken
+            | CreatePartitions
+            | CreateTopics
+            | DeleteAcls
+            | DeleteTopics
+            | DescribeAcls
+            | DescribeClientQuotas
+            | DescribeConfigs
+            | DescribeDelegationToken
+            | DescribeQuorum
+            | DescribeUserScramCredentials
+            | ElectLeaders
+            | ExpireDelegationToken
+            | IncrementalAlterConfigs
+            | ListConfigResources
+            | ListPartitionReassignments
+            | RemoveRaftVoter
+            | RenewDelegationToken
+            | UnregisterBroker
+            | UpdateFeatures
+    )
+}

@@ -58,6 +58,10 @@ impl Access {
         Self { authorizer, principal, address: address.to_canonical(), listener, cache }
     }
 
+    pub fn authorizer(&self) -> &Arc<Authorizer> {
+        &self.authorizer
+    }
+
     pub fn principal(&self) -> &Principal {
         &self.principal
     }

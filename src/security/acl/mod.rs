@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `policy.rs` | the decision, as in Kafka's `StandardAuthorizer`; pure |
 //! | `access.rs` | enforces it for one client: the log-only mode, a cache, the audit log |
+//! | `cluster.rs` | combines the settings of all nodes, so that the laxest does not decide |
 //! | `denials.rs` | counts and logs a node's denials |
 //!
 //! The authorizer holds no ACLs and has no task. The index is part of the image ([`AclsImage`]),
@@ -17,6 +18,7 @@
 //! 3. The caches and the log rate are bounded, whatever names clients send.
 
 mod access;
+mod cluster;
 mod denials;
 mod policy;
 #[cfg(test)]
@@ -25,6 +27,7 @@ mod testing;
 mod tests;
 
 pub(crate) use access::Access;
+pub(crate) use cluster::ClusterAuthorizer;
 pub(crate) use policy::{Action, Decision, parse_host};
 
 use super::audit::Audit;
@@ -38,20 +41,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The group config that makes brokers write to a topic. Setting it needs Write on that topic.
-pub(crate) const DEAD_LETTER_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
-
 const CLASS_NAMES: [&str; 3] =
     ["standard", "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
 
 /// The memory for the cached decisions of all connections.
 const CACHE_BYTES: usize = 4 << 20;
 
+fn cache_memory() -> Pool {
+    Pool::new("acl_decisions", CACHE_BYTES)
+}
+
 /// The authorizer of one node.
 pub(crate) struct Authorizer {
     policy: Policy,
     is_enforcing: bool,
-    denials: Denials,
+    denials: Arc<Denials>,
     audit: Audit,
     cache_memory: Pool,
 }
@@ -75,9 +79,9 @@ impl Authorizer {
         Ok(Some(Arc::new(Self {
             policy: Policy::from_settings(settings)?,
             is_enforcing,
-            denials: Denials::default(),
+            denials: Arc::default(),
             audit,
-            cache_memory: Pool::new("acl_decisions", CACHE_BYTES),
+            cache_memory: cache_memory(),
         })))
     }
 

@@ -5,8 +5,9 @@ use crate::principal::Principal;
 use ipnet::{IpNet, Ipv4Net};
 use rookery_raft::controller::security_control::CLUSTER_RESOURCE_NAME;
 use rookery_raft::image::AclsImage;
-use rookery_raft::record::{AccessControlEntry, AclOperation, AclPermission, PatternType, ResourceType};
-use std::collections::BTreeSet;
+use rookery_raft::record::{
+    AccessControlEntry, AclOperation, AclPermission, AuthorizerSettings, ConfigResourceType, PatternType, ResourceType,
+};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,6 +33,15 @@ impl<'a> Action<'a> {
 
     pub fn group(operation: AclOperation, name: &'a str) -> Self {
         Self { operation, resource_type: ResourceType::Group, name }
+    }
+
+    /// The configs of brokers, loggers, client metrics and unknown types belong to the cluster.
+    pub fn configs(operation: AclOperation, kind: Option<ConfigResourceType>, name: &'a str) -> Self {
+        match kind {
+            Some(ConfigResourceType::Topic) => Self::topic(operation, name),
+            Some(ConfigResourceType::Group) => Self::group(operation, name),
+            _ => Self::cluster(operation),
+        }
     }
 
     pub fn transactional_id(operation: AclOperation, name: &'a str) -> Self {
@@ -87,8 +97,7 @@ impl fmt::Display for Decision {
 
 /// The settings that a decision depends on.
 pub(super) struct Policy {
-    super_users: BTreeSet<Principal>,
-    allows_without_acl: bool,
+    pub settings: AuthorizerSettings,
 }
 
 /// All that applies to one client and one resource.
@@ -102,7 +111,7 @@ impl Policy {
         // Not commas, which the subject of a certificate contains.
         let names = settings.text("super.users").split(';').map(str::trim).filter(|name| !name.is_empty());
         let parse = |name: &str| Principal::parse(name).filter(|_| !name.replace(' ', "").contains(",User:"));
-        let super_users = names.map(parse).collect::<Option<_>>();
+        let super_users = names.map(|name| Some(parse(name)?.to_string())).collect::<Option<_>>();
         let super_users = super_users.ok_or_else(|| settings.invalid("super.users", "User:NAME, separated by `;`"))?;
         let name = "allow.everyone.if.no.acl.found";
         let allows_without_acl = match settings.text(name).trim().to_ascii_lowercase().as_str() {
@@ -110,11 +119,11 @@ impl Policy {
             "false" | "" => false,
             _ => return Err(settings.invalid(name, "true or false")),
         };
-        Ok(Self { super_users, allows_without_acl })
+        Ok(Self { settings: AuthorizerSettings::new(super_users, allows_without_acl) })
     }
 
     fn is_super_user(&self, principal: &Principal) -> bool {
-        principal.is_node() || self.super_users.contains(principal)
+        principal.is_node() || self.settings.super_users.contains(principal.as_str())
     }
 
     pub fn rules<'a>(
@@ -131,7 +140,7 @@ impl Policy {
         let mut acls = image.applying_to(Some(principal.as_str()), resource_type, name);
         acls.extend(image.applying_to(Some(EVERY_USER), resource_type, name));
         acls.retain(|acl| host_matches(&acl.host, address));
-        let is_open = self.allows_without_acl && !image.covers(resource_type, name);
+        let is_open = self.settings.allows_without_acl && !image.covers(resource_type, name);
         Rules { acls, default: if is_open { Decision::NoAclOnResource } else { Decision::NoMatch } }
     }
 

@@ -10,6 +10,7 @@
 //! 2. A problem with the topic is an error, so the caller keeps the record. Kafka drops it.
 //! 3. A record that no retry could copy, because it is deleted or too large, becomes a reference:
 //!    headers only, one of which gives the reason. So it does not hold up the others.
+//! 4. A dead letter is written only while the principal that configured it may read the source.
 
 mod copy;
 mod origin;
@@ -76,6 +77,7 @@ impl ShareRouter {
         let source = local.replicas.partition(letters.source).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let source_topic =
             local.broker.image().topics.by_id(letters.source.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name.clone();
+        local.authorize_dead_letters(&letters, &source_topic)?;
         let topic = DeadLetterTopic::prepare(&local.broker, &letters.topic, &source_topic).await?;
         let partition = topic.partition_for(letters.source.partition);
 

@@ -5,6 +5,7 @@
 
 use super::router::by_leader;
 use super::{Call, LocalBroker, Receipt, RpcError, ShareRouter, Target, Traffic, kind};
+use crate::envelope::Origin;
 use crate::share::manager::Claimant;
 use crate::share::partition::{Ack, AckKind};
 use futures_util::future::join_all;
@@ -46,6 +47,7 @@ impl From<Disposition> for AckKind {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Acknowledge {
+    client: Option<Origin>,
     group: Arc<str>,
     acks: Vec<(Receipt, Disposition)>,
 }
@@ -53,13 +55,20 @@ pub(super) struct Acknowledge {
 impl ShareRouter {
     /// Returns a result for each receipt, in order. `Ok` is committed, INVALID_RECORD_STATE is a
     /// stale receipt, and a retriable error leaves the outcome unknown.
-    pub async fn acknowledge(&self, group: &str, acks: Vec<(Receipt, Disposition)>) -> Vec<Result<(), RpcError>> {
+    pub async fn acknowledge(
+        &self,
+        client: &Origin,
+        group: &str,
+        acks: Vec<(Receipt, Disposition)>,
+    ) -> Vec<Result<(), RpcError>> {
         let mut results = vec![Err(ErrorCode::UnknownServerError.into()); acks.len()];
         let leaders = by_leader(&self.metadata.image(), 0..acks.len(), |index| acks[*index].0.partition);
         let mut calls = Vec::new();
         for (leader, indexes) in &leaders {
             let acks = indexes.iter().map(|index| acks[*index].clone()).collect();
-            calls.push(self.acknowledge_at(*leader, Acknowledge { group: group.into(), acks }));
+            calls.push(
+                self.acknowledge_at(*leader, Acknowledge { client: Some(client.clone()), group: group.into(), acks }),
+            );
         }
         let responses = join_all(calls).await;
         for (indexes, response) in leaders.into_values().zip(responses) {
@@ -86,6 +95,8 @@ impl Call for Acknowledge {
     type Response = Vec<Result<(), RpcError>>;
 
     async fn serve(self, local: &LocalBroker) -> Result<Self::Response, RpcError> {
+        let partitions: Vec<_> = self.acks.iter().map(|(receipt, _)| receipt.partition).collect();
+        local.authorize(self.client.as_ref(), "acknowledge", &self.group, partitions)?;
         let manager = local.manager()?;
         let mut confirmations = Vec::with_capacity(self.acks.len());
         for (Receipt { partition, offset, token, acquisition }, disposition) in self.acks {

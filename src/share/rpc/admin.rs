@@ -2,6 +2,7 @@
 
 use super::router::by_leader;
 use super::{Call, LocalBroker, RpcError, ShareRouter, Target, Traffic, kind};
+use crate::envelope::Origin;
 use crate::peer::Retry;
 use crate::share::manager::{PartitionReport, RecordQuery, Revival, Stalled};
 use futures_util::future::join_all;
@@ -34,6 +35,7 @@ pub(super) struct Inspect {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Revive {
+    client: Option<Origin>,
     group: Arc<str>,
     partition: TopicIdPartition,
     offsets: Vec<i64>,
@@ -88,11 +90,13 @@ impl ShareRouter {
     /// because a repeat could revive a record that a consumer has accepted meanwhile.
     pub async fn revive(
         &self,
+        client: &Origin,
         group: &str,
         partition: TopicIdPartition,
         offsets: Vec<i64>,
     ) -> Result<Vec<Revival>, RpcError> {
-        self.call_once(Target::Leader(partition), &Revive { group: group.into(), partition, offsets }).await
+        let call = Revive { client: Some(client.clone()), group: group.into(), partition, offsets };
+        self.call_once(Target::Leader(partition), &call).await
     }
 
     /// The share-partitions of one broker that need an operator.
@@ -132,6 +136,7 @@ impl Call for Revive {
     type Response = Vec<Revival>;
 
     async fn serve(self, local: &LocalBroker) -> Result<Vec<Revival>, RpcError> {
+        local.authorize(self.client.as_ref(), "redrive", &self.group, [self.partition])?;
         local.manager()?.revive(&self.group, self.partition, &self.offsets).await
     }
 }

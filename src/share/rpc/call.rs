@@ -5,6 +5,7 @@ use crate::broker::Broker;
 use crate::coordinator::ReplicaLog;
 use crate::coordinator::group::GroupCoordinator;
 use crate::replica::ReplicaManager;
+use crate::security::acl::ClusterAuthorizer;
 use crate::share::manager::ShareManager;
 use bytes::Bytes;
 use rookery_protocol::error::ErrorCode;
@@ -68,6 +69,7 @@ pub(in crate::share) struct LocalBroker {
     pub broker: Arc<Broker>,
     pub groups: Arc<GroupCoordinator<ReplicaLog>>,
     pub replicas: Arc<ReplicaManager>,
+    pub(super) authorizer: Option<Arc<ClusterAuthorizer>>,
 }
 
 impl LocalBroker {

@@ -19,7 +19,10 @@
 //!    only if a duplicate is harmless.
 //! 3. A receive acquires at one leader at a time, and returns all that it acquired.
 //! 4. Nothing is sent before `share.version` is finalized.
+//! 5. A call that delivers records or changes their state names its client, and the leader
+//!    authorizes it (`access.rs`).
 
+mod access;
 mod acknowledge;
 mod admin;
 mod call;

@@ -11,6 +11,7 @@ use super::router::by_leader;
 use super::watch::Source;
 use super::{Blob, Call, LocalBroker, Receipt, RpcError, ShareRouter, Target, Traffic, kind};
 use crate::coordinator::group::share::FencingToken;
+use crate::envelope::Origin;
 use crate::memory::Held;
 use crate::share::manager::{Acquired, ShareFetch};
 use crate::share::partition::{AcquiredRange, Holder};
@@ -48,6 +49,7 @@ const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Receive {
+    pub client: Origin,
     pub group: Arc<str>,
     pub topics: Vec<TopicId>,
     /// The name that operators see as the holder of the locks.
@@ -82,6 +84,7 @@ pub(crate) struct OwnedRecord {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Acquire {
+    client: Option<Origin>,
     group: Arc<str>,
     partitions: Arc<[TopicIdPartition]>,
     consumer: Arc<str>,
@@ -204,6 +207,7 @@ impl ShareRouter {
             RpcError::new(ErrorCode::RequestTimedOut, message)
         })?;
         let call = Acquire {
+            client: Some(request.client.clone()),
             group: source.group.clone(),
             partitions: source.partitions.clone(),
             consumer: request.consumer.clone(),
@@ -284,6 +288,7 @@ impl Call for Acquire {
 
     /// Reports a partition's error only if no other partition has records.
     async fn serve(self, local: &LocalBroker) -> Result<Vec<Delivery>, RpcError> {
+        local.authorize(self.client.as_ref(), "receive", &self.group, self.partitions.iter().copied())?;
         let manager = local.manager()?;
         let fetch = ShareFetch {
             group: &self.group,

@@ -9,6 +9,7 @@ use crate::memory::Pool;
 use crate::peer::message::{decode, encode};
 use crate::peer::{Lane, PeerPool, Retry};
 use crate::replica::{Clock, ReplicaManager};
+use crate::security::acl::ClusterAuthorizer;
 use crate::share::manager::ShareManager;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
@@ -120,8 +121,9 @@ impl ShareRouter {
         broker: Arc<Broker>,
         groups: Arc<GroupCoordinator<ReplicaLog>>,
         replicas: Arc<ReplicaManager>,
+        authorizer: Option<Arc<ClusterAuthorizer>>,
     ) {
-        let local = LocalBroker { manager: Arc::downgrade(manager), broker, groups, replicas };
+        let local = LocalBroker { manager: Arc::downgrade(manager), broker, groups, replicas, authorizer };
         assert!(self.local.set(local).is_ok(), "a node starts its broker role once");
     }
 

@@ -3,6 +3,7 @@
 mod acls;
 mod audit;
 mod bearer;
+mod bypasses;
 mod commands;
 mod groups;
 mod history;

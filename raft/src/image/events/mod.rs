@@ -60,6 +60,28 @@ impl EventsImage {
         self.events.is_empty()
     }
 
+    /// The same events, with config values only for the resources that `is_visible` accepts.
+    #[doc(hidden)]
+    pub fn with_configs_of(&self, is_visible: impl Fn(&ConfigResource) -> bool) -> Self {
+        let mut events = self.events.clone();
+        for (number, event) in self.iter() {
+            let Happening::ConfigsChanged(configs) = &event.what else { continue };
+            if configs.listed.iter().all(|config| is_visible(&config.resource)) {
+                continue;
+            }
+            let mut configs = configs.clone();
+            for config in configs.listed.iter_mut().filter(|config| !is_visible(&config.resource)) {
+                config.before = ConfigValue::Hidden;
+                config.after = ConfigValue::Hidden;
+            }
+            events.insert_mut(
+                number,
+                Arc::new(Event { what: Happening::ConfigsChanged(configs), ..Event::clone(event) }),
+            );
+        }
+        Self { events }
+    }
+
     pub(crate) fn push(&mut self, event: Event) {
         self.events.insert_mut(self.next_number(), Arc::new(event));
         while self.len() > Self::KEPT {

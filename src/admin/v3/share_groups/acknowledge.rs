@@ -105,7 +105,7 @@ pub async fn acknowledge(
     let parsed = parse_all(&acknowledgements)?;
     // Receipts are not signed, so a caller can name any topic.
     parsed.iter().try_for_each(|(receipt, _)| authorize_topic_id(&scope, receipt.partition.topic_id))?;
-    let outcomes = scope.caller.share_router()?.acknowledge(group, parsed).await;
+    let outcomes = scope.caller.share_router()?.acknowledge(&scope.caller.origin(), group, parsed).await;
     if let Some(Err(first)) = outcomes.first()
         && outcomes.iter().all(|outcome| outcome.as_ref().is_err_and(|error| error.code == first.code))
     {

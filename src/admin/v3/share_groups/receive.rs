@@ -139,6 +139,7 @@ async fn validate(api: &Api, scope: &Scope, request: ReceiveRequest) -> Result<R
     let consumer = consumer.as_deref().unwrap_or("unnamed");
     in_range("the length of consumer", consumer.len(), 1..=CONSUMER_BYTES_MAX)?;
     let mut receive = Receive {
+        client: scope.caller.origin(),
         group: group.into(),
         consumer: consumer.into(),
         max_records: in_range("max_records", max_records.unwrap_or(1), 1..=RECORDS_MAX)?,

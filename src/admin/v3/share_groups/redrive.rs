@@ -221,11 +221,11 @@ impl Step {
 
     /// Reads the source, which compaction may have removed and an unclean election replaced.
     async fn choose(&self, reader: &mut RecordReader<'_>, origin: &Origin) -> Result<Action, Problem> {
+        // Any producer of the dead-letter topic can write an origin.
+        authorize_read(&self.caller, &origin.topic)?;
         if self.skip {
             return Ok(Action::Skip);
         }
-        // Any producer of the dead-letter topic can write an origin.
-        authorize_read(&self.caller, &origin.topic)?;
         let id = TopicPartition { topic: origin.topic.as_str().into(), partition: origin.partition };
         let topic_id = self.caller.image().topics.id_of(&origin.topic);
         if let Some(topic_id) = topic_id.filter(|current| origin.topic_id == Some(*current))
@@ -246,7 +246,8 @@ impl Step {
         offsets.retain(|offset| !self.revived.contains(&(partition, *offset)));
         while !offsets.is_empty() && refusal.is_none() && Instant::now() < deadline {
             let sent = offsets.clone();
-            let results = self.caller.share_router()?.revive(&self.group, partition, sent.clone()).await?;
+            let results =
+                self.caller.share_router()?.revive(&self.caller.origin(), &self.group, partition, sent.clone()).await?;
             for (offset, result) in sent.into_iter().zip(results) {
                 match result {
                     Revival::Revived | Revival::Unfinished => {

@@ -1,0 +1,77 @@
+//! The partition leader's ACL checks, for records that no Kafka request reads.
+
+use super::{LocalBroker, RpcError};
+use crate::envelope::{HTTP_LISTENER, Origin};
+use crate::principal::Principal;
+use crate::security::acl::{Access, Action, Authorizer};
+use crate::share::dead_letter::DeadLetters;
+use rookery_protocol::error::ErrorCode;
+use rookery_raft::ids::TopicIdPartition;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::AclOperation::Read;
+use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl LocalBroker {
+    fn authorizer(&self, image: &MetadataImage) -> Option<Arc<Authorizer>> {
+        self.authorizer.as_ref()?.current(image)
+    }
+
+    /// Checks Read on the group and on the partitions' topics, because the sender's ACLs may be
+    /// outdated. A node of an earlier release names no client.
+    pub(super) fn authorize(
+        &self,
+        client: Option<&Origin>,
+        request: &str,
+        group: &str,
+        partitions: impl IntoIterator<Item = TopicIdPartition>,
+    ) -> Result<(), RpcError> {
+        let image = self.broker.image();
+        let Some((client, authorizer)) = client.zip(self.authorizer(&image)) else { return Ok(()) };
+        let access = Access::new(authorizer, client.principal.clone(), client.address, HTTP_LISTENER.into());
+        // The sender records what is allowed.
+        let may = |action: Action<'_>| {
+            access.allows_silently(&image.acls, action) || access.allows(&image.acls, action, request)
+        };
+        if !may(Action::group(Read, group)) {
+            return Err(ErrorCode::GroupAuthorizationFailed.into());
+        }
+        for id in partitions.into_iter().map(|partition| partition.topic_id).collect::<BTreeSet<_>>() {
+            if !may(Action::topic(Read, &image.topics.by_id(id).ok_or(ErrorCode::UnknownTopicId)?.name)) {
+                return Err(ErrorCode::TopicAuthorizationFailed.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the group's [`DeadLetterOwner`], if it has one, may read the topic `source`.
+    pub(in crate::share) fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
+        let image = self.broker.image();
+        let Some(authorizer) = self.authorizer(&image).filter(|authorizer| authorizer.is_enforcing()) else {
+            return Ok(());
+        };
+        // A new owner has not approved the configs that it replaced.
+        let group = ConfigResource { kind: ConfigResourceType::Group, name: letters.group.to_string() };
+        let config = |name: &str| Some(image.configs.of(&group)?.get(name)?.trim());
+        if config(DeadLetterOwner::TOPIC_CONFIG) != Some(&*letters.topic)
+            || (letters.copy_record && config(DeadLetterOwner::COPY_CONFIG) == Some("false"))
+        {
+            return Err(RpcError::new(ErrorCode::InvalidConfig, "the group's dead-letter configs have just changed"));
+        }
+        let Some(owner) = image.cluster.dead_letter_owner(&letters.group) else { return Ok(()) };
+        let may_read =
+            Principal::parse(&owner.principal).zip(owner.host.parse().ok()).is_some_and(|(principal, host)| {
+                authorizer.decide(&image.acls, &principal, host, Action::topic(Read, source)).is_allowed()
+            });
+        if may_read {
+            return Ok(());
+        }
+        let message = format!(
+            "{} configured it and lacks Read on topic `{source}`; grant that, or set {} as a user who has it",
+            owner.principal,
+            DeadLetterOwner::TOPIC_CONFIG
+        );
+        Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message))
+    }
+}
