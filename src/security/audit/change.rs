@@ -56,7 +56,7 @@ impl Audit {
         Change { log: Some(log.clone()), events: vec![event], reserved_bytes, series }
     }
 
-    /// Whether the series is so long that its next change needs no entry.
+    /// Whether the series has used up its entries.
     pub fn is_routine(&self, series: SeriesId) -> bool {
         self.0.as_ref().is_some_and(|log| log.series.lock().is_routine(series, Instant::now()))
     }

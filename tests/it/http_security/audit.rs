@@ -98,7 +98,7 @@ fn resets_and_removals_are_recorded_and_a_consumer_is_not() {
     };
     (1..=20).for_each(commit);
     for _ in 0..7 {
-        cluster.rookery(&["group", "reset", "g", "--topic", "t", "--to", "earliest"], "");
+        cluster.rookery(&["group", "reset", "g", "t", "--to", "earliest"], "");
     }
     commit(21);
     ask_on(&mut connect(), 5, &DescribeGroupsRequest { groups: vec!["g".into()], ..Default::default() });
