@@ -1,5 +1,6 @@
 //! Decisions one by one, and random histories that must keep the invariants.
 
+mod authorization;
 mod balancer_configs;
 mod balancer_formats;
 mod events;
