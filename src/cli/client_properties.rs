@@ -5,10 +5,11 @@
 
 use super::output::say;
 use crate::client::{Assignor, Bootstrap, ClientSecurity, IsolationLevel};
-use crate::config::{properties, read_text};
+use crate::config::jvm::{JvmProperties, names_truststore};
+use crate::config::{Settings, Source, jaas, properties, providers, read_text, unenforced};
 use rookery_protocol::compression::Compression;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ impl ClientProperties {
         if path.is_empty() {
             return Ok(Self::default());
         }
-        let (properties, ignored) = Self::parse(&read_text(Path::new(path))?)?;
+        let jvm = JvmProperties::new(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()));
+        let (properties, ignored) = Self::parse(&read_text(Path::new(path))?, &jvm)?;
         if !ignored.is_empty() {
             say(format_args!("warning: {path}: ignoring unsupported settings: {}", ignored.join(", ")));
         }
@@ -62,14 +64,15 @@ impl ClientProperties {
     }
 
     /// Returns the settings and a description of each ignored line.
-    fn parse(text: &str) -> Result<(Self, Vec<String>), String> {
-        let entries = properties::parse_numbered(text);
+    fn parse(text: &str, jvm: &JvmProperties) -> Result<(Self, Vec<String>), String> {
+        let entries = resolve_references(properties::parse_numbered(text), jvm)?;
+        let defaults = jvm_defaults(&entries, jvm)?;
         let has_protocol = entries.iter().any(|(_, name, _)| name == "security.protocol");
         let last = |name: &str| entries.iter().rfind(|(_, known, _)| known == name);
         let used = RefCell::new(BTreeSet::new());
         let security = ClientSecurity::new(&|name| {
             used.borrow_mut().insert(name.to_owned());
-            last(name).map(|(_, _, value)| value.trim().to_owned())
+            last(name).map(|(_, _, value)| value.trim().to_owned()).or_else(|| defaults.get(name).cloned())
         });
         let security = security.map_err(|error| {
             match error.split_once(": ").and_then(|(name, why)| Some((last(name)?, why))) {
@@ -79,10 +82,9 @@ impl ClientProperties {
         })?;
         let mut properties = Self { security, ..Self::default() };
         let mut ignored = Vec::new();
-        for (index, (line, name, value)) in entries.iter().enumerate() {
+        for (line, name, value) in &entries {
             let value = value.trim();
-            // As in Java, the last line with a name wins.
-            if used.borrow().contains(name) || entries[index + 1..].iter().any(|(_, later, _)| later == name) {
+            if used.borrow().contains(name) {
                 continue;
             }
             let is_setting = name.contains('.') && name.bytes().all(|b| b.is_ascii_lowercase() || b == b'.');
@@ -93,6 +95,9 @@ impl ClientProperties {
             }
             let hint = if value.starts_with(['"', '\'']) { "; remove the quotes" } else { "" };
             if !properties.set(name, value).map_err(|why| format!("line {line} ({name}): {why}{hint}"))? {
+                if properties.security.tls.is_some() {
+                    unenforced::check_client_setting(name, value, &place)?;
+                }
                 ignored.push(place);
             }
         }
@@ -109,7 +114,7 @@ impl ClientProperties {
         let millis = |min| number(min).map(|ms| Duration::from_millis(ms.into()));
         let boolean = || lower.parse::<bool>().map_err(|_| "expected true or false");
         let id = || match value {
-            _ if value.contains("${") => Err("config providers are not supported in a client file"),
+            _ if value.contains("${") => Err("a reference needs config.providers"),
             "" => Ok(None),
             _ => Ok(Some(value.to_owned())),
         };
@@ -158,6 +163,69 @@ impl ClientProperties {
     }
 }
 
+/// A line's number, name and value.
+type Entry = (usize, String, String);
+
+/// Keeps the last line with each name, as Java does, and applies the file's config providers.
+fn resolve_references(mut entries: Vec<Entry>, jvm: &JvmProperties) -> Result<Vec<Entry>, String> {
+    let last_lines: BTreeMap<_, _> = entries.iter().map(|(line, name, _)| (name.clone(), *line)).collect();
+    entries.retain(|(line, name, _)| last_lines[name] == *line);
+    let mut declared = Settings::default();
+    entries.retain(|(_, name, value)| {
+        !name.starts_with("config.providers") || declared.set(name, value, Source::Default).is_err()
+    });
+    if declared.text("config.providers").is_empty() {
+        return Ok(entries);
+    }
+    jvm.check_providers(&declared)?;
+    for (line, name, value) in &mut entries {
+        let is_security = ["ssl.", "sasl.", "https.", "security."].iter().any(|start| name.starts_with(start));
+        match providers::substitute(&declared, value, true) {
+            Ok(resolved) => *value = resolved,
+            Err(_) if !is_security && ClientProperties::default().set(name, value) == Ok(false) => {}
+            // The reason quotes the reference, which may be part of a password.
+            Err(_) if is_security && !name.ends_with(".location") => {
+                return Err(format!("line {line}: the provider, path or key of a reference is not available"));
+            }
+            Err(why) => return Err(format!("line {line} ({name}): {why}")),
+        }
+    }
+    Ok(entries)
+}
+
+/// The settings that Kafka's tools would take from `KAFKA_OPTS` with this file.
+fn jvm_defaults(entries: &[Entry], jvm: &JvmProperties) -> Result<BTreeMap<String, String>, String> {
+    const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+    let get = |name: &str| entries.iter().find(|(_, known, _)| known == name).map(|(_, _, value)| value.trim());
+    let protocol = get("security.protocol").unwrap_or_default().to_uppercase();
+    let mut defaults = BTreeMap::new();
+    if protocol.ends_with("SSL") {
+        jvm.check_tls()?;
+    }
+    if !entries.iter().any(|(_, name, _)| names_truststore(name)) {
+        defaults.extend(jvm.truststore().into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+    if !protocol.starts_with("SASL") {
+        return Ok(defaults);
+    }
+    if get("sasl.jaas.config").or(get("sasl.username")).is_none() {
+        let module = jvm.client_login(get("sasl.mechanism").unwrap_or_default())?;
+        defaults.extend(module.map(|text| ("sasl.jaas.config".to_owned(), text.expose().to_owned())));
+    }
+    if let Some(url) = get(TOKEN_URL) {
+        jvm.check_url(TOKEN_URL, url)?;
+        let module = get("sasl.jaas.config").or(defaults.get("sasl.jaas.config").map(String::as_str));
+        let module = module.and_then(|text| jaas::parse(text).ok()).unwrap_or_default();
+        if !module.options.keys().any(|name| names_truststore(name))
+            && !entries.iter().any(|(_, name, _)| name.starts_with("https."))
+        {
+            let truststore = jvm.truststore().into_iter();
+            defaults.extend(truststore.map(|(name, value)| (name.replacen("ssl.", "https.", 1), value.to_owned())));
+        }
+    }
+    Ok(defaults)
+}
+
 fn bootstrap(list: &str, security: &ClientSecurity) -> Result<Bootstrap, String> {
     let sasl = if security.login.is_some() { "sasl_" } else { "" };
     let scheme = format!("{sasl}{}://", if security.tls.is_some() { "ssl" } else { "plaintext" });
@@ -189,12 +257,46 @@ pub fn acks(text: &str) -> Result<i16, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base64::prelude::{BASE64_STANDARD, Engine};
+
+    fn parse(text: &str) -> Result<(ClientProperties, Vec<String>), String> {
+        ClientProperties::parse(text, &JvmProperties::default())
+    }
+
+    #[test]
+    fn references_resolve_only_with_declared_providers() {
+        let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password=${e:PATH}";
+        let declared = format!("{login}\nconfig.providers=e\nconfig.providers.e.class=a.EnvVarConfigProvider");
+        let path = std::env::var("PATH").unwrap();
+        for (text, expected) in [(login, "${e:PATH}"), (&declared, &path)] {
+            let (properties, ignored) = parse(&format!("schema.registry.url=${{vault:url}}\n{text}")).unwrap();
+            let header = properties.security.login.unwrap().http_authorization().unwrap();
+            assert!(header.expose().ends_with(&BASE64_STANDARD.encode(format!("a:{expected}"))));
+            assert_eq!(ignored, ["line 1 (schema.registry.url)"]);
+        }
+        let error = parse(&declared.replace("PATH", "secret")).unwrap_err();
+        assert!(error.starts_with("line 4:") && !error.contains("secret"), "{error}");
+    }
+
+    #[test]
+    fn restrictions_of_tls_are_applied_or_refused() {
+        for (line, options, cause) in [
+            ("ssl.engine.factory.class=a.Pinning", "", "would not be enforced"),
+            ("", "-Dcom.sun.net.ssl.checkRevocation=true", "ssl.crl.location"),
+            ("", "-Djavax.net.ssl.trustStore=/nonexistent", "ssl.truststore.location"),
+        ] {
+            let jvm = JvmProperties::new(|_| Some(options.to_owned()));
+            let error = ClientProperties::parse(&format!("security.protocol=SSL\n{line}"), &jvm).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+            assert!(ClientProperties::parse(&format!("security.protocol=PLAINTEXT\n{line}"), &jvm).is_ok());
+        }
+    }
 
     #[test]
     fn java_and_librdkafka_spellings_apply_and_the_last_line_wins() {
         let text = "acks=7\nacks = ALL \nmetadata.broker.list=PLAINTEXT://a:1,\\\n b:2\nclient.rack=r\n\
                     partition.assignment.strategy=org.apache.kafka.clients.consumer.RoundRobinAssignor, range";
-        let (properties, ignored) = ClientProperties::parse(text).unwrap();
+        let (properties, ignored) = parse(text).unwrap();
         assert_eq!(properties.acks, Some(-1));
         assert_eq!(properties.bootstrap.unwrap().addresses(), ["a:1", "b:2"]);
         assert_eq!(properties.assignors, [Assignor::RoundRobin, Assignor::Range]);
@@ -214,11 +316,10 @@ mod tests {
             "sasl.jaas.config=M password=secret\nsecurity.protocol=SASL_SSL\nsasl.mechanism=PLAIN",
             "rookery.http.url=https://user:secret@host",
         ] {
-            let error = ClientProperties::parse(&format!("# comment\n{line}")).unwrap_err();
+            let error = parse(&format!("# comment\n{line}")).unwrap_err();
             assert!(error.starts_with("line 2 (") && !error.contains("secret"), "{error}");
         }
-        let (_, ignored) =
-            ClientProperties::parse("sasl.password=secret\nmy.secret\nsecurity.protocol=plaintext").unwrap();
+        let (_, ignored) = parse("sasl.password=secret\nmy.secret\nsecurity.protocol=plaintext").unwrap();
         assert_eq!(ignored, ["line 1 (sasl.password)", "line 2"]);
     }
 }

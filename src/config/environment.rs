@@ -1,6 +1,6 @@
 //! Maps the `KAFKA_*` variables of Kafka's container images to config names.
 
-use super::{definitions, scope, security};
+use super::{definitions, images, scope, security, unenforced};
 use rookery_raft::image::config_def;
 use rookery_raft::record::ConfigResourceType;
 
@@ -14,7 +14,18 @@ const OTHER_PURPOSES: &[&str] = &["PORT", "SERVICE", "OPTS", "HEAP", "JMX", "LOG
 /// written for `log.level`.
 pub(super) fn kafka_config_name(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix("KAFKA_CFG_").or_else(|| variable.strip_prefix("KAFKA_"))?;
-    let name = config_name(rest);
+    if images::reads(variable) {
+        return None;
+    }
+    let mut name = config_name(rest);
+    if variable.starts_with("KAFKA_CFG_") {
+        // Bitnami's image has no `__`, but knows these two listener names. `SASL_SSL_CLIENT_AUTH`
+        // still belongs to a listener named SASL.
+        let joined = name.replacen("sasl.ssl.", "sasl_ssl.", 1).replacen("sasl.plaintext.", "sasl_plaintext.", 1);
+        if scope::overridden(&joined).is_some() || scope::overridden(&name).is_none() {
+            name = joined;
+        }
+    }
     if config_def::definition(ConfigResourceType::Broker, &name).is_some()
         || security::is_conditional(&name)
         || scope::overridden(&name).is_some_and(|_| name.starts_with("listener."))
@@ -23,6 +34,12 @@ pub(super) fn kafka_config_name(variable: &str) -> Option<String> {
     }
     let is_other = rest.split('_').any(|word| OTHER_PURPOSES.contains(&word)) || definitions::find(&name).is_some();
     (!is_other).then_some(name)
+}
+
+/// The restriction among Rookery's own settings that a `KAFKA_*` variable tries to set.
+pub(super) fn own_restriction(variable: &str) -> Option<String> {
+    let rest = variable.strip_prefix("KAFKA_CFG_").or_else(|| variable.strip_prefix("KAFKA_"))?;
+    Some(config_name(rest)).filter(|name| unenforced::is_restriction(name))
 }
 
 /// The config name for a variable without its prefix.

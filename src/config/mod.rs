@@ -12,7 +12,9 @@
 //! - [`size`]: bytes with a unit
 //! - [`listeners`]: `listeners` and `advertised.listeners`
 //! - `quorum`, `host`: the peer port and the voters; this machine's name and addresses
-//! - `security`: each listener's protocol; protections that cannot be enforced stop the start
+//! - `images`, `jvm`, `jaas`: the security variables of Kafka's images, `KAFKA_OPTS` and JAAS files
+//! - `security`: the protocol of each listener and of the peer port
+//! - `unenforced`: protections that cannot be enforced stop the start
 //! - `scope`: settings by listener and SASL mechanism
 //! - `adjustments`: values that Kafka accepts and that this node replaces, with a warning
 //! - [`server`]: the typed result, with the checks that need more than one setting
@@ -27,10 +29,13 @@ mod file;
 mod formerly_ignored;
 mod group_protocols;
 mod host;
+mod images;
+pub(crate) mod jaas;
+pub(crate) mod jvm;
 pub mod listeners;
 pub mod memory;
 pub mod properties;
-mod providers;
+pub(crate) mod providers;
 mod quorum;
 mod scope;
 mod security;
@@ -40,6 +45,7 @@ pub mod sources;
 #[cfg(test)]
 mod tests;
 pub mod text;
+pub(crate) mod unenforced;
 
 pub(crate) use crate::secret::Secret;
 pub(crate) use file::read_text;

@@ -4,7 +4,7 @@
 //! resolve as literal text; here that is an error, unless the setting has no effect or had none in
 //! release 0.1.0 (`formerly_ignored`).
 
-use super::{ConfigError, Settings, definitions, file, formerly_ignored, properties, security};
+use super::{ConfigError, Settings, definitions, file, formerly_ignored, images, properties, security};
 use rookery_raft::image::config_def::{Effect, topic_config_of_broker_config};
 use std::path::{Component, Path};
 
@@ -16,6 +16,7 @@ pub(super) fn resolve(s: &mut Settings, skipped: &[&str]) -> Result<(), ConfigEr
     let (conditional, always): (Vec<_>, Vec<_>) = names.partition(|name| security::is_conditional(name));
     resolve_named(s, &always)?;
     if s.secures_clients() {
+        images::apply(s)?;
         resolve_named(s, &conditional)?;
         resolve_scoped(s)?;
     }
@@ -50,7 +51,7 @@ fn resolve_scoped(s: &mut Settings) -> Result<(), ConfigError> {
 }
 
 /// With `allows_literals`, a `${` that names no provider is text, as in a password or a pattern.
-fn substitute(s: &Settings, mut rest: &str, allows_literals: bool) -> Result<String, String> {
+pub(crate) fn substitute(s: &Settings, mut rest: &str, allows_literals: bool) -> Result<String, String> {
     let mut result = String::new();
     while let Some((before, after)) = rest.split_once("${") {
         if allows_literals && !after.split_once('}').is_some_and(|(reference, _)| reference.contains(':')) {

@@ -1,12 +1,15 @@
 //! Looks up a security setting for one listener or SASL mechanism. The most specific name wins:
 //! `listener.name.LISTENER.MECHANISM.NAME`, then `listener.name.LISTENER.NAME`, then `NAME`.
 
+use super::jaas::LoginModule;
 use super::sources::expected_number;
 use super::{ConfigError, Secret, Settings, Source, definitions};
+use crate::secret::without_url_credentials;
 use rookery_raft::image::config_def::{ConfigDef, ConfigType};
 use std::str::FromStr;
 
 const LISTENER_PREFIX: &str = "listener.name.";
+const JAAS: &str = "sasl.jaas.config";
 const HTTP_PREFIX: &str = "http.";
 /// The beginnings of the names that can differ between listeners.
 const PER_LISTENER: &[&str] = &["ssl.", "sasl.", "connections.max.reauth.ms", "principal.builder.class"];
@@ -29,7 +32,11 @@ impl ScopedValue {
     }
 
     pub fn invalid(&self, key: &str, expected: String) -> ConfigError {
-        let value = if self.is_password() { format!("{:?}", self.value) } else { self.value.expose().to_owned() };
+        let value = if self.is_password() {
+            format!("{:?}", self.value)
+        } else {
+            without_url_credentials(key, self.value.expose())
+        };
         ConfigError::Invalid { name: key.to_owned(), value, source_text: self.source.to_string(), expected }
     }
 }
@@ -55,6 +62,26 @@ impl Settings {
     /// The settings of the HTTP API, whose prefix is `http.`.
     pub(crate) fn http(&self) -> Scope<'_> {
         Scope { settings: self, prefixes: vec![HTTP_PREFIX.to_owned()] }
+    }
+
+    /// The source of a setting by its full name, which may have a prefix or be unknown.
+    pub(super) fn source_of(&self, key: &str) -> &Source {
+        match self.scoped.get(key) {
+            Some(entry) => &entry.source,
+            None if self.is_set(key) => self.source(key),
+            None => &Source::Default,
+        }
+    }
+
+    /// A mechanism's `sasl.jaas.config`. As in Kafka, it counts only with a prefix.
+    pub(super) fn login_module(&self, listener: &str, mechanism: &str) -> Option<&str> {
+        let scope = self.listener(listener).mechanism(mechanism);
+        scope.secret(JAAS).filter(|_| scope.is_prefixed(JAAS)).map(Secret::expose)
+    }
+
+    pub(super) fn set_login_module(&mut self, listener: &str, mechanism: &str, module: &LoginModule, source: Source) {
+        let key = format!("{LISTENER_PREFIX}{listener}.{mechanism}.{JAAS}").to_lowercase();
+        self.set(&key, module.text().expose(), source).expect("a login module takes any prefix");
     }
 }
 

@@ -3,17 +3,10 @@
 //!
 //! Keys and mechanisms that no listener uses protect nothing in Kafka either, and are not checked.
 
-use super::{ConfigError, SecurityProtocol, Settings, listeners};
+use super::{ConfigError, SecurityProtocol, Settings, images, jvm, listeners, unenforced};
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const PEER_SECURITY: &str = "peer.security";
-const PRINCIPAL_BUILDER: &str = "principal.builder.class";
-const DEFAULT_PRINCIPAL_BUILDER: &str = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
-
-const PLUGINS: &[(&str, &str)] = &[
-    ("create.topic.policy.class.name", "policies, so clients could create any topic"),
-    ("alter.config.policy.class.name", "policies, so clients could set any config"),
-];
 
 /// The beginnings of Kafka's names that matter only on a node that uses security.
 const CONDITIONAL: &[&str] = &[
@@ -41,7 +34,7 @@ pub(crate) enum PeerMode {
 }
 
 impl Settings {
-    /// The protocol of a listener. Settings that [`check`] refuses give the strictest one.
+    /// The protocol of a listener. Settings that [`apply`] refuses give the strictest one.
     pub(crate) fn security_protocol(&self, listener: &str) -> SecurityProtocol {
         protocol(self, listener).unwrap_or(SecurityProtocol::SaslSsl)
     }
@@ -64,6 +57,35 @@ impl Settings {
         listeners.filter_map(|listener| listener.split_once("://")).map(|(name, _)| self.security_protocol(name))
     }
 
+    pub(super) fn named_listeners(&self) -> impl Iterator<Item = (&str, SecurityProtocol)> {
+        let listeners = self.list("listeners").filter_map(|listener| listener.split_once("://"));
+        listeners.map(|(name, _)| (name, self.security_protocol(name)))
+    }
+
+    /// The listeners that serve the Kafka protocol.
+    pub(super) fn client_listeners(&self) -> impl Iterator<Item = (&str, SecurityProtocol)> {
+        self.named_listeners().filter(move |(name, _)| {
+            self.list("process.roles").any(|role| role == "broker")
+                && !self.list("controller.listener.names").any(|other| other.eq_ignore_ascii_case(name))
+        })
+    }
+
+    /// Each client listener that uses SASL, once with each of its mechanisms.
+    pub(super) fn sasl_mechanisms(&self) -> Vec<(String, String)> {
+        let mut pairs = Vec::new();
+        for (name, protocol) in self.client_listeners() {
+            if matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
+                let mechanisms = self.listener(name).list("sasl.enabled.mechanisms");
+                pairs.extend(mechanisms.map(|mechanism| (name.to_owned(), mechanism.to_owned())));
+            }
+        }
+        pairs
+    }
+
+    pub(super) fn serves_tls(&self) -> bool {
+        self.listener_protocols().any(unenforced::has_tls) || self.text("http.ssl.enable") == "true"
+    }
+
     /// Whether the node encrypts, authenticates or authorizes any client traffic.
     pub(crate) fn secures_clients(&self) -> bool {
         let is_on = |name: &&str| self.is_set(name) && !["", "false", "none"].contains(&self.text(name));
@@ -77,20 +99,17 @@ pub(super) fn is_conditional(name: &str) -> bool {
     CONDITIONAL.iter().any(|start| name.starts_with(start))
 }
 
-/// Checks the plugins, and every listener that this node opens or that Kafka would connect to.
-pub(super) fn check(s: &Settings) -> Result<(), ConfigError> {
-    if let Some((name, what)) = PLUGINS.iter().find(|(name, _)| !s.text(name).is_empty()) {
-        let expected = format!("no value: this version does not enforce {what}. Remove the setting to accept that");
-        return Err(s.invalid(name, expected));
-    }
+/// Checks every listener that this node opens or that Kafka would connect to, adds the login
+/// modules from outside the settings, and refuses what would not be enforced.
+pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     for (name, _) in listeners::parse_list(s, "listeners")? {
         protocol(s, &name)?;
-        let scope = s.listener(&name);
-        if s.secures_clients() && !["", DEFAULT_PRINCIPAL_BUILDER].contains(&scope.text(PRINCIPAL_BUILDER)) {
-            let expected = "no value: Java classes cannot be loaded; use ssl.principal.mapping.rules";
-            return Err(scope.invalid(PRINCIPAL_BUILDER, expected));
-        }
     }
+    if s.secures_clients() {
+        images::apply_users(s)?;
+        jvm::apply(s)?;
+    }
+    unenforced::check(s)?;
     if s.peer_mode()? == PeerMode::Require { Ok(()) } else { check_nodes_use_plaintext(s) }
 }
 
@@ -104,6 +123,7 @@ fn check_nodes_use_plaintext(s: &Settings) -> Result<(), ConfigError> {
     }
     let mut names: Vec<&str> =
         s.list("controller.listener.names").chain(s.list("inter.broker.listener.name")).collect();
+    names.extend(s.ignored.get("control.plane.listener.name").map(|(name, _)| name.expose().trim()));
     if !s.list("process.roles").any(|role| role == "broker") {
         names.extend(s.list("listeners").filter_map(|listener| Some(listener.split_once("://")?.0)));
     }

@@ -180,7 +180,7 @@ impl ServerConfig {
         if is_broker {
             listeners::set_default(&mut settings)?;
         }
-        security::check(&settings)?;
+        security::apply(&mut settings)?;
         let listeners = if is_broker { listeners::listeners(&settings)? } else { Vec::new() };
         let QuorumSettings { peer_bind, peer_advertised, voters } =
             QuorumSettings::new(&mut settings, node_id, is_controller, &listeners)?;

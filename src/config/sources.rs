@@ -2,7 +2,8 @@
 
 use super::listeners::HostPort;
 use super::scope::{self, ScopedValue};
-use super::{ConfigError, definitions, environment, file, security};
+use super::{ConfigError, Secret, definitions, environment, file, jvm, security};
+use crate::secret::without_url_credentials;
 use rookery_raft::image::config_def::{
     CORDONED_LOG_DIRS, ConfigDef, ConfigType, Effect, topic_config, why_not_a_config,
 };
@@ -45,6 +46,10 @@ pub struct Settings {
     foreign: BTreeMap<String, &'static str>,
     /// Names in a properties file or in `KAFKA_*` variables that neither Kafka nor Rookery knows.
     unknown: BTreeSet<String>,
+    /// The values of all names that set nothing, for the checks in `unenforced`.
+    pub(super) ignored: BTreeMap<String, (Secret, Source)>,
+    /// The variables of Kafka's images and of the JVM, unless they are empty.
+    pub(super) variables: BTreeMap<String, Secret>,
     /// Settings whose value came from a properties file or a `KAFKA_*` variable.
     from_kafka: BTreeSet<&'static str>,
     /// The options of config providers that the built-in providers use.
@@ -66,6 +71,8 @@ impl Default for Settings {
             scoped: BTreeMap::new(),
             foreign: BTreeMap::new(),
             unknown: BTreeSet::new(),
+            ignored: BTreeMap::new(),
+            variables: BTreeMap::new(),
             from_kafka: BTreeSet::new(),
             provider_options: BTreeMap::new(),
             warnings: Vec::new(),
@@ -86,6 +93,7 @@ impl Settings {
                 self.scoped.insert(name.to_lowercase(), ScopedValue::new(definition, &value, source));
                 return Ok(());
             }
+            self.ignore(name, &value, source.clone());
             if let Some(why) = why_not_a_config(name) {
                 if value.trim().is_empty() {
                     self.foreign.remove(name);
@@ -99,6 +107,14 @@ impl Settings {
         };
         self.put(definition, &value, source);
         Ok(())
+    }
+
+    fn ignore(&mut self, name: &str, value: &str, source: Source) {
+        if value.trim().is_empty() {
+            self.ignored.remove(&name.to_lowercase());
+        } else {
+            self.ignored.insert(name.to_lowercase(), (value.into(), source));
+        }
     }
 
     fn put(&mut self, definition: &'static ConfigDef, value: &str, source: Source) {
@@ -146,7 +162,9 @@ impl Settings {
     }
 
     pub(super) fn warn(&mut self, warning: String) {
-        self.warnings.push(warning);
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
     }
 
     /// What the operator should know about how the settings were read, one line each. All unknown
@@ -247,9 +265,16 @@ impl Settings {
         let mut variables: Vec<(String, String)> = variables.collect();
         variables.sort_by_key(|(variable, _)| (variable.starts_with("ROOKERY_"), variable.starts_with("KAFKA_CFG_")));
         for (variable, value) in variables {
+            let is_for_jvm = jvm::VARIABLES.contains(&variable.trim_end_matches("_FILE"));
+            if (variable.starts_with("KAFKA_") || is_for_jvm) && !value.is_empty() {
+                self.variables.insert(variable.clone(), value.as_str().into());
+            }
             if let Some(name) = environment::kafka_config_name(&variable) {
                 self.set_from_kafka(&name, value, Source::Environment(variable));
                 continue;
+            }
+            if let Some(name) = environment::own_restriction(&variable) {
+                self.ignore(&name, &value, Source::Environment(variable.clone()));
             }
             if !variable.starts_with("ROOKERY_") {
                 continue;
@@ -259,7 +284,8 @@ impl Settings {
                 None => {
                     let name = environment::config_name(&variable["ROOKERY_".len()..]);
                     let source = Source::Environment(variable.clone());
-                    if scope::overridden(&name).is_none() || self.set(&name, value, source).is_err() {
+                    if scope::overridden(&name).is_none() || self.set(&name, &*value, source.clone()).is_err() {
+                        self.ignore(&name, &value, source);
                         strange.push(variable);
                     }
                 }
@@ -333,7 +359,7 @@ impl Settings {
         let (value, source) = self.entry(name);
         ConfigError::Invalid {
             name: name.to_owned(),
-            value: value.clone(),
+            value: without_url_credentials(name, value),
             source_text: source.to_string(),
             expected: expected.into(),
         }

@@ -1,5 +1,7 @@
 //! Whole configurations, from the bytes of a file and the environment to a [`ServerConfig`].
 
+mod secured;
+
 use super::*;
 use std::time::Duration;
 

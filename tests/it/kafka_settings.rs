@@ -1,7 +1,10 @@
 //! Nodes that start from settings written for Kafka, in the places where Kafka runs.
 
-use crate::harness::{Cluster, Role, expected, metadata};
+use crate::harness::{Cluster, Role, ask_on, expected, metadata};
+use rookery_protocol::messages::MetadataRequest;
 use std::ffi::OsStr;
+use std::fs;
+use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
@@ -29,7 +32,7 @@ fn launch_by(cluster: &mut Cluster, i: usize, host: &str, mut command: Command) 
         "controller.listener.names=CONTROLLER".to_owned(),
         "connections.max.idle.ms=-1".to_owned(),
     ];
-    std::fs::write(&file, lines.join("\r\n")).unwrap();
+    fs::write(&file, lines.join("\r\n")).unwrap();
     command.args(["server", "--config"]).arg(file).env("KAFKA_NODE_ID", (i + 1).to_string());
     command.env("NOT_UTF8", OsStr::from_bytes(b"\xFF"));
     cluster.spawn(i, command);
@@ -68,8 +71,8 @@ fn bootstrap_servers_form_one_cluster_that_restarts_with_a_majority() {
 #[test]
 fn a_node_starts_among_hidden_files_and_listens_on_ipv4_and_ipv6_once_it_is_ready() {
     let mut cluster = Cluster::planned(&[Role::Both]);
-    std::fs::create_dir_all(cluster.data_dir(0).join(".snapshot")).unwrap();
-    std::fs::write(cluster.data_dir(0).join(".keep"), "").unwrap();
+    fs::create_dir_all(cluster.data_dir(0).join(".snapshot")).unwrap();
+    fs::write(cluster.data_dir(0).join(".keep"), "").unwrap();
     launch(&mut cluster, 0);
     // Polls without a pause, to hit the moment at which the node turns ready.
     cluster.until("it is ready", || (0..200).any(|_| cluster.not_ready(0).is_none()).then_some(()));
@@ -87,14 +90,14 @@ fn a_node_waits_until_its_own_name_resolves() {
     }
     let mut cluster = Cluster::planned(&[Role::Both]);
     let [hosts, sources] = ["hosts", "nsswitch"].map(|name| cluster.data_dir(0).with_extension(name));
-    std::fs::write(&hosts, "").unwrap();
-    std::fs::write(&sources, "hosts: files\n").unwrap();
+    fs::write(&hosts, "").unwrap();
+    fs::write(&sources, "hosts: files\n").unwrap();
     let script = r#"mount --bind "$0" /etc/hosts && mount --bind "$1" /etc/nsswitch.conf && shift && exec "$@""#;
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", script]).args([&hosts, &sources]).arg(ROOKERY);
     launch_by(&mut cluster, 0, "late.test", command);
     cluster.until("it waits", || cluster.tail(0).contains("does not resolve").then_some(()));
-    std::fs::write(&hosts, "127.0.0.1 late.test\n").unwrap();
+    fs::write(&hosts, "127.0.0.1 late.test\n").unwrap();
     cluster.wait_ready(0);
     assert_eq!(metadata(cluster.nodes[0].kafka).brokers[0].host, "late.test");
 }
@@ -103,11 +106,74 @@ fn a_node_waits_until_its_own_name_resolves() {
 fn sigterm_during_the_start_ends_a_node_cleanly() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     for part in ["directory.json", "quorum"].repeat(10).into_iter().chain(["log"]) {
-        let _ = std::fs::remove_dir_all(cluster.data_dir(0));
+        let _ = fs::remove_dir_all(cluster.data_dir(0));
         cluster.launch(0);
         let path = cluster.data_dir(0).join(part);
         cluster.until("the start has come that far", || (0..50_000).any(|_| path.exists()).then_some(()));
         assert!(cluster.terminate(0).success(), "{}", cluster.tail(0));
     }
     cluster.launch_all();
+}
+
+#[test]
+fn a_node_and_a_command_take_their_logins_from_a_jaas_file() {
+    const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    let [jaas, client] = ["jaas", "client"].map(|name| cluster.data_dir(0).with_extension(name));
+    let server_entry = format!("KafkaServer {{ {MODULE} user_alice=\"hunter2\"; }};");
+    let client_entry = format!("KafkaClient {{ {MODULE} username=alice password=\"${{password}}\"; }};");
+    fs::write(&jaas, server_entry + &client_entry).unwrap();
+    fs::write(&client, "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN").unwrap();
+    let options = format!("-Xmx1G -Djava.security.auth.login.config={}", jaas.display());
+    let environment = [
+        ("KAFKA_OPTS", options.as_str()),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "PLAINTEXT:SASL_PLAINTEXT"),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
+    ];
+    cluster.launch_in(0, &[], &environment);
+    cluster.wait_ready(0);
+    for (password, is_valid) in [("hunter2", true), ("hunter3", false)] {
+        let mut command = Command::new(ROOKERY);
+        command.args(["topic", "list", "--bootstrap", &cluster.bootstrap(), "--command-config"]).arg(&client);
+        let output = command.env("KAFKA_OPTS", format!("{options} -Dpassword={password}")).output().unwrap();
+        assert_eq!(output.status.success(), is_valid, "{output:?}");
+    }
+    assert!(!fs::read_to_string(cluster.log(0)).unwrap().contains("hunter"));
+}
+
+#[test]
+fn a_node_with_bitnamis_variables_requires_certificates_and_renews_its_own() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.security(&["init"], "", &[]);
+    let mounted = cluster.security_file("");
+    let mount = || {
+        let node = fs::read_to_string(mounted.join("node.pem")).unwrap();
+        let (key, chain) = node.split_at(node.find("-----BEGIN CERTIFICATE").unwrap());
+        fs::create_dir_all(mounted.join("certs")).unwrap();
+        fs::write(mounted.join("certs/kafka.keystore.key"), key).unwrap();
+        fs::write(mounted.join("certs/kafka.keystore.pem"), chain).unwrap();
+        fs::copy(mounted.join("ca.pem"), mounted.join("certs/kafka.truststore.pem")).unwrap();
+    };
+    mount();
+    let environment = [
+        ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "PLAINTEXT:SSL"),
+        ("KAFKA_MOUNTED_CONF_DIR", mounted.to_str().unwrap()),
+        ("KAFKA_TLS_TYPE", "PEM"),
+    ];
+    cluster.launch_in(0, &["--set=http.ssl.enable=false", "--set=http.authentication=none"], &environment);
+    cluster.wait_ready(0);
+    let port = cluster.nodes[0].kafka;
+    let error = cluster.connect_tls(port, None).read(&mut [0]).unwrap_err();
+    assert!(error.to_string().contains("CertificateRequired"), "{error}");
+
+    let served = || {
+        let mut client = cluster.connect_tls(port, Some("ops"));
+        assert_eq!(ask_on(&mut client, 12, &MetadataRequest::default()).brokers.len(), 1);
+        client.conn.peer_certificates().unwrap()[0].to_vec()
+    };
+    let first = served();
+    cluster.security(&["certificate"], "", &["node", "--host=localhost", "--host=127.0.0.1", "--replace"]);
+    mount();
+    cluster.signal(0, "HUP");
+    cluster.until("it serves the new certificate", || (served() != first).then_some(()));
 }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `server.rs` | the mechanisms and settings of one listener |
 //! | `exchange.rs`, `client.rs` | the server's and the client's side of one login |
-//! | `messages.rs`, `jaas.rs` | parsers |
+//! | `messages.rs` | parsers |
 //! | `scram.rs` | SCRAM's key derivation and proofs |
 //! | `credentials.rs` | the users and delegation tokens in the metadata |
 //! | `cpu_queue.rs` | bounds and shares the CPU time of logins |
@@ -22,13 +22,13 @@ pub(crate) mod client;
 mod cpu_queue;
 mod credentials;
 mod exchange;
-pub(crate) mod jaas;
 mod messages;
 pub(crate) mod scram;
 mod server;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use crate::config::jaas;
 pub(crate) use credentials::CredentialId;
 pub(crate) use exchange::{Exchange, Step};
 pub(crate) use server::SaslServer;

@@ -1,0 +1,235 @@
+//! The TLS and SASL variables that the start scripts of Kafka's container images turn into settings:
+//! those of Apache and Confluent, which are the same, and those of Bitnami.
+//!
+//! A variable overrides the config file, and yields to flags and `ROOKERY_*` variables. An image's
+//! defaults apply only to settings that are not set. No default password is taken over.
+
+use super::jaas::{self, LoginModule};
+use super::{ConfigError, Secret, Settings, Source, read_text};
+use std::path::{Path, PathBuf};
+
+/// The config provider for Bitnami's PEM files, through which they are reloaded.
+pub(super) const PROVIDER: &str = "bitnami-certs";
+
+const APACHE_SECRETS: &str = "/etc/kafka/secrets";
+/// Each variable names a file in [`APACHE_SECRETS`].
+const APACHE: &[(&str, &str)] = &[
+    ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
+    ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password"),
+    ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password"),
+    ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
+    ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
+];
+
+const CLIENT_AUTH: &str = "KAFKA_TLS_CLIENT_AUTH";
+const MOUNTED: &str = "KAFKA_MOUNTED_CONF_DIR";
+const PASSWORD: &str = "KAFKA_CERTIFICATE_PASSWORD";
+const STORE_TYPE: &str = "KAFKA_TLS_TYPE";
+const TRUSTSTORE: &str = "KAFKA_TLS_TRUSTSTORE_FILE";
+const USERS: &str = "KAFKA_CLIENT_USERS";
+const PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
+const BROKER_USER: &str = "KAFKA_INTER_BROKER_USER";
+const BROKER_PASSWORD: &str = "KAFKA_INTER_BROKER_PASSWORD";
+const BITNAMI: &[&str] =
+    &[CLIENT_AUTH, MOUNTED, PASSWORD, STORE_TYPE, TRUSTSTORE, USERS, PASSWORDS, BROKER_USER, BROKER_PASSWORD];
+
+/// Whether this module reads the variable, which therefore names no setting.
+pub(super) fn reads(variable: &str) -> bool {
+    APACHE.iter().any(|(name, _)| *name == variable)
+        || is_bitnami_variable(variable)
+        || variable == "KAFKA_CFG_SASL_ENABLED_MECHANISMS_FILE"
+}
+
+fn is_bitnami_variable(variable: &str) -> bool {
+    BITNAMI.contains(&variable)
+        || variable.strip_suffix("_FILE").is_some_and(|name| BITNAMI.contains(&name))
+        || client_auth_listener(variable).is_some()
+}
+
+fn client_auth_listener(variable: &str) -> Option<&str> {
+    variable.strip_prefix("KAFKA_TLS_")?.strip_suffix("_CLIENT_AUTH")
+}
+
+fn is_bitnami(s: &Settings) -> bool {
+    s.variables.keys().any(|name| name.starts_with("KAFKA_CFG_") || is_bitnami_variable(name))
+}
+
+/// A variable that is not empty. As in Bitnami's image, `NAME_FILE` names a file with its value.
+pub(super) fn variable(s: &Settings, name: &str) -> Result<Option<Secret>, ConfigError> {
+    let indirect = format!("{name}_FILE");
+    let value = match s.variables.get(&indirect) {
+        Some(path) => Some(read_value(&indirect, Path::new(path.expose()))?),
+        None => s.variables.get(name).cloned(),
+    };
+    Ok(value.filter(|value| !value.is_empty()))
+}
+
+/// The error omits the path, in case the variable holds the password itself.
+fn read_value(variable: &str, path: &Path) -> Result<Secret, ConfigError> {
+    let failed = |why| ConfigError::Conflict(format!("the file that {variable} names cannot be read: {why}"));
+    let text = Secret::from(read_text(path).map_err(failed)?);
+    Ok(text.expose().trim_end_matches('\n').into())
+}
+
+/// Sets `key`, unless a flag or a variable of its own has set it.
+fn supply(s: &mut Settings, key: &str, value: &str, variable: &str) -> Result<(), ConfigError> {
+    match s.source_of(key) {
+        Source::Default | Source::File(_) => s.set(key, value, Source::Environment(variable.to_owned())),
+        Source::Environment(_) | Source::Flag(_) => Ok(()),
+    }
+}
+
+/// Sets the stores, `ssl.client.auth` and the mechanisms. The listeners must be resolved, and the
+/// references in the security settings are resolved afterwards.
+pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
+    if s.serves_tls() {
+        apache_stores(s)?;
+    }
+    if !is_bitnami(s) {
+        return Ok(());
+    }
+    if s.serves_tls() {
+        bitnami_stores(s)?;
+    }
+    const MECHANISMS: &str = "KAFKA_CFG_SASL_ENABLED_MECHANISMS";
+    if let Some(mechanisms) = variable(s, MECHANISMS)? {
+        supply(s, "sasl.enabled.mechanisms", mechanisms.expose(), MECHANISMS)?;
+    } else if !s.is_set("sasl.enabled.mechanisms") {
+        s.replace("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
+    }
+    bitnami_client_auth(s)
+}
+
+/// Where the script reads a variable, it overrides `KAFKA_SSL_KEYSTORE_LOCATION` and the like.
+/// Elsewhere the variable is only a default, and its file need not exist.
+fn apache_stores(s: &mut Settings) -> Result<(), ConfigError> {
+    let reads_keystore = s.text("advertised.listeners").contains("SSL://");
+    let reads_truststore = reads_keystore && ["required", "requested"].contains(&s.text("ssl.client.auth"));
+    for (name, setting) in APACHE {
+        let Some(file) = s.variables.get(*name) else { continue };
+        let path = Path::new(APACHE_SECRETS).join(file.expose());
+        let is_read = if setting.contains("truststore") { reads_truststore } else { reads_keystore };
+        let applies = match s.source(setting) {
+            Source::Default => is_read || path.exists(),
+            Source::File(_) => is_read,
+            Source::Environment(other) => is_read && other.starts_with("KAFKA_"),
+            Source::Flag(_) => false,
+        };
+        if applies {
+            let is_password = setting.ends_with("password");
+            let value = if is_password { read_value(name, &path)? } else { path.display().to_string().into() };
+            s.set(setting, value.expose(), Source::Environment((*name).to_owned()))?;
+        } else if !s.is_set(setting) {
+            s.warn(format!("{name} is ignored: it names no file in {APACHE_SECRETS}"));
+        }
+    }
+    Ok(())
+}
+
+/// A file in one of Bitnami's two config directories, if it exists.
+fn bitnami_file(s: &Settings, name: &str) -> Option<PathBuf> {
+    let mounted = s.variables.get(MOUNTED).map_or("/bitnami/kafka/config", Secret::expose);
+    let paths = [mounted, "/opt/bitnami/kafka/config"].map(|directory| Path::new(directory).join(name));
+    // A file that may not be read gets an error when it is opened.
+    paths.into_iter().find(|path| path.try_exists().unwrap_or(true))
+}
+
+/// The JAAS file that Bitnami's image uses without `KAFKA_OPTS`.
+pub(super) fn jaas_file(s: &Settings) -> Option<PathBuf> {
+    is_bitnami(s).then(|| bitnami_file(s, "kafka_jaas.conf")).flatten()
+}
+
+fn bitnami_stores(s: &mut Settings) -> Result<(), ConfigError> {
+    let format = variable(s, STORE_TYPE)?.map_or_else(|| "jks".to_owned(), |name| name.expose().to_lowercase());
+    if !["jks", "pem"].contains(&format.as_str()) {
+        return Err(ConfigError::Conflict(format!("{STORE_TYPE} must be JKS or PEM")));
+    }
+    if let Some(password) = variable(s, PASSWORD)? {
+        supply(s, "ssl.key.password", password.expose(), PASSWORD)?;
+        if format == "jks" {
+            supply(s, "ssl.keystore.password", password.expose(), PASSWORD)?;
+            supply(s, "ssl.truststore.password", password.expose(), PASSWORD)?;
+        }
+    }
+    if !s.is_set("ssl.truststore.certificates") {
+        const LOCATION: &str = "ssl.truststore.location";
+        let mounted = bitnami_file(s, &format!("certs/kafka.truststore.{format}"));
+        if let Some(path) = variable(s, TRUSTSTORE)? {
+            supply(s, LOCATION, path.expose(), TRUSTSTORE)?;
+        } else if let Some(path) = mounted.filter(|_| !s.is_set(LOCATION)) {
+            supply(s, LOCATION, &path.to_string_lossy(), STORE_TYPE)?;
+        }
+    }
+    let has_keystore = s.is_set("ssl.keystore.location") || s.is_set("ssl.keystore.key");
+    match bitnami_file(s, &format!("certs/kafka.keystore.{format}")).filter(|_| !has_keystore) {
+        Some(path) if format == "pem" => bitnami_pem_keystore(s, path.parent().unwrap_or(&path)),
+        Some(path) => supply(s, "ssl.keystore.location", &path.to_string_lossy(), STORE_TYPE),
+        None => Ok(()),
+    }
+}
+
+fn bitnami_pem_keystore(s: &mut Settings, directory: &Path) -> Result<(), ConfigError> {
+    let providers = s.list("config.providers").chain([PROVIDER]).collect::<Vec<_>>().join(",");
+    s.replace("config.providers", &providers);
+    supply(s, &format!("config.providers.{PROVIDER}.class"), "DirectoryConfigProvider", STORE_TYPE)?;
+    for (setting, extension) in [("ssl.keystore.key", "key"), ("ssl.keystore.certificate.chain", "pem")] {
+        let file = format!("kafka.keystore.{extension}");
+        let path = directory.join(&file);
+        std::fs::File::open(&path)
+            .map_err(|why| ConfigError::Conflict(format!("{STORE_TYPE}=PEM needs {}: {why}", path.display())))?;
+        supply(s, setting, &format!("${{{PROVIDER}:{}:{file}}}", directory.display()), STORE_TYPE)?;
+    }
+    Ok(())
+}
+
+fn bitnami_client_auth(s: &mut Settings) -> Result<(), ConfigError> {
+    const SETTING: &str = "ssl.client.auth";
+    if let Some(value) = variable(s, CLIENT_AUTH)? {
+        supply(s, SETTING, value.expose(), CLIENT_AUTH)?;
+    } else if !s.is_set(SETTING) && s.listener_protocols().any(|protocol| protocol == super::SecurityProtocol::Ssl) {
+        s.replace(SETTING, "required");
+        s.warn(format!("{SETTING} defaults to `required`, as in Bitnami's image; {CLIENT_AUTH}=none turns that off"));
+    }
+    for (name, value) in s.variables.clone() {
+        if let Some(listener) = client_auth_listener(&name) {
+            supply(s, &format!("listener.name.{}.{SETTING}", listener.to_lowercase()), value.expose(), &name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes Bitnami's users the fixed users of every PLAIN listener that has no login module.
+pub(super) fn apply_users(s: &mut Settings) -> Result<(), ConfigError> {
+    let mechanisms = s.sasl_mechanisms();
+    if mechanisms.is_empty() {
+        return Ok(());
+    }
+    let names = variable(s, USERS)?.unwrap_or_default();
+    let passwords = variable(s, PASSWORDS)?.unwrap_or_default();
+    if items(&names).count() != items(&passwords).count() {
+        return Err(ConfigError::Conflict(format!("{PASSWORDS} must have one password for each user in {USERS}")));
+    }
+    if !names.is_empty() && mechanisms.iter().any(|(_, mechanism)| mechanism.starts_with("SCRAM")) {
+        s.warn(format!("the users in {USERS} can log in with SCRAM only after `rookery user create`"));
+    }
+    let broker_user = variable(s, BROKER_USER)?.unwrap_or_else(|| "user".into());
+    let broker_password = variable(s, BROKER_PASSWORD)?;
+    for (listener, mechanism) in mechanisms.iter().filter(|(_, mechanism)| mechanism == "PLAIN") {
+        let is_internal =
+            listener.eq_ignore_ascii_case(s.list("inter.broker.listener.name").next().unwrap_or("INTERNAL"));
+        let broker =
+            broker_password.iter().filter(|_| is_internal).map(|secret| (broker_user.expose(), secret.expose()));
+        let mut module = LoginModule::new(jaas::PLAIN);
+        for (user, password) in items(&names).zip(items(&passwords)).chain(broker) {
+            module.options.insert(format!("user_{user}"), password.to_owned().into());
+        }
+        if !module.options.is_empty() && s.login_module(listener, mechanism).is_none() && jaas_file(s).is_none() {
+            s.set_login_module(listener, mechanism, &module, Source::Environment(USERS.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+fn items(list: &Secret) -> impl Iterator<Item = &str> {
+    list.expose().split([',', ';', ' ', '\t', '\n']).filter(|item| !item.is_empty())
+}

@@ -1,0 +1,171 @@
+//! The security settings of Kafka, of its JVM and of its images: each is applied or refused.
+
+use super::{assert_refused, load_from};
+use crate::config::{ServerConfig, Settings, jaas};
+use tempfile::TempDir;
+
+const SASL: &str = "listeners=A://h:1,B://h:2,INTERNAL://h:3; sasl.enabled.mechanisms=PLAIN; \
+                    listener.security.protocol.map=A:SASL_SSL,B:SASL_PLAINTEXT,INTERNAL:SASL_SSL";
+const CONFLUENT: &str = "authorizer.class.name=io.confluent.kafka.security.authorizer.ConfluentServerAuthorizer";
+
+fn files(contents: &[(&str, &str)]) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("certs")).unwrap();
+    for (name, content) in contents {
+        std::fs::write(dir.path().join(name), content.replace("@PLAIN", jaas::PLAIN)).unwrap();
+    }
+    dir
+}
+
+/// Items that begin with a capital are variables, and the others are lines of the file.
+fn load(dir: &TempDir, items: &str) -> Result<ServerConfig, String> {
+    let items = items.replace("@DIR", dir.path().to_str().unwrap());
+    let (variables, lines): (Vec<_>, Vec<_>) = items.split("; ").partition(|item| item.starts_with(char::is_uppercase));
+    let variables: Vec<_> = variables.iter().map(|item| item.split_once('=').unwrap()).collect();
+    load_from("a.properties", lines.join("\n").as_bytes(), &variables)
+}
+
+fn options(settings: &Settings, listener: &str, mechanism: &str) -> String {
+    let module = jaas::parse(settings.login_module(listener, mechanism).unwrap()).unwrap();
+    module.options.iter().map(|(name, value)| format!("{name}={}", value.as_str())).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_protection_that_would_not_be_enforced_is_refused() {
+    let dir = files(&[("java.security", "networkaddress.cache.ttl=5\nocsp.enable=true")]);
+    for (items, cause) in [
+        ("client.quota.callback.class=a.B", "a plugin's quotas"),
+        ("security.providers=a.B", "cannot be loaded"),
+        ("listener.name.a.ssl.trustmanager.algorithm=Spiffe", "PKIX"),
+        ("listener.name.a.max.connections=5", "covers all listeners"),
+        ("listener.name.b.max.connection.creation.rate=0", "covers all listeners"),
+        ("listener.name.c.ssl.client.auth=required", "no listener is named c"),
+        ("listener.name.b.ssl.client.auth=required", "does not use TLS"),
+        ("listener.name.a.ssl.clientauth=required", "named listener.name.a.ssl.client.auth"),
+        ("listeners.name.a.ssl.client.auth=required", "does not take this prefix"),
+        ("control.plane.listener.name=A", "cluster.secret.file"),
+        ("ssl.client.authentication=required", "named ssl.client.auth"),
+        ("authoriser.class.name=hunter2", "named authorizer.class.name"),
+        ("enable.fips=true", "no FIPS mode"),
+        ("ssl.ocsp.enable=true", "ssl.crl.location"),
+        (&format!("{CONFLUENT}; confluent.authorizer.access.rule.providers=CONFLUENT,KRAFT_ACL"), "role bindings"),
+        (&format!("{CONFLUENT}; ldap.java.naming.security.credentials=hunter2"), "groups"),
+        ("KAFKA_HTTP_AUTHENTICATION=required", "ROOKERY_HTTP_AUTHENTICATION"),
+        ("ROOKERY_CLUSTER_SECRET_FLIE=a", "named cluster.secret.file"),
+        ("KAFKA_TLS_OUTSIDE_CLIENT_AUTH=required", "no listener is named outside"),
+        ("KAFKA_OPTS=\"-Xmx1G -Dcom.sun.net.ssl.checkRevocation=true\"", "ssl.crl.location"),
+        ("JAVA_TOOL_OPTIONS=-Da=it's -Djdk.tls.namedGroups='x448, secp521r1'", "in JAVA_TOOL_OPTIONS"),
+        ("KAFKA_OPTS=-Djava.security.properties==@DIR/java.security", "ocsp.enable in"),
+        ("KAFKA_OPTS=-Djava.security.manager", "confine"),
+        (&format!("KAFKA_OPTS=-Dorg.apache.kafka.disallowed.login.modules=a,{}", jaas::PLAIN), "does not allow"),
+        ("sasl.enabled.mechanisms=OAUTHBEARER; KAFKA_OPTS=-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=a", "jwks"),
+    ] {
+        assert_refused(load(&dir, &format!("{SASL}; {items}")), cause);
+    }
+}
+
+#[test]
+fn settings_that_lose_no_protection_are_accepted() {
+    let dir = files(&[("java.security", "networkaddress.cache.ttl=5")]);
+    for items in [
+        "principal.builder.class=io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder",
+        "ssl.secure.random.implementation=SHA1PRNG; ssl.trustmanager.algorithm=SunX509; enable.fips=false",
+        "security.protocol=SASL_SSL; sasl.mechanism=PLAIN; zookeeper.ssl.crl.enable=true",
+        "confluent.metrics.reporter.ssl.enabled.protocols=TLSv1.3; KAFKA_SSL_CA_LOCATION=a; KAFKA_SSL_KEY_LOCATION=a",
+        "listener.name.a.max.connections=50; max.connections=50; listener.name.a.plain.connections.max.reauth.ms=9",
+        "KAFKA_OPTS=-Djava.security.properties=@DIR/java.security -Dcom.redhat.fips=false -javaagent:a.jar",
+        "listeners=PLAINTEXT://h:1; KAFKA_OPTS=-Djava.security.auth.login.config=@DIR/none -Docsp.enable=true",
+    ] {
+        assert_eq!(load(&dir, &format!("{SASL}; {items}")).err(), None);
+    }
+    let config = load(&dir, &format!("{CONFLUENT}; confluent.authorizer.access.rule.providers=KRAFT_ACL")).unwrap();
+    assert_eq!(config.settings.text("authorizer.class.name"), "standard");
+}
+
+#[test]
+fn a_jaas_file_gives_each_listener_its_own_users() {
+    let text = r#"/* users */ Client { a.DigestLoginModule required password="${unset}"; };
+        KafkaServer{ @PLAIN required user_a="q\"\\}" // the first module wins
+            user_b="<${b}>"; @PLAIN optional user_a=other; };
+        b.KafkaServer { @PLAIN required user_c=c; };"#;
+    let dir = files(&[("a b", text)]);
+    let items = format!(
+        "{SASL}; KAFKA_OPTS=-Db=hunter2 -Djava.security.auth.login.config=\"file:@DIR/a b\"; \
+         listener.name.internal.plain.sasl.jaas.config=M required user_d=d;"
+    );
+    let settings = load(&dir, &items).unwrap().settings;
+    let users = ["A", "B", "INTERNAL"].map(|listener| options(&settings, listener, "PLAIN"));
+    assert_eq!(users, [r#"user_a=q"\} user_b=<hunter2>"#, "user_c=c", "user_d=d"]);
+    assert!(!format!("{settings:?}").contains("hunter2"));
+}
+
+#[test]
+fn an_unusable_jaas_file_is_refused_without_showing_a_password() {
+    let items = format!("{SASL}; KAFKA_OPTS=-Djava.security.auth.login.config=@DIR/jaas");
+    assert_refused(load(&files(&[]), &items), "No such file");
+    for (text, cause) in [
+        ("KafkaServer {\n@PLAIN required user_a=\"hunter2\"\n};", "line 3: expected"),
+        ("KafkaServer { @PLAIN required user_a=\"${hunter2}\"; };", "system property"),
+        ("KafkaServer { @PLAIN required; a.Ldap required password=hunter2; };", "login module a.Ldap"),
+        ("KafkaServer {};\nKafkaServer {};", "line 2"),
+    ] {
+        assert_refused(load(&files(&[("jaas", text)]), &items), cause);
+    }
+}
+
+#[test]
+fn the_default_truststore_of_the_jvm_applies_to_the_jwks_endpoint() {
+    let items = format!(
+        "{SASL}; sasl.enabled.mechanisms=OAUTHBEARER; KAFKA_OPTS=-Djavax.net.ssl.trustStore=jvm; \
+         listener.name.b.oauthbearer.sasl.jaas.config=M required ssl.truststore.location=own;"
+    );
+    let settings = load(&files(&[]), &items).unwrap().settings;
+    let stores = ["A", "B"].map(|listener| options(&settings, listener, "OAUTHBEARER"));
+    assert_eq!(stores, ["ssl.truststore.location=jvm", "ssl.truststore.location=own"]);
+}
+
+#[test]
+fn the_variables_of_apaches_image_name_stores_and_password_files() {
+    let dir = files(&[("password", "hunter2\r\n")]);
+    let items = "KAFKA_ADVERTISED_LISTENERS=SSL://h:1; KAFKA_SSL_KEYSTORE_FILENAME=a.jks; \
+                 KAFKA_SSL_KEYSTORE_LOCATION=b; KAFKA_SSL_KEYSTORE_CREDENTIALS=@DIR/password; \
+                 KAFKA_SSL_TRUSTSTORE_CREDENTIALS=hunter2";
+    let settings = load(&dir, items).unwrap().settings;
+    assert_eq!(settings.text("ssl.keystore.location"), "/etc/kafka/secrets/a.jks");
+    assert_eq!(settings.node().secret("ssl.keystore.password"), Some(&"hunter2".into()));
+    assert_eq!(settings.text("ssl.client.auth"), "none");
+    assert_refused(load(&dir, &format!("{items}; KAFKA_SSL_CLIENT_AUTH=required")), "TRUSTSTORE_CREDENTIALS");
+}
+
+#[test]
+fn bitnamis_variables_require_certificates_as_its_image_does() {
+    for (items, listener, expected) in [
+        ("node.id=1", "SSL", "required"),
+        ("KAFKA_TLS_CLIENT_AUTH=none", "SSL", "none"),
+        ("KAFKA_TLS_CLIENT_AUTH=required; ssl.client.auth=none", "SSL", "required"),
+        ("KAFKA_TLS_CLIENT_AUTH=required; KAFKA_CFG_SSL_CLIENT_AUTH=requested", "SSL", "requested"),
+        ("KAFKA_TLS_SASL_SSL_CLIENT_AUTH=requested", "SASL_SSL", "requested"),
+        ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH=requested", "SASL_SSL", "requested"),
+    ] {
+        let config = load(&files(&[]), &format!("KAFKA_CFG_LISTENERS=SSL://h:1,SASL_SSL://h:2; {items}")).unwrap();
+        assert_eq!(config.settings.listener(listener).text("ssl.client.auth"), expected, "{items}");
+    }
+}
+
+#[test]
+fn bitnamis_variables_name_users_and_mounted_files() {
+    let dir = files(&[("passwords", "1,2\n"), ("certs/kafka.keystore.jks", "")]);
+    let items = format!(
+        "{SASL}; KAFKA_MOUNTED_CONF_DIR=@DIR; KAFKA_CLIENT_USERS=a;b; KAFKA_CLIENT_PASSWORDS_FILE=@DIR/passwords; \
+         KAFKA_INTER_BROKER_PASSWORD=3; KAFKA_CERTIFICATE_PASSWORD=4"
+    );
+    let settings = load(&dir, &items).unwrap().settings;
+    let users = ["A", "INTERNAL"].map(|listener| options(&settings, listener, "PLAIN"));
+    assert_eq!(users, ["user_a=1 user_b=2", "user_a=1 user_b=2 user_user=3"]);
+    assert!(settings.text("ssl.keystore.location").ends_with("/certs/kafka.keystore.jks"));
+    assert_eq!(settings.node().secret("ssl.keystore.password"), Some(&"4".into()));
+    assert_refused(load(&dir, &items.replace("a;b", "a")), "one password for each user");
+
+    let dir = files(&[("passwords", "1,2"), ("kafka_jaas.conf", "KafkaServer { @PLAIN required user_c=5; };")]);
+    assert_eq!(options(&load(&dir, &items).unwrap().settings, "A", "PLAIN"), "user_c=5");
+}
