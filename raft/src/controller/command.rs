@@ -90,6 +90,7 @@ impl ControllerCommand {
             Self::Stamped(_) => return Ok(()),
             Self::DedicatedController(_) | Self::Recovery(_) | Self::Election(_) => FeatureLevel::METADATA_7,
             Self::Authorizer { .. } | Self::Configs { .. } => FeatureLevel::METADATA_7,
+            Self::Security(SecurityCommand::EndSessions { .. }) => FeatureLevel::METADATA_7,
             Self::Security(_) | Self::Balancer(_) => FeatureLevel::METADATA_5,
         };
         if image.features.is_finalized(level) {

@@ -189,7 +189,7 @@ impl MetadataDelta {
     }
     /// Whether any SCRAM credential changed.
     pub fn scram_changed(&self) -> bool {
-        self.scram != self.base.scram
+        self.scram.credentials != self.base.scram.credentials
     }
     /// What of the topics concerns one broker.
     pub fn local_changes(&self, broker: NodeId) -> LocalReplicaChanges {
@@ -226,6 +226,7 @@ impl MetadataDelta {
             InternalRecord::TermStarted(id) => history.begin_term(id, index),
             InternalRecord::RecoveryFinished => history.finish_recovery(),
             InternalRecord::StampSynced { broker, directory, offset } => history.set_synced(broker, directory, offset),
+            InternalRecord::SessionsEnded { user, until_ms } => self.scram.logouts.end(user, until_ms),
             InternalRecord::DedicatedController(node) => self.cluster.dedicate(node),
             InternalRecord::Authorizer { node, ref settings } => self.cluster.set_authorizer(node, settings.clone()),
             InternalRecord::DeadLetterOwner { ref group, ref owner } => {

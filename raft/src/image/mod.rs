@@ -16,6 +16,7 @@ mod configs;
 mod epoch_floors;
 pub mod events;
 mod features;
+mod logouts;
 mod replica_index;
 mod security;
 mod snapshot;
@@ -32,6 +33,8 @@ pub(crate) use epoch_floors::EpochFloors;
 pub use events::EventsImage;
 pub use features::{FeaturesImage, supported_features};
 pub(crate) use features::{SupportedFeatures, first_release_features, supports};
+#[doc(hidden)]
+pub use logouts::Logouts;
 pub use security::{ClientQuotasImage, ScramImage};
 pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};
 pub use state_table::TableImage;

@@ -1,5 +1,6 @@
 //! Client quotas and SCRAM credentials.
 
+use super::Logouts;
 use crate::record::{QuotaEntity, ScramMechanism, UserScramCredential};
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
@@ -38,9 +39,21 @@ impl ClientQuotasImage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScramImage {
     pub(crate) credentials: RedBlackTreeMapSync<(String, ScramMechanism), Arc<UserScramCredential>>,
+    pub(crate) logouts: Logouts,
 }
 
 impl ScramImage {
+    /// The ended HTTP sessions of all users, with or without a credential.
+    #[doc(hidden)]
+    pub fn logouts(&self) -> &Logouts {
+        &self.logouts
+    }
+    /// Whether both mechanisms were set as one password, which their common salt shows.
+    #[doc(hidden)]
+    pub fn has_pair(&self, user: &str) -> bool {
+        let both = self.credential(user, ScramMechanism::Sha256).zip(self.credential(user, ScramMechanism::Sha512));
+        both.is_some_and(|(first, second)| first.salt == second.salt)
+    }
     /// A user's credential.
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&Arc<UserScramCredential>> {
         self.credentials.get(&(user.to_owned(), mechanism))
@@ -53,7 +66,7 @@ impl ScramImage {
     pub fn is_empty(&self) -> bool {
         self.credentials.is_empty()
     }
-    /// Compares in constant time. `true` proves that the images are equal; `false` proves nothing.
+    /// Compares in constant time. `true` proves that the credentials are equal.
     pub fn is_same(&self, other: &Self) -> bool {
         self.credentials.ptr_eq(&other.credentials)
     }

@@ -12,7 +12,7 @@
 //! records; an unknown version or tag is an error, for the reason given in [`crate::record`].
 
 use super::events::Event;
-use super::{BrokerRegistration, MetadataImage, TopicImage};
+use super::{BrokerRegistration, Logouts, MetadataImage, TopicImage};
 use crate::history::History;
 use crate::ids::{LeaderEpoch, MetadataOffset, NodeId, TopicId, TopicIdPartition, TopicName};
 use crate::record::{
@@ -58,6 +58,7 @@ mod tag {
     pub(super) const DEDICATED_CONTROLLER: u64 = 17;
     pub(super) const AUTHORIZER: u64 = 18;
     pub(super) const DEAD_LETTER_OWNER: u64 = 19;
+    pub(super) const LOGOUTS: u64 = 20;
 }
 
 /// Why a snapshot could not be written or read.
@@ -190,6 +191,9 @@ fn write_small_sections<W: Write>(image: &MetadataImage, out: &mut ChunkWriter<W
     }
     for credential in image.scram.iter() {
         out.item(tag::SCRAM, |e| credential.encode(e))?;
+    }
+    if image.scram.logouts != Logouts::default() {
+        out.item(tag::LOGOUTS, |e| image.scram.logouts.encode(e))?;
     }
     for (number, event) in image.events.iter() {
         out.item(tag::EVENT, |e| {
@@ -328,6 +332,7 @@ impl Builder {
             tag::EPOCH_FLOOR => {
                 self.image.topics.epoch_floors.by_slot.insert_mut(input.u64()?, LeaderEpoch(input.i32()?));
             }
+            tag::LOGOUTS => self.image.scram.logouts = Logouts::decode(input)?,
             tag::HISTORY => self.image.cluster.history = History::decode(input)?,
             tag::UNCLEAN_EPOCH => {
                 let id = TopicIdPartition { topic_id: TopicId(input.uuid()?), partition: input.i32()? };

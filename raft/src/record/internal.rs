@@ -15,8 +15,9 @@ const STAMP_SYNCED: u64 = 25;
 const DEDICATED_CONTROLLER: u64 = 26;
 const AUTHORIZER: u64 = 27;
 const DEAD_LETTER_OWNER: u64 = 28;
+const SESSIONS_ENDED: u64 = 29;
 /// The highest type number that this build knows.
-pub(super) const LAST_KIND: u64 = DEAD_LETTER_OWNER;
+pub(super) const LAST_KIND: u64 = SESSIONS_ENDED;
 
 /// Any record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,6 +41,8 @@ pub(crate) enum InternalRecord {
     Authorizer { node: NodeId, settings: Option<AuthorizerSettings> },
     /// The dead letters of a share group have this owner, or none.
     DeadLetterOwner { group: String, owner: Option<DeadLetterOwner> },
+    /// The HTTP sessions that a user was issued up to this time have ended. See `Logouts`.
+    SessionsEnded { user: u64, until_ms: i64 },
 }
 
 impl InternalRecord {
@@ -48,6 +51,7 @@ impl InternalRecord {
         match self {
             Self::TermStarted(_)
             | Self::RecoveryFinished
+            | Self::SessionsEnded { .. }
             | Self::StampSynced { .. }
             | Self::DedicatedController(_)
             | Self::Authorizer { .. }
@@ -83,6 +87,11 @@ impl InternalRecord {
                 out.string(group);
                 out.option(owner.as_ref(), |out, owner| owner.encode(out));
             }
+            Self::SessionsEnded { user, until_ms } => {
+                header(SESSIONS_ENDED);
+                out.u64(*user);
+                out.i64(*until_ms);
+            }
             Self::DedicatedController(node) => {
                 header(DEDICATED_CONTROLLER);
                 out.i32(node.0);
@@ -107,6 +116,7 @@ impl InternalRecord {
             DEAD_LETTER_OWNER => {
                 Self::DeadLetterOwner { group: input.string()?, owner: input.option(DeadLetterOwner::decode)? }
             }
+            SESSIONS_ENDED => Self::SessionsEnded { user: input.u64()?, until_ms: input.i64()? },
             unknown => return Err(RecordError::UnknownType(unknown)),
         })
     }

@@ -28,9 +28,9 @@ pub use tokens::{DelegationToken, NewToken};
 
 use super::{Batch, Controller, ControllerError};
 use crate::ids::NodeId;
-use crate::image::{AclFilter, MetadataImage};
+use crate::image::{AclFilter, Logouts, MetadataImage};
 use crate::limits::COMMAND_BYTES_MAX;
-use crate::record::{AccessControlEntry, Cause, MetadataRecord, UserScramCredential, encoded_len};
+use crate::record::{AccessControlEntry, Cause, InternalRecord, MetadataRecord, UserScramCredential, encoded_len};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -90,6 +90,16 @@ pub enum SecurityCommand {
     /// Stores these credentials of one user and allows that user everything, unless the cluster has
     /// had a [`first_admin`]. Returns `FirstAdminCreated` or `Done`.
     CreateFirstAdmin(Vec<UserScramCredential>),
+    /// Ends a user's HTTP sessions (`metadata.version` 7). Returns `Done`.
+    #[doc(hidden)]
+    EndSessions {
+        /// The user name, without `User:`.
+        user: String,
+        /// Sessions that were issued up to this time end.
+        until_ms: i64,
+        /// Whether to remove the user's delegation tokens too.
+        with_tokens: bool,
+    },
 }
 
 /// The result of a [`SecurityCommand`].
@@ -128,7 +138,15 @@ impl Controller {
         use SecurityCommand as Command;
         use SecurityResponse as Response;
         let mut control = SecurityControl { image: &batch.image, unix_ms: batch.author.unix_ms, records: Vec::new() };
+        let mut logout = None;
         let response = match command {
+            Command::EndSessions { user, until_ms, with_tokens } => {
+                if with_tokens {
+                    control.remove_tokens_of(&[user.as_str()].into());
+                }
+                logout = Some(InternalRecord::SessionsEnded { user: Logouts::key(&user), until_ms });
+                Response::Done
+            }
             Command::CreateAcls(acls) => Response::Results(control.create_acls(&bounded(acls)?, &mut self.random)),
             Command::DeleteAcls(filters) => Response::DeletedAcls(control.delete_acls(&bounded(filters)?)),
             Command::AlterScram(changes) => Response::Results(control.alter_scram(&bounded(changes)?)),
@@ -160,6 +178,9 @@ impl Controller {
         let records = control.records;
         check_size(&records)?;
         batch.push(Cause::ConfigsRequested, records)?;
+        if let Some(logout) = logout {
+            batch.push_internal(logout)?;
+        }
         Ok(response)
     }
 }

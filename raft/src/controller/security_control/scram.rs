@@ -1,4 +1,14 @@
 //! Sets and deletes SCRAM credentials (KIP-554).
+//!
+//! Rookery stores one password under both mechanisms, with one salt: a pair. Kafka's tools set one
+//! mechanism at a time, each with its own salt, and such credentials are independent as in Kafka.
+//!
+//! | change | also removes |
+//! |---|---|
+//! | one credential of a pair gets a new salt | the other, which has the old password |
+//! | a user's last credential is deleted | the user's delegation tokens |
+//!
+//! So two requests that set both mechanisms leave both, in either order and from any state.
 
 use super::{NAME_BYTES_MAX, SecurityControl, SecurityError, check_capacity};
 use crate::record::{MetadataRecord, ScramMechanism, UserScramCredential};
@@ -48,13 +58,27 @@ impl SecurityControl<'_> {
                 ScramChange::Delete { user, mechanism } => self.delete_credential(user, *mechanism),
             }
         };
-        changes.iter().map(alter).collect()
+        let results = changes.iter().map(alter).collect();
+        let deleted_users =
+            changes.iter().filter(|change| !repeated.contains(change.user()) && self.deletes_user(change));
+        let deleted_users: BTreeSet<&str> = deleted_users.map(ScramChange::user).collect();
+        self.remove_tokens_of(&deleted_users);
+        results
+    }
+
+    fn deletes_user(&self, change: &ScramChange) -> bool {
+        let ScramChange::Delete { user, mechanism } = change else { return false };
+        [*mechanism, other(*mechanism)].map(|mechanism| self.image.scram.credential(user, mechanism).is_some())
+            == [true, false]
     }
 
     pub(super) fn upsert_credential(&mut self, credential: &UserScramCredential) -> Result<(), SecurityError> {
         check_parameters(credential).map_err(SecurityError::UnacceptableCredential)?;
         match self.image.scram.credential(&credential.user, credential.mechanism) {
             Some(stored) if **stored == *credential => return Ok(()),
+            Some(stored) if stored.salt != credential.salt && self.image.scram.has_pair(&stored.user) => {
+                self.delete_credential(&credential.user, other(credential.mechanism))?;
+            }
             Some(_) => {}
             None => check_capacity("credentials", self.image.scram.len() + self.records.len(), CREDENTIALS_MAX)?,
         }
@@ -66,6 +90,13 @@ impl SecurityControl<'_> {
         self.image.scram.credential(user, mechanism).ok_or(SecurityError::CredentialNotFound)?;
         self.records.push(MetadataRecord::RemoveUserScramCredential { user: user.to_owned(), mechanism });
         Ok(())
+    }
+}
+
+fn other(mechanism: ScramMechanism) -> ScramMechanism {
+    match mechanism {
+        ScramMechanism::Sha256 => ScramMechanism::Sha512,
+        ScramMechanism::Sha512 => ScramMechanism::Sha256,
     }
 }
 

@@ -215,3 +215,56 @@ fn a_deleted_first_admin_is_not_created_again() {
     assert!(["admin", "other"].into_iter().all(|user| cluster.run(create(user)) == Ok(SecurityResponse::Done)));
     assert!(cluster.batch.image.scram.is_empty() && cluster.batch.image.acls.is_empty());
 }
+
+const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
+
+impl Cluster {
+    /// Sets one of alice's [`MECHANISMS`]. Returns the salts that she then has, or 0 for none.
+    fn set(&mut self, index: usize, salt: u8) -> [u8; 2] {
+        let key = vec![salt; 32 << index];
+        let credential = UserScramCredential {
+            mechanism: MECHANISMS[index],
+            salt: vec![salt],
+            stored_key: key.clone(),
+            server_key: key,
+            ..credential("alice", 4096)
+        };
+        assert_eq!(self.codes(AlterScram(vec![ScramChange::Upsert(credential)])), [0]);
+        MECHANISMS.map(|mechanism| self.batch.image.scram.credential("alice", mechanism).map_or(0, |of| of.salt[0]))
+    }
+}
+
+#[test]
+fn a_new_password_ends_a_pair_and_two_requests_always_set_both_mechanisms() {
+    for before in [[0, 0], [1, 0], [0, 1], [1, 1], [1, 2]] {
+        for (first, second, after) in [(0, 1, [3, 3]), (1, 0, [3, 3]), (0, 1, [3, 4]), (1, 0, [3, 4])] {
+            let mut cluster = Cluster::new();
+            for (index, salt) in before.into_iter().enumerate().filter(|(_, salt)| *salt != 0) {
+                cluster.set(index, salt);
+            }
+            let other = cluster.set(first, after[first])[second];
+            assert_eq!(other, if before == [1, 1] { 0 } else { before[second] }, "{before:?}");
+            assert_eq!(cluster.set(second, after[second]), after, "{before:?}");
+            assert_eq!(cluster.set(first, after[first]), after, "a repeated request changes nothing");
+        }
+    }
+}
+
+#[test]
+fn tokens_end_with_the_last_credential_of_their_owner_or_requester() {
+    let tokens = |cluster: &Cluster| DelegationToken::all(&cluster.batch.image).count();
+    for (user, remaining) in [("alice", 0), ("admin", 0), ("bob", 1)] {
+        let mut cluster = Cluster::new();
+        cluster.expiry(1000, token("t", "User:bob")).unwrap();
+        assert_eq!(cluster.codes(AlterScram(vec![deletion(user)])), [91]);
+        cluster.run(AlterScram(vec![ScramChange::Upsert(credential(user, 4096))])).unwrap();
+        assert_eq!(cluster.codes(AlterScram(vec![deletion(user); 2])), [92, 92]);
+        cluster.set(1, 9);
+        let one_of_two = ScramChange::Delete { user: "alice".to_owned(), mechanism: ScramMechanism::Sha512 };
+        cluster.set(0, 8);
+        assert_eq!(cluster.codes(AlterScram(vec![one_of_two])), [0]);
+        assert_eq!(tokens(&cluster), 1);
+        assert_eq!(cluster.codes(AlterScram(vec![deletion(user)])), [0]);
+        assert_eq!(tokens(&cluster), remaining, "{user}");
+    }
+}

@@ -8,6 +8,7 @@ use super::{SecurityControl, SecurityError, check_capacity};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, StateTable};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 const TABLE: StateTable = StateTable::DelegationTokens;
 // Any authenticated user may create tokens, so these limits are tight.
@@ -149,6 +150,17 @@ impl SecurityControl<'_> {
         }
         self.records.push(TABLE.remove(token_id));
         Ok(DelegationToken { expiry_ms: self.unix_ms, ..token })
+    }
+
+    /// Includes the tokens that the users requested for others, because they received the HMACs.
+    pub(super) fn remove_tokens_of(&mut self, users: &BTreeSet<&str>) {
+        if users.is_empty() {
+            return;
+        }
+        let is_listed = |principal: &str| principal.strip_prefix("User:").is_some_and(|user| users.contains(user));
+        let held =
+            DelegationToken::all(self.image).filter(|token| is_listed(&token.owner) || is_listed(&token.requester));
+        self.records.extend(held.map(|token| TABLE.remove(token.token_id)));
     }
 
     pub(super) fn remove_expired_tokens(&mut self) {
