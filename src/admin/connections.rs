@@ -48,6 +48,7 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let places = Arc::new(Semaphore::new(bounds.connections + bounds.connections_for_probes));
+    let _tunnel = security.as_deref().map(|security| super::access::tunnel::open(security, app.clone()));
     let probes = app.clone().layer(from_fn(only_probes));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(bounds.head_time).max_buf_size(BUFFER_BYTES);

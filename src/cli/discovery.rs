@@ -1,10 +1,13 @@
 //! Finds a broker's admin API through its Kafka port.
 //!
+//! An admin with a login stays on the Kafka port (`security/tunnel.rs`). For other clients,
 //! DescribeConfigs reports `http.listener`. From this machine that address may lead to another
 //! node, above all if it is a loopback address, so the cluster id and node id there must match.
 
 use super::ClusterAddress;
-use super::http::{HttpAddress, is_loopback};
+use super::client::CLIENT_ID;
+use super::http::{HttpAddress, Refusal, is_loopback};
+use crate::client::tunnel::Tunnel;
 use crate::client::{ClientError, check, configs};
 use crate::config::listeners::HostPort;
 use anyhow::{Context, Result, bail, ensure};
@@ -22,6 +25,13 @@ pub fn admin_api(cluster: &ClusterAddress) -> Result<HttpAddress> {
             match of_broker(cluster, broker).await {
                 Ok(http) => return Ok(http),
                 Err(error) if matches!(error.downcast_ref(), Some(ClientError::Refused { .. })) => return Err(error),
+                Err(error)
+                    if error
+                        .downcast_ref::<Refusal>()
+                        .is_some_and(|refusal| matches!(refusal.status.as_u16(), 401 | 403)) =>
+                {
+                    return Err(error);
+                }
                 Err(error) => failures.push(ClientError::Unreachable(format!("{error:#}"))),
             }
         }
@@ -63,6 +73,13 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     let ssl = configs::described(connections.ask(kafka_address, &request, i16::MAX).await?)?.pop();
     let is_https = ssl.and_then(|config| config.value).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let security = &cluster.properties.security;
+    let http = HttpAddress::of(&HostPort { host: host.to_owned(), port: listener.port }, is_https, security);
+    if security.login.is_some() || security.tls.is_some() {
+        let tunneled = http.tunneled(Tunnel::new(kafka_address.to_owned(), CLIENT_ID, security.clone())?);
+        if tunneled.get("/health/live").is_ok() {
+            return Ok(tunneled);
+        }
+    }
     let hint = match is_loopback(&listener.host) {
         true => "; run the command on the broker's host, or set its http.listener to an external address",
         false => "",
@@ -71,12 +88,12 @@ async fn of_broker(cluster: &ClusterAddress, kafka_address: &str) -> Result<Http
     if security.login.is_some() && !is_https && is_loopback(host) {
         ensure!(UdpSocket::bind((broker.host.as_str(), 0)).is_ok(), "broker {id} serves HTTP only at {listener}{hint}");
     }
-    let http = HttpAddress::of(&HostPort { host: host.to_owned(), port: listener.port }, is_https, security);
     let problem = match http.get("/admin/v1/cluster") {
         Ok(view) if view["node_id"] == id && view["cluster_id"].as_str() == metadata.cluster_id.as_deref() => {
             return Ok(http);
         }
         Ok(_) => "a different node responds there".to_owned(),
+        Err(error) if error.is::<Refusal>() => return Err(error.context(format!("broker {id} at {http}"))),
         Err(error) => error.root_cause().to_string(),
     };
     bail!("cannot reach broker {id} at {http}: {problem}{hint}")

@@ -1,12 +1,15 @@
 //! The admin API of a node, asked by a command.
 
 mod agent;
+mod tunnel;
 
 use super::address::{ClusterAddress, DiscoveryFlags, args_from_flags, is_flag};
 use super::discovery;
 use crate::admin::parse_rfc3339;
+use crate::client::tunnel::Tunnel;
 use crate::client::{ClientSecurity, now_ms};
 use crate::config::listeners::HostPort;
+use crate::security::tunnel::TunnelRequest;
 use crate::text::escape;
 use agent::agent;
 use anyhow::{Context, Result};
@@ -59,17 +62,19 @@ pub struct HttpAddress {
 enum Target {
     /// A base URL.
     Url(String),
-    /// A cluster, and the URL that the first request discovers through its Kafka port.
-    Bootstrap(ClusterAddress, OnceLock<String>),
+    /// A cluster, and the node that the first request discovers through its Kafka port.
+    Bootstrap(ClusterAddress, OnceLock<Box<HttpAddress>>),
+    /// A node's base URL, and the Kafka connection that carries the requests instead.
+    Tunnel(String, Tunnel),
 }
 
 args_from_flags!(HttpAddress, HttpFlags);
 
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match &self.target {
-            Target::Url(url) => url,
-            Target::Bootstrap(_, url) => url.get().map_or("the admin API", String::as_str),
+        f.write_str(match self.target() {
+            Target::Url(url) | Target::Tunnel(url, _) => url,
+            Target::Bootstrap(..) => "the admin API",
         })
     }
 }
@@ -106,6 +111,19 @@ impl HttpAddress {
         Self { security: cluster.properties.security.clone(), target: Target::Bootstrap(cluster, OnceLock::new()) }
     }
 
+    /// The same node, reached through `tunnel`.
+    pub fn tunneled(&self, tunnel: Tunnel) -> Self {
+        Self { target: Target::Tunnel(self.to_string(), tunnel), security: self.security.clone() }
+    }
+
+    /// The discovered target, once there is one.
+    fn target(&self) -> &Target {
+        match &self.target {
+            Target::Bootstrap(_, found) => found.get().map_or(&self.target, |found| &found.target),
+            target => target,
+        }
+    }
+
     /// Whether it may turn out to be any of several nodes.
     pub fn is_ambiguous(&self) -> bool {
         matches!(&self.target, Target::Bootstrap(cluster, _) if cluster.bootstrap.addresses().len() > 1)
@@ -117,7 +135,7 @@ impl HttpAddress {
             && url.get().is_none()
         {
             let found = discovery::admin_api(cluster)?;
-            url.get_or_init(|| found.to_string());
+            url.get_or_init(|| Box::new(found));
         }
         Ok(())
     }
@@ -141,6 +159,12 @@ impl HttpAddress {
     /// seconds, and the answer takes its time.
     pub fn clock_ahead_ms(&self) -> Result<i64> {
         self.discover()?;
+        if let Target::Tunnel(_, tunnel) = self.target() {
+            let request = TunnelRequest { target: "GET /health/live".to_owned(), body: bytes::Bytes::new() };
+            let before = now_ms();
+            let unix_ms = tunnel.send(request, ANSWER_MAX)?.unix_ms;
+            return Ok(ahead_ms(before, unix_ms, now_ms()));
+        }
         // The address may be a guess, so it gets no password.
         let agent = agent(&self.to_string(), &ClientSecurity { login: None, ..self.security.clone() }, ANSWER_MAX)?;
         let before = now_ms();
@@ -248,7 +272,11 @@ impl HttpAddress {
         answer_max: Duration,
     ) -> Result<(StatusCode, Value)> {
         self.discover()?;
-        let mut answer = request(&agent(&self.to_string(), &self.security, answer_max)?).with_context(|| {
+        let agent = match self.target() {
+            Target::Tunnel(_, tunnel) => tunnel::agent(tunnel.clone(), answer_max),
+            _ => agent(&self.to_string(), &self.security, answer_max)?,
+        };
+        let mut answer = request(&agent).with_context(|| {
             format!(
                 "cannot reach the admin API at {self} (select a node with --bootstrap, --http or {})",
                 super::HTTP_VARIABLE
@@ -271,7 +299,11 @@ fn succeeded(status: StatusCode, body: &Value) -> Result<(), Refusal> {
     if status.is_success() {
         return Ok(());
     }
-    let hint = if status == StatusCode::UNAUTHORIZED { " (credentials come from --command-config)" } else { "" };
+    let hint = if status == StatusCode::UNAUTHORIZED {
+        " (credentials come from --command-config); --bootstrap logs in on a Kafka listener instead"
+    } else {
+        ""
+    };
     Err(Refusal { status, detail: format!("{}{hint}", body["detail"].as_str().unwrap_or("no details")) })
 }
 

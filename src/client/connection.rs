@@ -3,6 +3,7 @@
 use super::sasl::{RoundTrip, SaslSession};
 use super::stream::{self, CONNECT_MAX, Stream};
 use super::{ClientError, ClientSecurity};
+use crate::security::tunnel::{TunnelRequest, TunnelResponse};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use rookery_protocol::codec::Segments;
@@ -74,6 +75,16 @@ impl Connection<Stream> {
         connection.sasl = security.login.clone().map(|login| SaslSession::new(login, address, client_id));
         connection.authenticate_if_due().await?;
         Ok(connection)
+    }
+
+    /// Sends a request for the HTTP API. After an error the connection must be dropped.
+    pub(super) async fn tunnel(&mut self, request: &TunnelRequest) -> Result<TunnelResponse, ClientError> {
+        self.authenticate_if_due().await?;
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let frame = Framed(&mut self.stream).round_trip(request.encode(self.correlation_id)).await;
+        let invalid = || io::Error::other("invalid response");
+        let response = frame.and_then(|frame| TunnelResponse::decode(frame, self.correlation_id).ok_or_else(invalid));
+        response.map_err(|why| ClientError::Interrupted(format!("the request to {} failed: {why}", self.address)))
     }
 
     /// For a caller of [`Self::into_parts`], which must then re-authenticate by itself.

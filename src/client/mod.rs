@@ -9,6 +9,7 @@
 //! | `stream` | the stream type, and the one function that connects it |
 //! | `security`, `sasl`, `bearer` | TLS and SASL settings, authentication, OAuth tokens |
 //! | `relay` | requests that travel in envelopes instead of connections |
+//! | `tunnel` | requests for the HTTP API over a Kafka connection |
 //! | [`Connection`] | version negotiation and one request at a time, over any stream type |
 //! | [`Connections`] | a pool of connections by broker address |
 //! | [`Cluster`] | requests to a cluster that is known by its bootstrap addresses |
@@ -43,6 +44,7 @@ pub(crate) mod sasl;
 mod security;
 pub(crate) mod share_groups;
 mod stream;
+pub(crate) mod tunnel;
 pub(crate) mod users;
 
 pub(crate) use assignor::Assignor;

@@ -64,14 +64,15 @@ pub fn set_password(
             SCRAM_ITERATIONS.end()
         ));
     }
+    // The common salt makes them a pair, so a new password for one ends both.
+    let salt = random_salt();
     let requests = MECHANISMS.map(|(mechanism, _)| {
-        let salt = random_salt();
         let upsertion = ScramCredentialUpsertion {
             name: user.into(),
             mechanism: mechanism as i8,
             iterations,
             salted_password: salted_password(mechanism, password, &salt, iterations.unsigned_abs()).to_vec().into(),
-            salt: salt.into(),
+            salt: salt.clone().into(),
         };
         AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions: vec![upsertion] }
     });

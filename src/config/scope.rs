@@ -116,7 +116,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Whether a name with this scope's prefix overrides a setting that begins with `start`.
-    pub(super) fn overrides_any(&self, start: &str) -> bool {
+    pub fn overrides_any(&self, start: &str) -> bool {
         self.settings.scoped.iter().any(|(key, entry)| {
             let is_mine = self.prefixes.iter().any(|prefix| key.starts_with(prefix));
             is_mine && entry.definition.name.starts_with(start) && !entry.value.is_empty()

@@ -7,7 +7,8 @@
 //!                                         └─── repeat, if read-only ───┘
 //! ```
 //!
-//! - [`dispatch`] sees every frame once, in the order of its connection.
+//! - [`dispatch`] sees every frame once, in the order of its connection. A request for the HTTP API
+//!   leaves there for [`tunnel`].
 //! - [`finish`] sees every completed request once: with a response, without one (`acks=0`), or with
 //!   an error that closes the connection. A request that is still queued or waiting when its
 //!   connection ends is dropped and does not get there.
@@ -16,9 +17,10 @@
 
 use super::context::{Order, RequestContext};
 use super::outcome::{Completion, Outcome};
-use super::{Handlers, api_versions, apis, authorization, memory, throttling};
+use super::{Handlers, api_versions, apis, authorization, memory, throttling, tunnel};
 use crate::memory::Held;
 use crate::net::{ConnectionInfo, Handled, Reply, RequestHandler, Session, refuse};
+use crate::security::tunnel::KEY_AND_VERSION;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -65,6 +67,9 @@ async fn dispatch(
     let key = header.and_then(|header| ApiKey::try_from(header.api_key));
     let api = key.as_ref().ok().copied();
     authorization::attach(handlers, connection, session);
+    if api.is_none() && frame.starts_with(&KEY_AND_VERSION) {
+        return tunnel::handle(handlers, connection, session, frame, held);
+    }
     let mut context = RequestContext {
         connection: connection.clone(),
         session: session.clone(),

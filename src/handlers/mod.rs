@@ -150,6 +150,7 @@ mod streams_group_heartbeat;
 mod sync_group;
 mod throttling;
 mod transactions;
+mod tunnel;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;

@@ -1,11 +1,25 @@
 //! The login settings of the HTTP API. `admin/access` applies them.
+//!
+//! Invariant: HTTP demands what the node's Kafka listeners demand, unless the setting in the last
+//! column says otherwise. `sasl/http.rs` does the same for passwords and tokens.
+//!
+//! | the listeners | HTTP | setting |
+//! |---|---|---|
+//! | one requires a login | requires a login | `http.authentication` |
+//! | all use TLS | serves no anonymous client in clear text | `http.authentication` |
+//! | every login needs a certificate | no login without a certificate | `http.ssl.client.auth` |
+//! | a certificate only accompanies SASL | a certificate alone is no login | the same |
 
 use super::acl::parse_host;
-use crate::config::{ConfigError, SecurityProtocol, ServerConfig};
+use crate::config::{ConfigError, SecurityProtocol, ServerConfig, Settings};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
 const AUTHENTICATION: &str = "http.authentication";
+const CLIENT_AUTH: &str = "ssl.client.auth";
+pub(crate) const LOGINS_REFUSED: &str = "the HTTP port accepts no login, because the Kafka listeners require a client \
+    certificate: set http.ssl.enable=true and http.ssl.client.auth=required, or waive it with \
+    http.ssl.client.auth=none. rookery commands with --bootstrap need neither";
 const PROXIES: &str = "http.trusted.proxies";
 
 /// `http.authentication`, from the weakest to the strictest.
@@ -21,6 +35,12 @@ pub(crate) enum HttpAuthentication {
 pub(crate) struct HttpSettings {
     pub authentication: HttpAuthentication,
     pub session_timeout_ms: i64,
+    pub anonymous_needs_https: bool,
+    /// See [`LOGINS_REFUSED`].
+    pub refuses_logins: bool,
+    /// Whether a client certificate alone names a principal.
+    pub certificate_is_login: bool,
+    pub tunnel: super::tunnel::Endpoint,
     trusted_proxies: Vec<IpNet>,
 }
 
@@ -35,8 +55,25 @@ impl HttpSettings {
             _ => return Err(settings.invalid(AUTHENTICATION, "`required`, `optional` or `none`")),
         };
         let proxies: Option<_> = settings.list(PROXIES).map(parse_host).collect();
+        let names = || config.listeners.iter().map(|listener| listener.name.as_str());
+        let protocol = |name: &str| config.settings.security_protocol(name);
+        let has_sasl =
+            |name: &&str| matches!(protocol(name), SecurityProtocol::SaslSsl | SecurityProtocol::SaslPlaintext);
+        let has_tls = |name: &str| matches!(protocol(name), SecurityProtocol::SaslSsl | SecurityProtocol::Ssl);
+        let is_mutual = |name: &str| requires_certificate(&config.settings, name);
+        let needs_certificate = names().any(is_mutual) && names().filter(has_sasl).all(is_mutual);
+        let needs_both = needs_certificate && names().all(|name| has_sasl(&name) || !is_mutual(name));
+        let http = config.settings.http();
+        let refuses_logins = needs_certificate && !http.is_prefixed(CLIENT_AUTH);
+        if refuses_logins && config.http.is_some() && authentication != HttpAuthentication::None {
+            tracing::warn!("{LOGINS_REFUSED}");
+        }
         Ok(Self {
             authentication,
+            anonymous_needs_https: settings.text(AUTHENTICATION).is_empty() && names().all(has_tls),
+            refuses_logins,
+            certificate_is_login: !(needs_both && http.text(CLIENT_AUTH).eq_ignore_ascii_case("required")),
+            tunnel: super::tunnel::Endpoint::default(),
             session_timeout_ms: settings.number("http.session.timeout.ms")?,
             trusted_proxies: proxies
                 .ok_or_else(|| settings.invalid(PROXIES, "IP addresses or CIDR ranges, comma-separated"))?,
@@ -48,19 +85,30 @@ impl HttpSettings {
     }
 }
 
+pub(super) fn requires_certificate(settings: &Settings, listener: &str) -> bool {
+    let scope = settings.listener(listener);
+    let applies = match settings.security_protocol(listener) {
+        SecurityProtocol::Ssl => true,
+        // KIP-684.
+        SecurityProtocol::SaslSsl => scope.is_prefixed(CLIENT_AUTH),
+        SecurityProtocol::Plaintext | SecurityProtocol::SaslPlaintext => false,
+    };
+    applies && scope.text(CLIENT_AUTH).eq_ignore_ascii_case("required")
+}
+
 /// A node that requires a login on a listener does not leave the HTTP API open by default.
 fn default_authentication(config: &ServerConfig) -> HttpAuthentication {
     let settings = &config.settings;
     let requires_login = |name: &str| match settings.security_protocol(name) {
         SecurityProtocol::Plaintext => false,
-        SecurityProtocol::Ssl => settings.listener(name).text("ssl.client.auth").eq_ignore_ascii_case("required"),
+        SecurityProtocol::Ssl => requires_certificate(settings, name),
         _ => true,
     };
     let needs_login = match config.is_broker {
         true => config.listeners.iter().any(|listener| requires_login(&listener.name)),
         false => settings.secures_clients() || settings.peer_mode().is_ok_and(|mode| mode == super::PeerMode::Require),
     };
-    match (needs_login, settings.secures_clients()) {
+    match (needs_login || !settings.text("http.oidc.issuer").is_empty(), settings.secures_clients()) {
         (true, _) => HttpAuthentication::Required,
         (false, true) => HttpAuthentication::Optional,
         (false, false) => HttpAuthentication::None,

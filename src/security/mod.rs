@@ -12,6 +12,7 @@
 //! | [`secret`] | the cluster secret and the keys derived from it |
 //! | [`pending`] | bounds the connections that have not authenticated |
 //! | [`http`], [`anonymous`] | the login settings of the HTTP API; clients that do not log in |
+//! | [`tunnel`] | requests for the HTTP API over a Kafka connection |
 //! | `reload` | reads changed certificates and secrets |
 //!
 //! # Invariants
@@ -31,6 +32,7 @@ pub(crate) mod sasl;
 pub(crate) mod secret;
 pub(crate) mod tls;
 pub(crate) mod token;
+pub(crate) mod tunnel;
 
 pub(crate) use crate::config::PeerMode;
 

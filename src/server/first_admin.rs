@@ -9,7 +9,7 @@ use super::security_tasks::{RETRY_INTERVAL, SecurityChannel};
 use crate::broker::{ChannelError, Metadata};
 use crate::config::{ServerConfig, read_text};
 use crate::security::audit::Audit;
-use crate::security::sasl::scram::new_credential;
+use crate::security::sasl::scram::{new_credential, random_salt};
 use crate::stalls::{Kind, Work};
 use rookery_raft::controller::ControllerError;
 use rookery_raft::controller::security_control::{SCRAM_ITERATIONS, SecurityCommand, SecurityResponse, first_admin};
@@ -88,7 +88,11 @@ fn read_credentials(user: &str, path: &str) -> Result<Vec<UserScramCredential>, 
         return Err(format!("the file must have one line of 1 to {PASSWORD_BYTES_MAX} bytes"));
     }
     let mechanisms = [ScramMechanism::Sha256, ScramMechanism::Sha512];
-    Ok(mechanisms.map(|mechanism| new_credential(user, mechanism, password, *SCRAM_ITERATIONS.start())).into())
+    // The common salt makes them a pair, so a new password for one ends both.
+    let salt = random_salt();
+    Ok(mechanisms
+        .map(|mechanism| new_credential(user, mechanism, password, salt.clone(), *SCRAM_ITERATIONS.start()))
+        .into())
 }
 
 #[cfg(test)]

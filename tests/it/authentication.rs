@@ -125,6 +125,70 @@ fn scram_credentials_are_validated_and_their_deletion_closes_connections() {
     assert!(scram(port, "a", PASSWORD, "").is_none());
 }
 
+/// Runs a command that must succeed. Its input is the password `new`.
+fn command(cluster: &Cluster, mechanism: &str, user: &str, command: &str) {
+    let config = tempfile::NamedTempFile::new().unwrap();
+    let login = format!("sasl.mechanism={mechanism}\nsasl.username={user}\nsasl.password={PASSWORD}");
+    std::fs::write(&config, format!("security.protocol=SASL_PLAINTEXT\n{login}")).unwrap();
+    let output = cluster.rookery_as(config.path(), &command.split(' ').collect::<Vec<_>>(), "new");
+    assert!(output.status.success(), "{command}: {output:?}");
+}
+
+#[test]
+fn a_password_change_ends_the_old_password_and_keeps_connections() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, PASSWORD).unwrap();
+    let cluster = start(
+        1,
+        &[
+            "listener.name.plaintext.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+            "bootstrap.admin.user=first",
+            &format!("bootstrap.admin.password.file={}", file.path().display()),
+        ],
+    );
+    let port = cluster.nodes[0].kafka;
+    let mut open = scram(port, "first", PASSWORD, "").unwrap();
+    // PLAIN checks the SCRAM-SHA-512 credential if there is one.
+    let logins = |password: &str| {
+        let plain = authenticate(&mut handshake(port, "PLAIN"), format!("\0first\0{password}"));
+        [plain.is_some(), scram(port, "first", password, "").is_some()]
+    };
+    // Its first request removes the credential with which the command has logged in.
+    command(&cluster, "SCRAM-SHA-512", "first", "user set-password first");
+    assert_eq!([PASSWORD, "new"].map(logins), [[false; 2], [true; 2]]);
+    assert_eq!(alter(port, vec![upsertion("first")], &[]), [0]);
+    assert_eq!([PASSWORD, "new"].map(logins), [[true; 2], [false; 2]]);
+    assert_eq!(ask_on(&mut open, 0, &ApiVersionsRequest::default()).error_code, 0);
+}
+
+#[test]
+fn deleting_or_revoking_a_user_ends_only_its_tokens() {
+    let cluster = start(1, &["delegation.token.secret.key=key"]);
+    let port = cluster.nodes[0].kafka;
+    assert_eq!(alter(port, vec![upsertion("a")], &[]), [0]);
+    let tokens =
+        ["a", "bob", "admin"].map(|user| ask_on(&mut plain(port, user), 3, &CreateDelegationTokenRequest::default()));
+    let logins = || {
+        tokens
+            .each_ref()
+            .map(|token| scram(port, &token.token_id, &BASE64_STANDARD.encode(&token.hmac), ",tokenauth=true"))
+    };
+    let [deleted, revoked, of_admin] = logins().map(Option::unwrap);
+    assert_eq!(alter(port, Vec::new(), &["a"]), [0]);
+    assert_eq!(logins().map(|login| login.is_some()), [false, true, true]);
+    command(&cluster, "PLAIN", "admin", "user revoke bob --yes");
+    assert_eq!(logins().map(|login| login.is_some()), [false, false, true]);
+    [deleted, revoked].into_iter().for_each(assert_closed);
+
+    let tunnel_status = |mut stream: TcpStream| {
+        stream.write_all(b"\0\0\0\x1c\x7d\0\0\0\0\0\0\x01\0\0\0\x10GET /health/live").unwrap();
+        let mut head = [0; 10];
+        stream.read_exact(&mut head).unwrap();
+        u16::from_be_bytes([head[8], head[9]])
+    };
+    assert_eq!([plain(port, "admin"), of_admin, plain(port, "eve")].map(tunnel_status), [200, 403, 403]);
+}
+
 #[test]
 fn a_delegation_token_acts_as_its_owner_until_it_expires() {
     let cluster = start(

@@ -14,6 +14,8 @@ pub struct ClientConnection {
     pub is_tls: bool,
     /// The principal of the client's certificate.
     pub certificate: Option<Principal>,
+    /// The principal of the Kafka connection, for a request that came through the tunnel.
+    pub(super) kafka_login: Option<Principal>,
     /// Cancelled when the connection is no longer a pending login.
     pub admitted: CancellationToken,
     /// The last principal whose login was audited.
@@ -27,6 +29,7 @@ impl ClientConnection {
             opened: Instant::now(),
             is_tls: false,
             certificate: None,
+            kafka_login: None,
             admitted: CancellationToken::new(),
             audited: Mutex::default(),
         }

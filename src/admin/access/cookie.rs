@@ -4,7 +4,8 @@
 //! random, and only the issuing process does. The HMAC also covers a fingerprint of the user's
 //! password, so a new password or a deleted user ends the session on every node.
 //!
-//! A logout is remembered only in the memory of the node that served it.
+//! A logout is stored in the metadata. The node that served it also remembers it, because the
+//! metadata cannot take it without a quorum or before `metadata.version` 7.
 
 use crate::security::secret::{ClusterSecret, Purpose};
 use aws_lc_rs::hmac;
@@ -12,8 +13,8 @@ use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use parking_lot::Mutex;
+use rookery_raft::image::Logouts;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const NAME: &str = "rookery-session";
@@ -38,14 +39,23 @@ enum Key {
 pub struct Cookies {
     key: Key,
     timeout_ms: i64,
-    /// For each user that has logged out within the timeout, the earliest valid issue time.
-    valid_from_ms: Mutex<BTreeMap<String, i64>>,
+    local_logouts: Mutex<Logouts>,
+    cluster_logouts: Box<dyn Fn() -> Logouts + Send + Sync>,
 }
 
 impl Cookies {
-    pub fn new(secret: Option<Arc<ClusterSecret>>, timeout_ms: i64) -> Self {
+    pub fn new(
+        secret: Option<Arc<ClusterSecret>>,
+        timeout_ms: i64,
+        cluster_logouts: impl Fn() -> Logouts + Send + Sync + 'static,
+    ) -> Self {
         let random = || Key::Process(Box::new(hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>())));
-        Self { key: secret.map_or_else(random, Key::Cluster), timeout_ms, valid_from_ms: Mutex::default() }
+        Self {
+            key: secret.map_or_else(random, Key::Cluster),
+            timeout_ms,
+            local_logouts: Mutex::default(),
+            cluster_logouts: Box::new(cluster_logouts),
+        }
     }
 
     /// Returns the cookie's value and its expiry, which is no later than `not_after_ms`.
@@ -95,15 +105,16 @@ impl Cookies {
     }
 
     /// Revokes the user's cookies up to now, or up to `issued_ms` if the issuer's clock is ahead.
-    pub fn revoke(&self, user: &str, issued_ms: Option<i64>, now_ms: i64) {
-        let mut users = self.valid_from_ms.lock();
-        users.retain(|_, from_ms| from_ms.saturating_add(self.timeout_ms) > now_ms);
-        let from_ms = users.entry(user.to_owned()).or_default();
-        *from_ms = now_ms.max(issued_ms.unwrap_or(0)).max(*from_ms) + 1;
+    /// Returns that time, for the other nodes.
+    pub fn revoke(&self, user: &str, issued_ms: Option<i64>, now_ms: i64) -> i64 {
+        let until_ms = now_ms.max(issued_ms.unwrap_or(0)).max(self.valid_from_ms(user));
+        self.local_logouts.lock().end(Logouts::key(user), until_ms);
+        until_ms
     }
 
     pub fn valid_from_ms(&self, user: &str) -> i64 {
-        self.valid_from_ms.lock().get(user).copied().unwrap_or(0)
+        let key = Logouts::key(user);
+        (self.cluster_logouts)().valid_from_ms(key).max(self.local_logouts.lock().valid_from_ms(key))
     }
 }
 

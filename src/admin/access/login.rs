@@ -11,7 +11,7 @@ use crate::envelope::HTTP_LISTENER;
 use crate::principal::Principal;
 use crate::security::Security;
 use crate::security::audit::Actor;
-use crate::security::http::HttpAuthentication;
+use crate::security::http::{HttpAuthentication, LOGINS_REFUSED};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
@@ -32,6 +32,7 @@ pub enum LoginMethod {
     Bearer,
     Certificate,
     Cookie,
+    Kafka,
 }
 
 impl LoginMethod {
@@ -90,6 +91,9 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
     let is_trusted = |address| callers.security().is_some_and(|security| security.http.is_trusted_proxy(address));
     let remote = Remote::of(connection, &head.headers, is_trusted)
         .ok_or_else(|| Problem::bad_request("X-Forwarded-For: expected IP addresses"))?;
+    if let Some(principal) = &connection.kafka_login {
+        return Ok(Identity::new(principal.clone(), LoginMethod::Kafka, remote));
+    }
     let anonymous = Identity::new(Principal::anonymous(), LoginMethod::Anonymous, remote);
     let authenticated = match callers.authenticator() {
         Some(authenticator) => authenticator.authenticate(connection, remote, &head.headers).await,
@@ -116,8 +120,11 @@ pub struct Authenticator {
 impl Authenticator {
     /// `None` with `http.authentication=none`.
     pub fn new(security: &Arc<Security>) -> Option<Self> {
+        let sasl = security.sasl.clone();
         (security.http.authentication != HttpAuthentication::None).then(|| Self {
-            cookies: Cookies::new(security.secret.clone(), security.http.session_timeout_ms),
+            cookies: Cookies::new(security.secret.clone(), security.http.session_timeout_ms, move || {
+                sasl.http().logouts()
+            }),
             security: security.clone(),
         })
     }
@@ -138,6 +145,18 @@ impl Authenticator {
             && identity.cookie_issued_ms.is_none_or(|issued_ms| issued_ms >= self.cookies.valid_from_ms(user))
     }
 
+    /// Fails if no credential may be accepted from this client.
+    pub(super) fn check_transport(&self, remote: Remote) -> Result<(), Problem> {
+        if self.security.http.refuses_logins {
+            return Err(Problem::new(StatusCode::FORBIDDEN, LOGINS_REFUSED));
+        }
+        if !remote.is_confidential() {
+            let detail = "this request needs HTTPS: set http.ssl.enable, or list a TLS proxy in http.trusted.proxies";
+            return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+        }
+        Ok(())
+    }
+
     /// `None` for a caller that may stay anonymous.
     async fn authenticate(
         &self,
@@ -145,14 +164,18 @@ impl Authenticator {
         remote: Remote,
         headers: &HeaderMap,
     ) -> Result<Option<Identity>, Problem> {
+        let settings = &self.security.http;
         // A proxy's certificate says nothing about its clients.
-        let certificate = connection.certificate.as_ref().filter(|_| !remote.is_proxied);
-        let verified = match (headers.get(header::AUTHORIZATION), cookie::find(headers), certificate) {
-            (None, None, None) if self.security.http.authentication == HttpAuthentication::Optional => return Ok(None),
-            _ if !remote.is_confidential() => {
-                let detail = "logging in needs HTTPS: set http.ssl.enable, or list a TLS proxy in http.trusted.proxies";
-                return Err(Problem::new(StatusCode::FORBIDDEN, detail));
-            }
+        let certificate =
+            connection.certificate.as_ref().filter(|_| settings.certificate_is_login && !remote.is_proxied);
+        let credentials = (headers.get(header::AUTHORIZATION), cookie::find(headers), certificate);
+        let admits_anonymous = settings.authentication == HttpAuthentication::Optional
+            && (remote.is_confidential() || !settings.anonymous_needs_https);
+        if admits_anonymous && matches!(credentials, (None, None, None)) {
+            return Ok(None);
+        }
+        self.check_transport(remote)?;
+        let verified = match credentials {
             (Some(value), _, _) => self.verify_header(value.to_str().unwrap_or_default(), remote).await,
             (None, Some(cookie), _) => self.verify_cookie(cookie, remote),
             (None, None, Some(principal)) => Ok(Identity::new(principal.clone(), LoginMethod::Certificate, remote)),
@@ -160,7 +183,9 @@ impl Authenticator {
         };
         let identity = match verified {
             Ok(identity) => identity,
-            Err(failure) => return Err(self.reject(failure, remote).await),
+            Err(Failure { method, user, reason }) => {
+                return Err(self.reject(&method.mechanism(), user, &reason, remote).await);
+            }
         };
         connection.admitted.cancel();
         if connection.audited.lock().replace(identity.principal.clone()).as_ref() != Some(&identity.principal) {
@@ -210,13 +235,12 @@ impl Authenticator {
         self.security.sasl.http().password_fingerprint(user)
     }
 
-    async fn reject(&self, Failure { method, user, reason }: Failure, remote: Remote) -> Problem {
+    pub(super) async fn reject(&self, mechanism: &str, user: Option<String>, reason: &str, remote: Remote) -> Problem {
         let principal = user.map(|user| format!("User:{user:.NAME_CHARS_MAX$}")).unwrap_or_default();
-        let mechanism = method.mechanism();
         metrics::counter!("rookery_admin_logins_failed_total").increment(1);
         tracing::warn!(peer = %remote.address, listener = HTTP_LISTENER, mechanism, principal, reason, "authentication failed");
         let actor = Actor { principal: &principal, address: remote.address, listener: HTTP_LISTENER };
-        self.security.audit.login(actor, &mechanism, Some(&reason));
+        self.security.audit.login(actor, mechanism, Some(reason));
         tokio::time::sleep(self.security.sasl.http().failure_delay()).await;
         Problem::unauthenticated("authentication failed: the credentials are invalid or have expired")
     }

@@ -10,7 +10,8 @@
 //! | `login` | checks passwords, bearer tokens, certificates and cookies |
 //! | `cookie` | signs and revokes session cookies |
 //! | `operations` | what the caller may do with a resource |
-//! | `session` | the routes `login`, `logout` and `whoami` |
+//! | `session` | the routes `login`, `logout` and `whoami`, and revocation |
+//! | `tunnel` | runs the requests that arrive on a Kafka listener |
 //!
 //! # Invariants
 //!
@@ -31,6 +32,7 @@ pub mod session;
 mod table;
 #[cfg(test)]
 mod tests;
+pub mod tunnel;
 
 pub use client::ClientConnection;
 pub use login::{Authenticator, Identity};

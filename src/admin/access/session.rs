@@ -4,19 +4,31 @@ use super::cookie;
 use super::login::LoginMethod;
 use crate::admin::time::rfc3339;
 use crate::admin::{Api, Caller, Problem};
+use crate::broker::ChannelError;
 use crate::client::{acls, now_ms};
 use crate::security::acl::Action;
 use axum::Json;
+use axum::extract::Path;
+use axum::extract::rejection::PathRejection;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use rookery_raft::controller::security_control::SecurityCommand;
+use rookery_raft::controller::{ControllerCommand, ControllerError};
 use rookery_raft::record::AclOperation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs};
 use serde::Serialize;
+use std::time::Duration;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+const TIMEOUT: Duration = Duration::from_secs(8);
+
 pub fn routes() -> OpenApiRouter<Api> {
-    OpenApiRouter::default().routes(routes!(whoami)).routes(routes!(login)).routes(routes!(logout))
+    OpenApiRouter::default()
+        .routes(routes!(whoami))
+        .routes(routes!(login))
+        .routes(routes!(logout))
+        .routes(routes!(revoke_user))
 }
 
 /// The caller's identity.
@@ -77,12 +89,52 @@ async fn login(caller: Caller) -> Result<Response, Problem> {
     Ok(([(header::SET_COOKIE, cookie)], Json(session)).into_response())
 }
 
-/// Clear the session cookie, and end the caller's sessions on this node
+/// Clear the session cookie, and end the caller's sessions on all nodes
+///
+/// Without a quorum the response is 503, and the sessions end only on this node.
 #[utoipa::path(post, path = "/admin/v1/logout", responses((status = 204, description = "Logged out")))]
 async fn logout(caller: Caller) -> Response {
     let identity = caller.identity();
-    if let Some(authenticator) = caller.authenticator() {
-        authenticator.cookies.revoke(identity.principal.name(), identity.cookie_issued_ms, now_ms());
+    let ended = match identity.method {
+        LoginMethod::Anonymous => Ok(StatusCode::NO_CONTENT),
+        _ => end_sessions(&caller, identity.principal.name(), Ending::Logout).await,
+    };
+    ([(header::SET_COOKIE, cookie::set("", 0, identity.remote.is_https))], ended).into_response()
+}
+
+/// End a user's HTTP sessions and delegation tokens on all nodes
+///
+/// The user needs no SCRAM credential. Its passwords, certificates and bearer tokens stay valid.
+#[utoipa::path(delete, path = "/admin/v1/users/{user}/sessions", responses((status = 204, description = "Revoked")))]
+async fn revoke_user(caller: Caller, user: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
+    let Path(user) = user?;
+    end_sessions(&caller, user.strip_prefix("User:").unwrap_or(&user), Ending::Revocation).await
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Ending {
+    Logout,
+    /// Also removes the delegation tokens.
+    Revocation,
+}
+
+async fn end_sessions(caller: &Caller, user: &str, ending: Ending) -> Result<StatusCode, Problem> {
+    let issued_ms = caller.identity().cookie_issued_ms;
+    let revoked = caller.authenticator().map(|authenticator| authenticator.cookies.revoke(user, issued_ms, now_ms()));
+    let command = SecurityCommand::EndSessions {
+        user: user.to_owned(),
+        until_ms: revoked.unwrap_or_else(now_ms),
+        with_tokens: ending == Ending::Revocation,
+    };
+    // In a task, because a browser that closes must not cancel it.
+    let controller = caller.controller()?.clone();
+    let task = tokio::spawn(async move { controller.command(ControllerCommand::Security(command), TIMEOUT).await });
+    match task.await.map_err(|_| Problem::unavailable("the node is stopping"))? {
+        Ok(_) => Ok(StatusCode::NO_CONTENT),
+        Err(ChannelError::Refused(ControllerError::UnsupportedVersion(why))) => match ending {
+            Ending::Logout if caller.view().has_caught_up() => Ok(StatusCode::NO_CONTENT),
+            _ => Err(Problem::conflict(why)),
+        },
+        Err(error) => Err(Problem::unavailable(format!("the sessions may have ended only on this node: {error}"))),
     }
-    (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie::set("", 0, identity.remote.is_https))]).into_response()
 }

@@ -77,7 +77,7 @@ fn admin(method: &str, route: &str) -> Option<Rule> {
         ("GET", "transactions/{transactional_id}") => AsCaller(&[Transaction(Describe)]),
         ("POST", "transactions/{transactional_id}/abort") => AsCaller(&[Transaction(Write)]),
         ("GET", "users" | "acls/check" | "acls/effective") => AsCaller(&[Cluster(Describe)]),
-        ("PUT" | "DELETE", "users/{user}") => AsCaller(&[Cluster(Alter)]),
+        ("PUT" | "DELETE", "users/{user}") | ("DELETE", "users/{user}/sessions") => AsCaller(&[Cluster(Alter)]),
         ("GET", "topics") => FILTERED,
         ("GET", "topics/{topic_name}") => AsCaller(&[Topic(Describe)]),
         ("GET", "quotas") => AsCaller(&[Cluster(DescribeConfigs)]),

@@ -16,7 +16,7 @@ use std::net::IpAddr;
 const PASSWORD: Option<[u8; 32]> = Some([7; 32]);
 
 fn cookies(keys: &[u8]) -> Cookies {
-    Cookies::new(Some(ClusterSecret::of(keys)), 1000)
+    Cookies::new(Some(ClusterSecret::of(keys)), 1000, Default::default)
 }
 
 #[test]
@@ -61,10 +61,10 @@ fn a_cookie_ends_with_its_timeout_password_token_or_key() {
     assert!(!is_valid(&[1], PASSWORD, 1000) && !is_valid(&[2], PASSWORD, 0));
     assert!(!is_valid(&[1], Some([8; 32]), 0) && !is_valid(&[1], None, 0));
 
-    let node = Cookies::new(None, 1000);
+    let node = Cookies::new(None, 1000, Default::default);
     let (cookie, _) = node.issue("bob", None, Some(500), 0);
     assert_eq!([499, 500].map(|now_ms| node.verify(&cookie, |_| None, now_ms).is_some()), [true, false]);
-    assert!(Cookies::new(None, 1000).verify(&cookie, |_| None, 0).is_none());
+    assert!(Cookies::new(None, 1000, Default::default).verify(&cookie, |_| None, 0).is_none());
 }
 
 #[test]

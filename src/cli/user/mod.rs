@@ -8,6 +8,7 @@ use super::ClusterAddress;
 use super::client::KafkaClient;
 use super::confirm::Confirm;
 use super::exit::WrongUsage;
+use super::http::{HttpAddress, segment};
 use super::output::{OutputArgument, table};
 use super::tries::NotThere;
 use crate::client::users::{self, Credentials};
@@ -47,8 +48,15 @@ enum UserCommand {
     Create(NewPassword),
     /// Change the password of a user
     SetPassword(NewPassword),
-    /// Delete a user and close its connections; its ACLs and quotas stay
+    /// Delete a user and its delegation tokens, and close its connections; its ACLs and quotas stay
     Delete {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// End the delegation tokens and HTTP sessions of any user, also one without a password
+    Revoke {
         /// User name
         name: String,
         #[command(flatten)]
@@ -86,17 +94,22 @@ impl NewPassword {
 }
 
 pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> Result<()> {
-    let mut client = cluster.client();
+    let mut client = cluster.clone().client();
     let new = match command {
         UserCommand::Recover(arguments) => return recovery::run(arguments, output).await,
         UserCommand::List => return show(&all(&mut client).await?, output),
         UserCommand::Delete { name, confirm } => {
             let credentials = existing(&mut client, &name).await?;
             confirm.ask(
-                [format!("deleting user {name} disconnects its clients; its ACLs and quotas stay")],
+                [format!("deleting user {name} disconnects its clients and removes its delegation tokens; its ACLs and quotas stay")],
                 "Delete the user?",
             )?;
             alter(&mut client, users::delete(&name, &credentials)).await?;
+            return output.tell(&json!({ "name": name }));
+        }
+        UserCommand::Revoke { name, confirm } => {
+            confirm.ask([format!("jobs that use a delegation token of {name} lose their access")], "Revoke them?")?;
+            HttpAddress::through(cluster).delete(&format!("/admin/v1/users/{}/sessions", segment(&name)))?;
             return output.tell(&json!({ "name": name }));
         }
         UserCommand::Create(new) => {

@@ -28,7 +28,8 @@ pub(super) const WRONG_PASSWORD: &str = "wrong password";
 pub(crate) enum CredentialId {
     /// A bearer token, or a user of `sasl.jaas.config`: the metadata cannot revoke it.
     External,
-    /// Any SCRAM credential of the principal, for PLAIN.
+    /// Any SCRAM credential of the principal, for PLAIN and for a pair of credentials. A password
+    /// change removes one of a pair for a moment, which must not close connections.
     Password,
     Scram(ScramMechanism),
     Token(String),
@@ -37,6 +38,8 @@ pub(crate) enum CredentialId {
 pub(super) struct Credentials {
     pub tokens: Option<TokenIssuer>,
     pub cpu: LazyLock<CpuQueue>,
+    /// Which of two credentials checks a clear-text password.
+    preferred: ScramMechanism,
     /// Always the latest image. Receivers wake only when a credential or a token has changed.
     image: watch::Sender<Arc<MetadataImage>>,
     /// Derives decoy salts and cache keys. With a cluster secret it is the same on all nodes.
@@ -47,10 +50,11 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    pub fn new(tokens: Option<TokenIssuer>, secret: Option<&ClusterSecret>) -> Arc<Self> {
+    pub fn new(preferred: ScramMechanism, tokens: Option<TokenIssuer>, secret: Option<&ClusterSecret>) -> Arc<Self> {
         let key: [u8; 32] = secret.map_or_else(rand::random, |secret| secret.sign(Purpose::ScramSalt, &[]));
         Arc::new(Self {
             tokens,
+            preferred,
             cpu: LazyLock::new(CpuQueue::new),
             image: watch::Sender::new(MetadataImage::empty()),
             key: hmac::Key::new(hmac::HMAC_SHA256, &key),
@@ -71,7 +75,13 @@ impl Credentials {
 
     /// The credential that PLAIN and the HTTP API use.
     pub fn for_password(&self, user: &str) -> Option<Arc<UserScramCredential>> {
-        self.stored(user, ScramMechanism::Sha512).or_else(|| self.stored(user, ScramMechanism::Sha256))
+        let image = self.image.borrow();
+        let mechanisms = [self.preferred, ScramMechanism::Sha512, ScramMechanism::Sha256];
+        mechanisms.into_iter().find_map(|mechanism| image.scram.credential(user, mechanism).cloned())
+    }
+
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.image.borrow().clone()
     }
 
     fn token(&self, id: &str) -> Option<DelegationToken> {
@@ -85,7 +95,10 @@ impl Credentials {
 
     /// A credential with a stable salt and no keys, so that nothing verifies against it.
     fn decoy(&self, user: &str, mechanism: ScramMechanism, iterations: i32) -> Arc<UserScramCredential> {
-        let salt = scram::salt_from(&self.mac(&[user.as_bytes(), &[mechanism.id()]]));
+        // Real users have one salt for both mechanisms or two, so decoys do too.
+        let is_pair = self.mac(&[user.as_bytes()])[0] < 128;
+        let salted_for = if is_pair { ScramMechanism::Sha512 } else { mechanism };
+        let salt = scram::salt_from(&self.mac(&[user.as_bytes(), &[salted_for.id()]]));
         Arc::new(UserScramCredential {
             user: user.to_owned(),
             mechanism,
@@ -121,7 +134,9 @@ impl Credentials {
     pub fn user_keys(&self, challenge: &UserScramCredential) -> Result<(ScramKeys, Identity), AuthError> {
         let user = &challenge.user;
         let stored = self.stored(user, challenge.mechanism).ok_or_else(|| AuthError::of(user, UNKNOWN_USER))?;
-        Ok((ScramKeys::of(&stored), user_identity(user, CredentialId::Scram(challenge.mechanism))))
+        let is_pair = self.image.borrow().scram.has_pair(user);
+        let credential = if is_pair { CredentialId::Password } else { CredentialId::Scram(challenge.mechanism) };
+        Ok((ScramKeys::of(&stored), user_identity(user, credential)))
     }
 
     /// Like [`user_keys`](Self::user_keys), for a delegation token.

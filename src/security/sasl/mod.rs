@@ -6,6 +6,7 @@
 //! | file | job |
 //! |---|---|
 //! | `server.rs` | the mechanisms and settings of one listener |
+//! | `http.rs` | the credentials that the HTTP API accepts |
 //! | `exchange.rs`, `client.rs` | the server's and the client's side of one login |
 //! | `messages.rs` | parsers |
 //! | `scram.rs` | SCRAM's key derivation and proofs |
@@ -22,6 +23,7 @@ pub(crate) mod client;
 mod cpu_queue;
 mod credentials;
 mod exchange;
+mod http;
 mod messages;
 pub(crate) mod scram;
 mod server;
@@ -40,6 +42,7 @@ use crate::config::{ConfigError, ServerConfig};
 use crate::principal::Principal;
 use credentials::Credentials;
 use futures_util::future::join_all;
+use http::HttpLogins;
 use rookery_raft::delta::{MetadataDelta, MetadataPublisher};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::record::{ScramMechanism, SecurityProtocol, StateTable};
@@ -119,14 +122,15 @@ impl From<&'static str> for AuthError {
 pub(crate) struct Sasl {
     credentials: Arc<Credentials>,
     listeners: BTreeMap<String, Arc<SaslServer>>,
-    http: Arc<SaslServer>,
+    http: HttpLogins,
 }
 
 impl Sasl {
     /// Fails if a SASL listener has a setting that cannot be honoured.
     pub fn new(config: &ServerConfig, secret: Option<Arc<ClusterSecret>>) -> Result<Arc<Self>, ConfigError> {
         let settings = &config.settings;
-        let credentials = Credentials::new(TokenIssuer::new(&settings.node())?, secret.as_deref());
+        let credentials =
+            Credentials::new(preferred_mechanism(config), TokenIssuer::new(&settings.node())?, secret.as_deref());
         let mut listeners = BTreeMap::new();
         for listener in &config.listeners {
             let protocol = settings.security_protocol(&listener.name);
@@ -135,8 +139,7 @@ impl Sasl {
                 listeners.insert(listener.name.to_string(), server);
             }
         }
-        let has_oauth_listener = listeners.values().any(|server| server.jwt.is_some());
-        let http = SaslServer::for_http(&settings.http(), has_oauth_listener, credentials.clone())?;
+        let http = HttpLogins::new(settings, &listeners, credentials.clone())?;
         Ok(Arc::new(Self { credentials, listeners, http }))
     }
 
@@ -146,7 +149,7 @@ impl Sasl {
     }
 
     /// Verifies the passwords and bearer tokens of the HTTP API.
-    pub fn http(&self) -> &Arc<SaslServer> {
+    pub fn http(&self) -> &HttpLogins {
         &self.http
     }
 
@@ -169,8 +172,23 @@ impl Sasl {
     }
 
     fn verifiers(&self) -> Vec<&JwtVerifier> {
-        self.listeners.values().chain([&self.http]).filter_map(|server| server.jwt.as_deref()).collect()
+        self.listeners
+            .values()
+            .map(Arc::as_ref)
+            .chain([&self.http.own])
+            .filter_map(|server| server.jwt.as_deref())
+            .collect()
     }
+}
+
+/// A credential for a mechanism that no listener enables may hold a forgotten password.
+fn preferred_mechanism(config: &ServerConfig) -> ScramMechanism {
+    let scopes = config.listeners.iter().map(|listener| config.settings.listener(&listener.name));
+    let scopes = scopes.chain(config.listeners.is_empty().then(|| config.settings.node()));
+    let enabled: Vec<_> =
+        scopes.flat_map(|scope| scope.list(server::MECHANISMS)).filter_map(Mechanism::from_name).collect();
+    let is_only_sha256 = enabled.contains(&Mechanism::ScramSha256) && !enabled.contains(&Mechanism::ScramSha512);
+    if is_only_sha256 { ScramMechanism::Sha256 } else { ScramMechanism::Sha512 }
 }
 
 impl MetadataPublisher for Sasl {

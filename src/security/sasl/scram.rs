@@ -66,9 +66,9 @@ pub(crate) fn new_credential(
     user: &str,
     mechanism: ScramMechanism,
     password: &str,
+    salt: Vec<u8>,
     iterations: i32,
 ) -> UserScramCredential {
-    let salt = random_salt();
     let salted = salted_password(mechanism, password.as_bytes(), &salt, iterations.unsigned_abs());
     let ScramKeys { stored_key, server_key, .. } = ScramKeys::new(mechanism, &salted);
     UserScramCredential { user: user.to_owned(), mechanism, salt, stored_key, server_key, iterations }

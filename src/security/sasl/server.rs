@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
+pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
 const FRAME_BYTES_MAX: &str = "sasl.server.max.receive.size";
 const FAILURE_DELAY: &str = "connection.failed.authentication.delay.ms";
@@ -35,7 +35,7 @@ pub(crate) struct SaslServer {
     /// The enabled mechanisms, each with its `connections.max.reauth.ms`.
     mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// The `user_NAME` options of PLAIN's login module. They take precedence over SCRAM users.
-    fixed_users: BTreeMap<String, Secret>,
+    pub(super) fixed_users: BTreeMap<String, Secret>,
     frame_bytes_max: usize,
     failure_delay: Duration,
 }
@@ -67,27 +67,18 @@ impl SaslServer {
         Ok(Arc::new(server))
     }
 
-    /// Accepts the passwords of SCRAM users. It inherits nothing that has a listener's prefix, and
-    /// does not fail on settings that the node has no other use for.
-    pub(super) fn for_http(
-        scope: &Scope,
-        has_oauth_listener: bool,
-        credentials: Arc<Credentials>,
-    ) -> Result<Arc<Self>, ConfigError> {
+    /// Accepts the passwords of SCRAM users, and what the settings with the prefix `http.` add.
+    pub(super) fn for_http(scope: &Scope, credentials: Arc<Credentials>) -> Result<Self, ConfigError> {
         let mut server = Self::new(credentials, 0, scope.number(FAILURE_DELAY).unwrap_or(100));
         let plain = scope.mechanism(Mechanism::Plain.name());
         if plain.is_prefixed(JAAS) {
             server.enable(Mechanism::Plain, &plain)?;
         }
         let oauth = scope.mechanism(Mechanism::OAuthBearer.name());
-        if !oauth.text(JWKS_URL).is_empty() {
-            if oauth.is_prefixed(JWKS_URL) {
-                server.enable(Mechanism::OAuthBearer, &oauth)?;
-            } else if has_oauth_listener && let Err(error) = server.enable(Mechanism::OAuthBearer, &oauth) {
-                tracing::warn!(%error, "the HTTP API does not accept bearer tokens");
-            }
+        if !oauth.text(JWKS_URL).is_empty() && oauth.overrides_any("sasl.oauthbearer.") {
+            server.enable(Mechanism::OAuthBearer, &oauth)?;
         }
-        Ok(Arc::new(server))
+        Ok(server)
     }
 
     fn enable(&mut self, mechanism: Mechanism, scope: &Scope) -> Result<(), ConfigError> {

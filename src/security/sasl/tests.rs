@@ -39,7 +39,11 @@ impl Fixture {
     pub fn new(more: &[(&str, &str)]) -> Result<Self, ConfigError> {
         let settings =
             Settings::of(&[&[("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")], more].concat());
-        let credentials = Credentials::new(TokenIssuer::new(&settings.node())?, Some(&ClusterSecret::of(&[1])));
+        let credentials = Credentials::new(
+            ScramMechanism::Sha512,
+            TokenIssuer::new(&settings.node())?,
+            Some(&ClusterSecret::of(&[1])),
+        );
         let server = SaslServer::for_listener(&settings.listener("A"), credentials)?;
         let mut fixture = Self { server, image: MetadataImage::empty() };
         let ScramKeys { stored_key, server_key, .. } = ScramKeys::new(SHA_256, &salted());
@@ -64,7 +68,13 @@ impl Fixture {
     }
 
     pub fn set_password(&mut self, user: &str, password: &str) {
-        self.apply(MetadataRecord::UserScramCredential(scram::new_credential(user, SHA_256, password, ITERATIONS_MIN)));
+        self.apply(MetadataRecord::UserScramCredential(scram::new_credential(
+            user,
+            SHA_256,
+            password,
+            scram::random_salt(),
+            ITERATIONS_MIN,
+        )));
     }
 
     pub fn delete(&mut self, user: &str) {

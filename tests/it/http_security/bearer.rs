@@ -9,11 +9,11 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-fn key(seed: u8) -> Ed25519KeyPair {
+pub fn key(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
 }
 
-fn token(seed: u8, lifetime_s: i64) -> String {
+pub fn token(seed: u8, lifetime_s: i64) -> String {
     let claims = json!({ "iss": "provider", "aud": "kafka", "sub": "admin", "exp": rookery::client::now_ms() / 1000 + lifetime_s });
     let message = [json!({ "alg": "EdDSA", "kid": "1" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
     format!("{message}.{}", BASE64.encode(key(seed).sign(message.as_bytes())))

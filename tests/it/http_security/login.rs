@@ -20,7 +20,7 @@ fn session(client: &Client) -> Client {
     client.with("cookie", &format!("other=1; {}", cookie.split(';').next().unwrap()))
 }
 
-fn whoami_on(mut stream: impl Read + Write, headers: &str) -> String {
+pub fn whoami_on(mut stream: impl Read + Write, headers: &str) -> String {
     write!(stream, "GET {WHOAMI} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n").unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
@@ -105,4 +105,31 @@ fn a_node_that_restarts_without_a_quorum_serves_only_diagnostics() {
     assert_eq!(admin.send("PUT", "/admin/v1/log/level", json!({ "level": "off" })).status, 503);
     assert_eq!(admin.anonymous().send("GET", "/health/ready", "").text, r#"{"status":"not ready"}"#);
     assert!(admin.send("GET", "/health/ready", "").text.contains("reasons"));
+}
+
+#[test]
+fn logout_and_revocation_hold_on_every_node_and_after_a_restart() {
+    let mut cluster = Cluster::start_secured(2);
+    let admin = Client::admin(&cluster, 0);
+    let alice = admin.create_alice();
+    let ended = session(&alice);
+    let other_user = session(&admin);
+    let everywhere = |cluster: &Cluster, client: &Client, expected: u16| {
+        for i in 0..2 {
+            let client = Client { header: client.header.clone(), ..Client::admin(cluster, i) };
+            cluster.until("the node applies the change", || (status(&client) == expected).then_some(()));
+        }
+    };
+    everywhere(&cluster, &ended, 200);
+    ended.ok("POST", "/admin/v1/logout", "");
+    let later = session(&alice);
+    everywhere(&cluster, &ended, 401);
+
+    (0..2).for_each(|i| cluster.kill(i));
+    cluster.launch_all();
+    everywhere(&cluster, &later, 200);
+    everywhere(&cluster, &ended, 401);
+    Client::admin(&cluster, 1).ok("DELETE", "/admin/v1/users/alice/sessions", "");
+    everywhere(&cluster, &later, 401);
+    everywhere(&cluster, &other_user, 200);
 }

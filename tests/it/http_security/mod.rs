@@ -7,6 +7,7 @@ mod bypasses;
 mod commands;
 mod groups;
 mod history;
+mod listeners;
 mod login;
 mod matrix;
 mod records;

@@ -51,6 +51,7 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("PUT" | "DELETE", "users/{user}") | ("POST", "quotas") | ("DELETE", "groups/{group}") => ByBroker,
         ("POST", "scrub" | "upgrade/finalize" | "quorum/recovery/finish")
         | ("DELETE", "reassignments" | "reassignments/throttle") => change(&[]),
+        ("DELETE", "users/{user}/sessions") => change(&["user"]),
         ("PUT", "log/level") => change(&["level"]),
         ("POST", "quorum/add") => change(&["node_id", "peer_address"]),
         ("POST", "quorum/remove") => change(&["node_id"]),
@@ -104,6 +105,7 @@ fn resources(method: &str, route: &str) -> Option<Recording> {
 /// The type of the resource that a field or a path parameter names.
 pub fn resource_type(field: &str) -> Option<&'static str> {
     match field {
+        "user" => Some("User"),
         "topic" => Some("Topic"),
         "broker" | "node_id" => Some("Node"),
         "share_group_id" => Some("Group"),

@@ -1,0 +1,39 @@
+//! Runs a request that a Kafka listener has authenticated (`security/tunnel.rs`).
+
+use super::ClientConnection;
+use crate::principal::Principal;
+use crate::security::Security;
+use crate::security::tunnel::{RESPONSE_BYTES_MAX, Routes, TunnelRequest, TunnelResponse};
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::{Request, header};
+use futures_util::FutureExt;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Offers `app` to the Kafka handlers until the result is dropped.
+pub fn open(security: &Security, app: Router) -> Arc<Routes> {
+    let routes: Arc<Routes> =
+        Arc::new(move |principal, address, request| run(app.clone(), principal, address, request).boxed());
+    security.http.tunnel.open(&routes);
+    routes
+}
+
+async fn run(app: Router, principal: Principal, address: IpAddr, request: TunnelRequest) -> TunnelResponse {
+    let connection =
+        ClientConnection { kafka_login: Some(principal), ..ClientConnection::plaintext(address.to_canonical()) };
+    let (method, path) = request.target.split_once(' ').unwrap_or_default();
+    let head = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
+    let Ok(mut request) = head.extension(Arc::new(connection)).body(Body::from(request.body)) else {
+        return TunnelResponse::error(400, "invalid method or path");
+    };
+    crate::admin::segment::restore_dots(request.uri_mut());
+    let Ok(response) = TowerToHyperService::new(app).call(request).await;
+    let status = response.status().as_u16();
+    match to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await {
+        Ok(body) => TunnelResponse::new(status, body),
+        Err(error) => TunnelResponse::error(500, &format!("cannot send the response on a Kafka listener: {error}")),
+    }
+}

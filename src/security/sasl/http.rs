@@ -1,0 +1,115 @@
+//! The passwords and bearer tokens that the HTTP API accepts.
+//!
+//! | credential | accepted |
+//! |---|---|
+//! | what `http.sasl.*` configures | always |
+//! | a SCRAM user's password | unless the SASL listeners take only bearer tokens |
+//! | a token of the node's provider | if a listener accepts it |
+//! | a fixed user, or a token of one listener's provider | the same, and only from loopback |
+//!
+//! The last row exists because a firewall may hide a listener from those who reach the HTTP port.
+
+use super::credentials::{Credentials, fingerprint, user_identity};
+use super::server::MECHANISMS;
+use super::{AuthError, CredentialId, Identity, Mechanism, SaslServer};
+use crate::config::{ConfigError, Secret, Settings};
+use crate::security::http::requires_certificate;
+use crate::security::oauth::JWKS_URL;
+use rookery_raft::image::Logouts;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) struct HttpLogins {
+    pub(super) own: SaslServer,
+    listeners: Vec<Inherited>,
+    accepts_scram_users: bool,
+    /// `bootstrap.admin.user`, for whom the operator has configured a password.
+    first_admin: String,
+}
+
+struct Inherited {
+    server: Arc<SaslServer>,
+    has_own_provider: bool,
+}
+
+impl HttpLogins {
+    pub(super) fn new(
+        settings: &Settings,
+        servers: &BTreeMap<String, Arc<SaslServer>>,
+        credentials: Arc<Credentials>,
+    ) -> Result<Self, ConfigError> {
+        // If all of them need a certificate, so does HTTP. Otherwise those that do are left out.
+        let all_need_certificates = servers.keys().all(|name| requires_certificate(settings, name));
+        let listeners: Vec<_> = servers
+            .iter()
+            .filter(|(name, _)| all_need_certificates || !requires_certificate(settings, name))
+            .map(|(name, server)| Inherited {
+                server: server.clone(),
+                has_own_provider: settings
+                    .listener(name)
+                    .mechanism(Mechanism::OAuthBearer.name())
+                    .is_prefixed(JWKS_URL),
+            })
+            .collect();
+        let scope = settings.http();
+        let mechanisms: Vec<_> = match scope.is_prefixed(MECHANISMS) {
+            true => {
+                let named: Option<_> = scope.list(MECHANISMS).map(Mechanism::from_name).collect();
+                named.ok_or_else(|| scope.invalid(MECHANISMS, "PLAIN, OAUTHBEARER or both"))?
+            }
+            false => listeners.iter().flat_map(|listener| listener.server.mechanisms()).collect(),
+        };
+        Ok(Self {
+            own: SaslServer::for_http(&scope, credentials)?,
+            accepts_scram_users: mechanisms.is_empty() || mechanisms.iter().any(|one| *one != Mechanism::OAuthBearer),
+            first_admin: settings.text("bootstrap.admin.user").to_owned(),
+            listeners,
+        })
+    }
+
+    pub fn failure_delay(&self) -> Duration {
+        self.own.failure_delay()
+    }
+
+    fn fixed_passwords(&self, user: &str) -> Vec<&Secret> {
+        self.listeners.iter().filter_map(|listener| listener.server.fixed_users.get(user)).collect()
+    }
+
+    pub async fn verify_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Identity, AuthError> {
+        if from.is_loopback() && !password.is_empty() && self.fixed_passwords(user).contains(&&Secret::from(password)) {
+            return Ok(user_identity(user, CredentialId::External));
+        }
+        let identity = self.own.verify_password(user, password, from).await?;
+        if identity.credential == CredentialId::Password && !self.accepts_scram_users && user != self.first_admin {
+            return Err(AuthError::of(user, "passwords are not enabled: see http.sasl.enabled.mechanisms"));
+        }
+        Ok(identity)
+    }
+
+    pub async fn verify_bearer(&self, token: &str, from: IpAddr) -> Result<Identity, AuthError> {
+        let mut verified = self.own.verify_bearer(token, from).await;
+        for Inherited { server, has_own_provider } in &self.listeners {
+            let applies = self.own.jwt.is_none() && server.jwt.is_some() && (from.is_loopback() || !has_own_provider);
+            if applies && verified.is_err() {
+                verified = server.verify_bearer(token, from).await;
+            }
+        }
+        verified
+    }
+
+    /// A secret value that changes with any of the user's passwords. `None` if there is none.
+    pub fn password_fingerprint(&self, user: &str) -> Option<[u8; 32]> {
+        let mut combined = self.own.password_fingerprint(user);
+        for password in self.fixed_passwords(user) {
+            combined = Some(fingerprint(&[&combined.unwrap_or_default(), password.expose().as_bytes()]));
+        }
+        combined
+    }
+
+    /// The logouts in the metadata that this node has applied.
+    pub fn logouts(&self) -> Logouts {
+        self.own.credentials.image().scram.logouts().clone()
+    }
+}

@@ -1,0 +1,151 @@
+//! Nodes with Kafka's listener settings: what their admins can do, and what HTTP then demands.
+
+use super::PASSWORD;
+use super::bearer::{key, token};
+use super::login::whoami_on;
+use crate::harness::{Cluster, Role, rookery};
+use aws_lc_rs::signature::KeyPair;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
+use serde_json::json;
+use std::fs;
+use std::net::TcpStream;
+
+const CERTIFICATE: &str = "ssl.keystore.location=$DIR/root.pem";
+const PLAIN: &str = "sasl.mechanism=PLAIN\nsasl.username=admin\nsasl.password=fixed";
+const MUTUAL: &str = "listener.name.plaintext.ssl.client.auth=required";
+const REMOTE: &str = "x-forwarded-for: 192.0.2.1\r\nx-forwarded-proto: https\r\n";
+
+/// A node whose super users are `admin` and `CN=root`. `$DIR` is the directory of its files.
+struct Node {
+    cluster: Cluster,
+    protocol: &'static str,
+}
+
+impl Node {
+    fn start(protocol: &'static str, more: &[&str]) -> Self {
+        let mut node = Self { cluster: Cluster::planned(&[Role::Both]), protocol };
+        node.cluster.security(&["init"], "", &[]);
+        for name in ["root", "guest"] {
+            node.cluster.security(&["certificate"], "", &[name]);
+        }
+        let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": BASE64_URL_SAFE_NO_PAD.encode(key(1).public_key()) });
+        fs::write(node.cluster.security_file("jwks"), json!({ "keys": [jwk] }).to_string()).unwrap();
+        let settings = [
+            &format!("listener.security.protocol.map=PLAINTEXT:{protocol}"),
+            "ssl.keystore.location=$DIR/node.pem",
+            "ssl.truststore.location=$DIR/ca.pem",
+            "sasl.enabled.mechanisms=PLAIN",
+            "listener.name.plaintext.plain.sasl.jaas.config=\
+             org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=fixed;",
+            "authorizer.class.name=standard",
+            "super.users=User:admin;User:CN=root",
+        ];
+        let args: Vec<_> =
+            settings.iter().chain(more).map(|setting| format!("--set={}", node.expand(setting))).collect();
+        node.cluster.launch_with(0, &args.iter().map(String::as_str).collect::<Vec<_>>());
+        node
+    }
+
+    fn expand(&self, text: &str) -> String {
+        text.replace("$DIR/", self.cluster.security_file("").to_str().unwrap())
+    }
+
+    /// The command's output, or its error.
+    fn run(&self, login: &str, command: &str) -> Result<String, String> {
+        let path = self.cluster.security_file("kafka.properties");
+        let properties = format!("security.protocol={}\nssl.truststore.location=$DIR/ca.pem\n{login}", self.protocol);
+        fs::write(&path, self.expand(&properties)).unwrap();
+        let bootstrap = format!("127.0.0.1:{}", self.cluster.nodes[0].kafka);
+        let flags = ["--bootstrap-server", &bootstrap, "--command-config", path.to_str().unwrap()];
+        let output = rookery(&command.split(' ').chain(flags).collect::<Vec<_>>(), PASSWORD);
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    fn assert_commands_work(&self, login: &str) {
+        self.cluster.until("the node serves", || self.run(login, "topic list").ok());
+        for command in ["group list", "health --cluster", "events", "user create alice", "user revoke alice --yes"] {
+            self.run(login, command).unwrap_or_else(|error| panic!("{command}: {error}"));
+        }
+    }
+
+    fn whoami(&self, headers: &str) -> String {
+        whoami_on(TcpStream::connect(("127.0.0.1", self.cluster.nodes[0].http)).unwrap(), headers)
+    }
+}
+
+fn basic(user: &str, password: &str) -> String {
+    format!("authorization: Basic {}\r\n", BASE64_STANDARD.encode(format!("{user}:{password}")))
+}
+
+fn status(response: &str) -> u16 {
+    response[9..12].parse().unwrap()
+}
+
+#[test]
+fn a_certificate_runs_admin_commands_only_with_alter_on_the_cluster() {
+    let node = Node::start("SSL", &[MUTUAL]);
+    node.assert_commands_work(CERTIFICATE);
+    assert_eq!(status(&node.whoami(&basic("alice", PASSWORD))), 403, "no listener takes a password");
+
+    let guest = "ssl.keystore.location=$DIR/guest.pem";
+    node.run(CERTIFICATE, "acl allow CN=guest describe,describe-configs --cluster").unwrap();
+    assert!(node.run(guest, "cluster").unwrap_err().contains("http.ssl.client.auth"));
+    node.run(CERTIFICATE, "acl allow CN=guest alter --cluster").unwrap();
+    node.run(guest, "cluster").unwrap();
+    assert!(node.run(guest, "why group g").unwrap_err().contains("User:CN=guest lacks Describe"));
+}
+
+#[test]
+fn a_fixed_user_runs_admin_commands_and_uses_http_only_from_loopback() {
+    let node = Node::start("SASL_SSL", &["http.trusted.proxies=127.0.0.1"]);
+    node.assert_commands_work(PLAIN);
+    let logins = [basic("admin", "fixed"), basic("admin", "wrong"), basic("admin", "fixed") + REMOTE];
+    assert_eq!(logins.map(|headers| status(&node.whoami(&headers))), [200, 401, 401]);
+}
+
+#[test]
+fn a_bearer_token_runs_admin_commands_and_http_takes_no_password() {
+    let node = Node::start(
+        "SASL_SSL",
+        &[
+            "listener.name.plaintext.sasl.enabled.mechanisms=OAUTHBEARER",
+            "listener.name.plaintext.sasl.oauthbearer.jwks.endpoint.url=file://$DIR/jwks",
+            "listener.name.plaintext.sasl.oauthbearer.expected.issuer=provider",
+            "listener.name.plaintext.sasl.oauthbearer.expected.audience=kafka",
+            "http.trusted.proxies=127.0.0.1",
+        ],
+    );
+    fs::write(node.cluster.security_file("token"), token(1, 600)).unwrap();
+    node.assert_commands_work("sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file://$DIR/token");
+    let bearer = |seed| format!("authorization: Bearer {}\r\n", token(seed, 600));
+    let logins = [bearer(1), bearer(2), bearer(1) + REMOTE, basic("alice", PASSWORD)];
+    assert_eq!(logins.map(|headers| status(&node.whoami(&headers))), [200, 401, 401, 401]);
+}
+
+#[test]
+fn http_needs_certificate_and_password_if_the_listener_does() {
+    let start = |settings: &[&str]| {
+        let node = Node::start("SASL_SSL", settings);
+        node.assert_commands_work(&format!("{CERTIFICATE}\n{PLAIN}"));
+        node
+    };
+    let password = basic("alice", PASSWORD);
+    let refused = start(&[MUTUAL]).whoami(&password);
+    assert!(status(&refused) == 403 && refused.contains("http.ssl.client.auth"), "{refused}");
+    assert_eq!(status(&start(&[MUTUAL, "http.ssl.client.auth=none"]).whoami(&password)), 200);
+
+    let Node { cluster, .. } = start(&[MUTUAL, "http.ssl.enable=true", "http.ssl.client.auth=required"]);
+    let certified = |headers| status(&whoami_on(cluster.connect_tls(cluster.nodes[0].http, Some("carol")), headers));
+    assert_eq!(["", &password].map(certified), [401, 200]);
+}
+
+#[test]
+fn anonymous_clients_need_https_if_all_listeners_use_tls() {
+    for (setting, expected) in [("http.authentication=", 403), ("http.authentication=optional", 200)] {
+        let node = Node::start("SSL", &["http.trusted.proxies=127.0.0.1", setting]);
+        node.cluster.wait_ready(0);
+        let clients = ["", REMOTE, "x-forwarded-for: 192.0.2.1\r\n"];
+        assert_eq!(clients.map(|headers| status(&node.whoami(headers))), [200, 200, expected]);
+    }
+}
