@@ -1,5 +1,5 @@
 # Three nodes on one machine. Clients on the host connect to 127.0.0.1:9092, and clients in other
-# containers to rookery-1:19092.
+# containers to rookery-1:19092. compose.secure.yaml adds TLS and logins.
 name: rookery
 
 x-node: &node

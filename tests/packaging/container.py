@@ -51,6 +51,13 @@ def host_client() -> Command:
     return [image().root / "usr/bin/rookery"]
 
 
+def security_files(*hosts: str) -> Path:
+    """Returns a new directory with the files of `rookery security init`."""
+    directory = scratch()
+    run(*host_client(), "security", "init", directory, *(f"--host={host}" for host in hosts))
+    return directory
+
+
 class Container:
     """A running container. Each gets a new address, as it may under an engine."""
 
@@ -75,6 +82,7 @@ class Container:
         run("mount", "--bind", "--read-only", image().root, root)
         run("mount", "-t", "proc", "proc", root / "proc")
         for path, volume in volumes.items():
+            Path(f"{image().root}{path}").mkdir(parents=True, exist_ok=True)
             run("mount", "--bind", volume, f"{root}{path}")
 
         variables = [*config["Env"], *(f"{name}={value}" for name, value in environment.items())]

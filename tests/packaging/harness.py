@@ -67,3 +67,8 @@ class PackageTest(unittest.TestCase):
     def assert_consumes(self, rookery: Command, *flags: str) -> None:
         records = run(*rookery, "consume", "orders", "--from-beginning", "--exit-at-end", *flags)
         self.assertEqual(sorted(records.split()), RECORDS)
+
+    def assert_needs_login(self, address: str, authority: Path) -> None:
+        request = ["--resolve", f"localhost:8090:{address}", "https://localhost:8090/admin/v1/cluster"]
+        response = run("curl", "--include", "--noproxy", "*", "--cacert", authority, *request)
+        self.assertEqual(response.split()[1], "401")

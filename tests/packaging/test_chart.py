@@ -4,12 +4,13 @@ The test stands in for the kubelet and for DNS: it runs each pod as a `Container
 result of its readiness probe.
 """
 
+import base64
 import json
 import os
 import re
 import secrets
 
-from container import Container, image
+from container import Container, host_client, image, security_files
 from harness import PACKAGING, PackageTest, run, scratch, succeeds
 
 CHART = PACKAGING / "chart"
@@ -20,6 +21,12 @@ def get(*what):
     return json.loads(run("kubectl", "get", *what, "--output=json"))
 
 
+def apply_secret(name, directory, *files):
+    flags = [f"--from-file={directory / file}" for file in files]
+    manifest = run("kubectl", "create", "secret", "generic", name, *flags, "--dry-run=client", "--output=json")
+    run("kubectl", "apply", "--filename=-", stdin=manifest)
+
+
 class Chart(PackageTest):
     def test_refuses_incomplete_values(self):
         run("helm", "lint", "--strict", CHART, VALUES)
@@ -28,6 +35,8 @@ class Chart(PackageTest):
             ("image.repository=", "set image.repository"),
             ("replicas=2", "voters must be"),
             ("external.domain=", "needs external.domain"),
+            ("security.tlsSecretName=tls", "needs security.secretName"),
+            ("security.enabled=true", "security.enabled is unknown"),
         ]:
             with self.assertRaisesRegex(AssertionError, error):
                 run("helm", "template", CHART, VALUES, f"--set={value}")
@@ -42,9 +51,7 @@ class Chart(PackageTest):
             self.assertEqual(re.findall(r"fsGroup: (.*)", run("helm", "template", CHART, VALUES, *flags)), groups)
 
     def test_installs_scales_and_rolls(self):
-        self.pods, self.volumes, self.restarted = {}, {}, []
         self.start_control_plane()
-        run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
         self.deploy()
         self.produce(self.client(), replicas=3)
 
@@ -59,10 +66,40 @@ class Chart(PackageTest):
         self.assert_consumes(self.client(), "--bootstrap=rookery-1.outside.test:9094")
         run(*self.client(), "cluster", "--http=rookery.default.svc:8090")
 
+    def test_installs_a_secured_cluster_and_renews_its_certificate(self):
+        self.start_control_plane()
+        hosts = ["*.rookery-nodes.default.svc.cluster.local", "*.outside.test"]
+        files = security_files(*hosts)
+        apply_secret("keys", files, "ca.pem", "node.pem", "cluster.secret", "admin.password")
+        self.deploy("--set=security.secretName=keys")
+        self.produce(self.client(), replicas=3)
+        self.assert_needs_login(self.pods["rookery-0"].container.address, files / "ca.pem")
+        for address in "127.0.0.1:9092", "rookery-1.outside.test:9094":
+            self.assertFalse(succeeds(*self.client(), "topic", "list", "--command-config=", f"--bootstrap={address}"))
+
+        def issue():
+            """Writes a Secret as cert-manager does, and returns the certificate."""
+            run(*host_client(), "security", "certificate", files, "tls", "--replace", *(f"--host={h}" for h in hosts))
+            run("openssl", "pkey", "-in", files / "tls.pem", "-out", files / "tls.key")
+            run("openssl", "x509", "-in", files / "tls.pem", "-out", files / "tls.crt")
+            run("cp", files / "ca.pem", files / "ca.crt")
+            apply_secret("tls", files, "tls.key", "tls.crt", "ca.crt")
+            return (files / "tls.crt").read_text()
+
+        issue()
+        self.deploy("--set=security.secretName=keys,security.tlsSecretName=tls")
+        renewed, pod = issue(), self.pods["rookery-0"]
+        pod.sync_volumes()
+        address = f"{pod.container.address}:9092"
+        self.until("the certificate is renewed", lambda: renewed in run("openssl", "s_client", "-connect", address))
+        self.assert_consumes(self.client(), "--bootstrap=rookery-1.outside.test:9094")
+        run(*self.client(), "health", "--cluster")
+
     def client(self):
         return self.pods["rookery-0"].container.rookery
 
     def start_control_plane(self):
+        self.pods, self.volumes, self.restarted = {}, {}, []
         work, token = scratch(), secrets.token_hex()
         (work / "tokens").write_text(f"{token},test,1,system:masters\n")
         run("openssl", "genrsa", "-out", work / "key")
@@ -85,6 +122,7 @@ class Chart(PackageTest):
         run("kubectl", "config", "set-context", "test", "--cluster=test", "--user=test")
         run("kubectl", "config", "use-context", "test")
         self.until("the API server is up", lambda: succeeds("kubectl", "get", "namespace", "default"))
+        run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
         controllers = "--controllers=statefulset,serviceaccount"
         self.spawn("kube-controller-manager", f"--kubeconfig={work}/config", "--leader-elect=false", controllers)
 
@@ -125,18 +163,40 @@ class Pod:
 
         fields = {f"metadata.labels['{key}']": value for key, value in metadata["labels"].items()}
         fields["metadata.name"] = self.name
-        environment = {item["name"]: fields[item["valueFrom"]["fieldRef"]["fieldPath"]] for item in self.spec["env"]}
-        arguments = [re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], text) for text in self.spec["args"]]
+        environment = {}
 
-        claims = {volume["name"]: volume["persistentVolumeClaim"]["claimName"] for volume in spec["volumes"]}
-        group = spec["securityContext"]["fsGroup"]
-        volumes = {item["mountPath"]: test.volume(claims[item["name"]], group) for item in self.spec["volumeMounts"]}
+        def expand(text):
+            return re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], text)
+
+        for item in self.spec["env"]:
+            source = item.get("valueFrom")
+            environment[item["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else expand(item["value"])
+        arguments = [expand(text) for text in self.spec["args"]]
+
+        self.sources, self.paths = spec["volumes"], {}
+        for source in self.sources:
+            claim = source.get("persistentVolumeClaim", {}).get("claimName", self.uid + source["name"])
+            self.paths[source["name"]] = test.volume(claim, spec["securityContext"]["fsGroup"])
+        self.sync_volumes()
+        volumes = {item["mountPath"]: self.paths[item["name"]] for item in self.spec["volumeMounts"]}
         self.container = Container(test, list(dns_names(manifest)), volumes, environment, arguments)
+
+    def sync_volumes(self):
+        """Writes the current Secrets and ConfigMaps to their volumes."""
+        for source in self.sources:
+            for kind, key, decode in ("secret", "secretName", base64.b64decode), ("configMap", "name", str.encode):
+                files = get(kind, source[kind][key])["data"] if kind in source else {}
+                for name, content in files.items():
+                    path = self.paths[source["name"]] / name
+                    path.write_bytes(decode(content))
+                    path.chmod(source[kind]["defaultMode"])
 
     def passes(self, probe):
         request = self.spec[probe]["httpGet"]
         port = next(port["containerPort"] for port in self.spec["ports"] if port["name"] == request["port"])
-        return succeeds("curl", "--fail", "--noproxy", "*", f"http://{self.container.address}:{port}{request['path']}")
+        url = f"{request['scheme']}://{self.container.address}:{port}{request['path']}"
+        # The kubelet does not verify certificates either.
+        return succeeds("curl", "--fail", "--insecure", "--noproxy", "*", url)
 
     def report_readiness(self):
         if not self.is_ready and all(map(self.passes, ["startupProbe", "livenessProbe", "readinessProbe"])):

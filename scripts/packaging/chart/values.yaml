@@ -16,6 +16,17 @@ settings: {}
 # Existing Secrets or ConfigMaps with ROOKERY_* variables, such as `- secretRef: {name: rookery}`.
 envFrom: []
 
+# TLS, logins, ACLs and the audit log, for a new installation. See docs/install.md.
+security:
+  # An existing Secret with cluster.secret, admin.password, node.pem and ca.pem, as written by
+  # `rookery security init`. Its files appear in /etc/rookery/secrets. Empty means plaintext.
+  secretName: ""
+  # A Secret with tls.key, tls.crt and ca.crt, such as cert-manager's, instead of node.pem and ca.pem.
+  # It uses the config provider `secrets`: list that too if you set config.providers.
+  tlsSecretName: ""
+  # The user who gets admin.password.
+  admin: admin
+
 # One volume per node. Volumes outlive both scaling down and `helm uninstall`.
 storage:
   size: 100Gi
@@ -25,8 +36,8 @@ storage:
 # The group that owns the volumes. Defaults to 10001, or on OpenShift to the one that it assigns.
 fsGroup: null
 
-# Access from outside Kubernetes, through one LoadBalancer Service per pod. There is neither
-# authentication nor encryption: use the annotations or source ranges to keep it private.
+# Access from outside Kubernetes, through one LoadBalancer Service per pod. Without
+# security.secretName it is open to all: use the annotations or source ranges to keep it private.
 external:
   enabled: false
   # Each node advertises POD.DOMAIN:9094. Point those names at the load balancers.

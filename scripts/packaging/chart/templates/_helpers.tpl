@@ -24,3 +24,37 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if $id }},{{ end }}{{ $id }}@{{ $.Release.Name }}-{{ $id }}.{{ include "rookery.domain" $ }}:9192
 {{- end }}
 {{- end }}
+
+{{/* The file with the CA of the nodes' certificate. */}}
+{{- define "rookery.ca" -}}
+/etc/rookery/{{ if (.Values.security).tlsSecretName }}tls/ca.crt{{ else }}secrets/ca.pem{{ end }}
+{{- end }}
+
+{{/* The settings that .Values.settings overrides, as YAML. */}}
+{{- define "rookery.defaults" -}}
+{{- $service := printf "%s.%s" .Release.Name .Release.Namespace }}
+http.allowed.hosts: {{ .Release.Name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
+{{- range $name, $_ := omit (.Values.security | default dict) "secretName" "tlsSecretName" "admin" }}
+{{- fail (printf "security.%s is unknown; security.secretName secures the cluster" $name) }}
+{{- end }}
+{{- if (.Values.security).secretName }}
+listener.security.protocol.map: INTERNAL:SASL_SSL,EXTERNAL:SASL_SSL
+sasl.enabled.mechanisms: SCRAM-SHA-512,SCRAM-SHA-256,PLAIN
+authorizer.class.name: standard
+cluster.secret.file: /etc/rookery/secrets/cluster.secret
+http.ssl.enable: true
+http.authentication: required
+bootstrap.admin.user: {{ quote .Values.security.admin }}
+bootstrap.admin.password.file: /etc/rookery/secrets/admin.password
+{{- if (.Values.security).tlsSecretName }}
+config.providers: secrets
+config.providers.secrets.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
+ssl.keystore.key: ${secrets:/etc/rookery/tls:tls.key}
+ssl.keystore.certificate.chain: ${secrets:/etc/rookery/tls:tls.crt}
+{{- else }}
+ssl.keystore.location: /etc/rookery/secrets/node.pem
+{{- end }}
+{{- else if (.Values.security).tlsSecretName }}
+{{- fail "security.tlsSecretName needs security.secretName" }}
+{{- end }}
+{{- end }}

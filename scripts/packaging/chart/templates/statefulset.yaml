@@ -1,5 +1,10 @@
 {{- $host := printf "$(POD_NAME).%s" (include "rookery.domain" .) }}
 {{- $repository := required "set image.repository to where you pushed the image" .Values.image.repository }}
+{{- $settings := include "rookery.defaults" . | fromYaml }}
+{{- range $name, $value := .Values.settings }}
+{{- $_ := set $settings $name $value }}
+{{- end }}
+{{- $scheme := get $settings "http.ssl.enable" | toString | lower | eq "true" | ternary "HTTPS" "HTTP" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -66,9 +71,7 @@ spec:
             - --listen=INTERNAL://:9092
             - --advertise=INTERNAL://{{ $host }}:9092
             {{- end }}
-            {{- $service := printf "%s.%s" .Release.Name .Release.Namespace }}
-            {{- $names := list .Release.Name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
-            {{- range $name, $value := merge (dict) .Values.settings (dict "http.allowed.hosts" (join "," $names)) }}
+            {{- range $name, $value := $settings }}
             {{- /* toJson keeps large numbers out of scientific notation. */}}
             - {{ printf "--set=%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
             {{- end }}
@@ -77,6 +80,16 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_INDEX
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            {{- if (.Values.security).secretName }}
+            # For `kubectl exec`. The certificate need not name localhost.
+            - {name: ROOKERY_COMMAND_CONFIG, value: /etc/rookery/client/client.properties}
+            - {name: ROOKERY_BOOTSTRAP, value: "{{ $host }}:9092"}
+            {{- if eq $scheme "HTTPS" }}
+            - {name: ROOKERY_HTTP, value: "https://{{ $host }}:8090"}
+            {{- else }}
+            - {name: ROOKERY_HTTP, value: "http://127.0.0.1:8090"}
+            {{- end }}
+            {{- end }}
           envFrom: {{ toJson .Values.envFrom }}
           ports:
             - {name: kafka, containerPort: 9092}
@@ -85,16 +98,16 @@ spec:
             - {name: gossip, containerPort: 9192, protocol: UDP}
           # Liveness does not depend on the quorum: restarts would prolong its outage.
           startupProbe:
-            httpGet: {path: /health/live, port: http}
+            httpGet: {path: /health/live, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
-            httpGet: {path: /health/live, port: http}
+            httpGet: {path: /health/live, port: http, scheme: {{ $scheme }}}
             timeoutSeconds: 5
             failureThreshold: 6
           # A rolling update continues only when this node's replicas are back in their ISRs.
           readinessProbe:
-            httpGet: {path: /health/in-sync, port: http}
+            httpGet: {path: /health/in-sync, port: http, scheme: {{ $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{ toJson .Values.resources }}
@@ -104,6 +117,19 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/rookery}
+      {{- if (.Values.security).secretName }}
+            - {name: client, mountPath: /etc/rookery/client, readOnly: true}
+            - {name: secrets, mountPath: /etc/rookery/secrets, readOnly: true}
+            {{- if (.Values.security).tlsSecretName }}
+            - {name: tls, mountPath: /etc/rookery/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: client, configMap: {name: {{ .Release.Name }}-client}}
+        - {name: secrets, secret: {secretName: {{ quote .Values.security.secretName }}, defaultMode: 0440}}
+        {{- with .Values.security.tlsSecretName }}
+        - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
+      {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
