@@ -9,8 +9,8 @@
 //! | time until its body has come; in a stream of records, each of them | 408 |
 //! | time in which a client takes nothing of an answer | the connection is closed |
 
-use super::Problem;
 use super::memory::{BODY_COST, Held, Memory};
+use super::{Caller, Problem};
 use crate::encoding::bom_length;
 use crate::storage::open_files::ListenerShares;
 use axum::body::Body;
@@ -68,6 +68,8 @@ impl Bounds {
 }
 
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// Clients that have not logged in must not use up the memory for requests.
+const PUBLIC_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// Wait for all of a body, before anything is done about it. Only a stream of records is worked on while it comes.
 pub async fn whole_body(
@@ -79,8 +81,10 @@ pub async fn whole_body(
     if request.method() == Method::POST && request.uri().path().ends_with("/records") {
         return Ok(next.run(request).await);
     }
+    let lacks_login = request.extensions().get::<Caller>().is_some_and(|caller| !caller.identity().is_admitted);
+    let bytes_max = if lacks_login { PUBLIC_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
     let ((head, body), mut held) = (request.into_parts(), memory.hold());
-    let mut whole = timeout(bounds.body_time, gather(body, &mut held)).await.map_err(|_| {
+    let mut whole = timeout(bounds.body_time, gather(body, bytes_max, &mut held)).await.map_err(|_| {
         let detail = format!("the request body did not arrive within {:?}", bounds.body_time);
         Problem::new(StatusCode::REQUEST_TIMEOUT, detail)
     })??;
@@ -90,14 +94,14 @@ pub async fn whole_body(
 }
 
 /// Memory is taken for what has come, not for what is announced.
-async fn gather(body: Body, held: &mut Held) -> Result<Vec<u8>, Problem> {
+async fn gather(body: Body, bytes_max: usize, held: &mut Held) -> Result<Vec<u8>, Problem> {
     let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
     while let Some(piece) = pieces.next().await {
         whole.extend_from_slice(
             &piece.map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?,
         );
-        if whole.len() > BODY_BYTES_MAX {
-            let detail = format!("the request body is larger than {BODY_BYTES_MAX} bytes");
+        if whole.len() > bytes_max {
+            let detail = format!("the request body is larger than {bytes_max} bytes");
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
         }
         held.grow_to(whole.len() * BODY_COST)?;

@@ -36,6 +36,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         .merge(super::groups::routes())
         .merge(moves::routes())
         .merge(access::session::routes())
+        .merge(access::oidc::routes())
         .merge(super::topics::routes())
         .merge(security::routes())
         .merge(super::audit::routes())

@@ -60,6 +60,7 @@ pub(crate) struct Security {
     pub quotas: Arc<Quotas>,
     pub audit: audit::Audit,
     pub http: http::HttpSettings,
+    pub oidc: Option<Arc<oauth::oidc::OidcClient>>,
     pub anonymous: anonymous::AnonymousClients,
     secures_clients: bool,
 }
@@ -82,6 +83,7 @@ impl Security {
             authorizer,
             quotas: Quotas::new(config)?,
             http: http::HttpSettings::new(config)?,
+            oidc: oauth::oidc::OidcClient::new(&settings.node())?,
             anonymous: anonymous::AnonymousClients::default(),
             secures_clients: settings.secures_clients(),
             secret,
@@ -115,6 +117,7 @@ impl Security {
         warnings.extend(self.secret.as_ref().and_then(|secret| secret.status.warning()));
         warnings.extend(self.tls.iter().flat_map(|acceptor| acceptor.warnings(UnixTime::now())));
         warnings.extend(self.sasl.warnings());
+        warnings.extend(self.oidc.as_ref().and_then(|oidc| oidc.warning()));
         warnings.extend(self.audit.warning());
         warnings.extend(self.authorizer.iter().flat_map(|authorizer| authorizer.warnings()));
         warnings

@@ -68,6 +68,9 @@ impl NodeContext {
         let following = departures.clone().follow(peer_events.subscribe(), tasks.stop_token());
         tasks.spawn_vital_on_control("the broker departure monitor", following);
         tasks.spawn(security.sasl.clone().run(tasks.stop_token()));
+        if let Some(oidc) = security.oidc.clone() {
+            tasks.spawn(oidc.run(tasks.stop_token()));
+        }
         let clock = NodeClock::start();
         let share_memory = config.limits.memory.share_groups();
         Self {

@@ -59,7 +59,7 @@ test.describe("where a login is optional", () => {
   function token(lifetimeSeconds) {
     const encode = (part) => Buffer.from(JSON.stringify(part)).toString("base64url");
     const exp = Math.floor(Date.now() / 1000) + lifetimeSeconds;
-    const signed = `${encode({ alg: "EdDSA", kid: "1" })}.${encode({ ...claims, exp })}`;
+    const signed = `${encode({ alg: "EdDSA", kid: "1" })}.${encode({ ...claims, iat: exp - 3600, exp })}`;
     return `${signed}.${sign(null, Buffer.from(signed), privateKey).toString("base64url")}`;
   }
 

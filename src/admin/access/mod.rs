@@ -10,6 +10,7 @@
 //! | `login` | checks passwords, bearer tokens, certificates and cookies |
 //! | `cookie` | signs and revokes session cookies |
 //! | `operations` | what the caller may do with a resource |
+//! | `oidc` | the routes of the login through an identity provider |
 //! | `session` | the routes `login`, `logout` and `whoami`, and revocation |
 //! | `tunnel` | runs the requests that arrive on a Kafka listener |
 //!
@@ -27,6 +28,7 @@ mod client;
 mod cookie;
 mod freshness;
 mod login;
+pub mod oidc;
 mod operations;
 pub mod session;
 mod table;

@@ -2,8 +2,19 @@
 //!
 //! There is no unsigned mode. Keys come only from the configured URL, never from a token's `jku`,
 //! `jwk` or `x5u`, and only asymmetric keys are used (RFC 8725, section 3).
+//!
+//! | file | job |
+//! |---|---|
+//! | this one | a token's header and claims |
+//! | `jwk` | key formats and signature algorithms |
+//! | `keys`, `discovery`, `http` | load a provider's keys and endpoints |
+//! | [`oidc`] | the console's login through a provider |
 
+mod discovery;
+mod http;
+mod jwk;
 mod keys;
+pub(crate) mod oidc;
 #[cfg(test)]
 mod tests;
 
@@ -11,24 +22,30 @@ use super::sasl::jaas::LoginModule;
 use super::sasl::{AuthError, CredentialId, Identity, unix_ms};
 use crate::config::{ConfigError, Scope};
 use crate::principal::Principal;
-use jsonwebtoken::errors::{Error, ErrorKind};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, Validation};
-use keys::{KeySet, SigningKey};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use jwk::{Algorithm, SigningKey};
+use keys::{Endpoint, KeySet};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
 pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const SKEW: &str = "sasl.oauthbearer.clock.skew.seconds";
-const SKEW_MAX_SECONDS: u64 = 86_400;
+const SKEW_MAX_SECONDS: i64 = 86_400;
 /// The header is parsed before the signature is verified.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 const SUBJECT_BYTES_MAX: usize = 1 << 10;
 const MALFORMED: &str = "malformed or unsigned bearer token";
-const BAD_SIGNATURE: &str = "the bearer token has an invalid signature";
+const BAD_CLAIMS: &str = "the bearer token lacks exp or iat, or has a claim twice or of the wrong type";
 
 pub(crate) struct JwtVerifier {
     pub(super) keys: KeySet,
-    validation: Validation,
+    /// `None` accepts any.
+    issuer: Option<String>,
+    /// `None` accepts any.
+    audiences: Option<Vec<String>>,
+    skew_ms: i64,
     subject_claim: String,
 }
 
@@ -38,61 +55,118 @@ pub(super) struct Candidates {
     keys: Vec<Arc<SigningKey>>,
 }
 
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    /// Extensions that the verifier must understand. It understands none.
+    crit: Option<Value>,
+}
+
+/// The registered claims have the types that Kafka requires. Times are seconds since 1970.
+#[derive(Deserialize)]
+struct Claims {
+    exp: f64,
+    iat: f64,
+    nbf: Option<f64>,
+    iss: Option<String>,
+    aud: Option<Audience>,
+    sub: Option<String>,
+    jti: Option<String>,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Audience {
+    One(String),
+    Many(Vec<String>),
+}
+
+impl Claims {
+    fn audiences(&self) -> &[String] {
+        match &self.aud {
+            None => &[],
+            Some(Audience::One(audience)) => std::slice::from_ref(audience),
+            Some(Audience::Many(audiences)) => audiences,
+        }
+    }
+
+    fn text(&self, name: &str) -> Option<&str> {
+        match (name, &self.aud) {
+            ("sub", _) => self.sub.as_deref(),
+            ("iss", _) => self.iss.as_deref(),
+            ("jti", _) => self.jti.as_deref(),
+            ("aud", Some(Audience::One(audience))) => Some(audience),
+            _ => self.others.get(name)?.as_str(),
+        }
+    }
+}
+
 impl JwtVerifier {
     pub(super) fn new(scope: &Scope, module: &LoginModule) -> Result<Self, ConfigError> {
-        let keys = KeySet::new(scope, module)?;
-        let leeway = scope.number(SKEW).ok().filter(|seconds| *seconds <= SKEW_MAX_SECONDS);
-        let leeway = leeway.ok_or_else(|| scope.invalid(SKEW, format!("0 to {SKEW_MAX_SECONDS}")))?;
-        let mut validation = Validation { leeway, validate_nbf: true, validate_aud: false, ..Validation::default() };
-        // The library checks these claims only if the token has them, so they are also required.
-        if let Some(setting) = expectation(scope, "issuer")? {
-            validation.set_issuer(&[scope.text(&setting)]);
-            validation.required_spec_claims.insert("iss".to_owned());
-        }
-        if let Some(setting) = expectation(scope, "audience")? {
-            validation.set_audience(&scope.list(&setting).collect::<Vec<_>>());
-            validation.required_spec_claims.insert("aud".to_owned());
-            validation.validate_aud = true;
-        }
-        Ok(Self { keys, validation, subject_claim: scope.text("sasl.oauthbearer.sub.claim.name").to_owned() })
+        Ok(Self {
+            keys: KeySet::new(scope, JWKS_URL, Endpoint::from_jwks_url(scope, module)?)?,
+            skew_ms: clock_skew_ms(scope)?,
+            issuer: expectation(scope, "issuer")?.map(|setting| scope.text(&setting).to_owned()),
+            audiences: expectation(scope, "audience")?.map(|setting| scope.list(&setting).map(str::to_owned).collect()),
+            subject_claim: scope.text("sasl.oauthbearer.sub.claim.name").to_owned(),
+        })
     }
 
     pub(super) async fn keys_for(&self, token: &str) -> Result<Candidates, AuthError> {
-        token.rsplitn(3, '.').nth(2).filter(|header| header.len() <= HEADER_BYTES_MAX).ok_or(MALFORMED)?;
-        let (algorithm, id) =
-            jsonwebtoken::decode_header(token).map(|header| (header.alg, header.kid)).map_err(reason)?;
-        if algorithm.family() == AlgorithmFamily::Hmac {
-            return Err("the bearer token is signed with a shared secret".into());
-        }
-        let keys = self.keys.find(algorithm, id.as_deref()).await;
+        let header = token.rsplitn(3, '.').nth(2).filter(|header| header.len() <= HEADER_BYTES_MAX);
+        let header = header.and_then(decode::<Header>).filter(|header| header.crit.is_none()).ok_or(MALFORMED)?;
+        let algorithm =
+            Algorithm::from_name(&header.alg).ok_or("the bearer token has no RSA, ECDSA or EdDSA signature")?;
+        let keys = self.keys.find(&header.alg, header.kid.as_deref()).await;
         if keys.is_empty() {
             return Err("the JWKS has no key for the bearer token".into());
         }
         Ok(Candidates { algorithm, keys })
     }
 
-    /// Verifies the signature and then the claims.
     pub(super) fn verify(&self, token: &str, candidates: &Candidates) -> Result<Identity, AuthError> {
-        let validation = Validation { algorithms: vec![candidates.algorithm], ..self.validation.clone() };
-        for candidate in &candidates.keys {
-            match jsonwebtoken::decode(token, &candidate.key, &validation) {
-                Ok(token) => return self.identity(&token.claims),
-                Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
-                Err(error) => return Err(reason(error).into()),
-            }
-        }
-        Err(BAD_SIGNATURE.into())
+        self.identity(&self.claims(token, candidates)?)
     }
 
-    fn identity(&self, claims: &Map<String, Value>) -> Result<Identity, AuthError> {
-        let subject = claims.get(&self.subject_claim).and_then(Value::as_str);
-        let subject = subject
+    /// Verifies the signature and then the claims.
+    fn claims(&self, token: &str, candidates: &Candidates) -> Result<Claims, AuthError> {
+        let (message, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
+        let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| MALFORMED)?;
+        if !candidates.keys.iter().any(|key| key.has_signed(candidates.algorithm, message.as_bytes(), &signature)) {
+            return Err("the bearer token has an invalid signature".into());
+        }
+        let claims: Claims = message.split_once('.').and_then(|(_, claims)| decode(claims)).ok_or(BAD_CLAIMS)?;
+        let now_ms = unix_ms();
+        let not_before = claims.nbf.unwrap_or(0.0);
+        let names_one_of = |expected: &[String]| claims.audiences().iter().any(|audience| expected.contains(audience));
+        let reason = if to_ms(claims.exp) <= now_ms - self.skew_ms {
+            "the bearer token has expired"
+        } else if to_ms(not_before) > now_ms + self.skew_ms {
+            "the bearer token is not valid yet"
+        } else if claims.iat < 0.0 || claims.exp < claims.iat.max(not_before) || to_ms(claims.exp) == i64::MAX {
+            "the bearer token has impossible times in iat, nbf or exp"
+        } else if self.issuer.is_some() && claims.iss != self.issuer {
+            "the bearer token has another issuer (sasl.oauthbearer.expected.issuer)"
+        } else if !self.audiences.as_deref().is_none_or(names_one_of) {
+            "the bearer token has another audience (sasl.oauthbearer.expected.audience)"
+        } else {
+            return Ok(claims);
+        };
+        Err(reason.into())
+    }
+
+    fn identity(&self, claims: &Claims) -> Result<Identity, AuthError> {
+        let subject = claims
+            .text(&self.subject_claim)
             .filter(|subject| !subject.trim().is_empty() && subject.len() <= SUBJECT_BYTES_MAX)
             .ok_or("the bearer token has no valid subject (sasl.oauthbearer.sub.claim.name)")?;
-        let mut expiry_ms = (claims.get("exp").and_then(Value::as_f64).ok_or(MALFORMED)? * 1000.0) as i64;
+        let mut expiry_ms = to_ms(claims.exp);
         // A token that only the tolerance has admitted needs it for its session too.
         if expiry_ms <= unix_ms() {
-            expiry_ms = expiry_ms.saturating_add_unsigned(self.validation.leeway * 1000);
+            expiry_ms += self.skew_ms;
         }
         Ok(Identity {
             principal: Principal::user(subject),
@@ -115,14 +189,18 @@ fn expectation(scope: &Scope, claim: &str) -> Result<Option<String>, ConfigError
     }
 }
 
-/// The library's own messages can quote the token.
-fn reason(error: Error) -> &'static str {
-    match error.kind() {
-        ErrorKind::ExpiredSignature => "the bearer token has expired",
-        ErrorKind::ImmatureSignature => "the bearer token is not valid yet",
-        ErrorKind::InvalidIssuer => "the bearer token has another issuer (sasl.oauthbearer.expected.issuer)",
-        ErrorKind::InvalidAudience => "the bearer token has another audience (sasl.oauthbearer.expected.audience)",
-        ErrorKind::MissingRequiredClaim(_) => "the bearer token lacks one of the claims exp, iss and aud",
-        _ => MALFORMED,
-    }
+fn clock_skew_ms(scope: &Scope) -> Result<i64, ConfigError> {
+    let seconds = scope.number::<i64>(SKEW).ok().filter(|seconds| (0..=SKEW_MAX_SECONDS).contains(seconds));
+    Ok(1000 * seconds.ok_or_else(|| scope.invalid(SKEW, format!("0 to {SKEW_MAX_SECONDS}")))?)
+}
+
+/// A JSON object in base64url. Drops the parser's message, which can quote the token.
+fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
+    let json = BASE64_URL_SAFE_NO_PAD.decode(part).ok().filter(|json| json.trim_ascii_start().starts_with(b"{"))?;
+    serde_json::from_slice(&json).ok()
+}
+
+/// Saturates.
+fn to_ms(seconds: f64) -> i64 {
+    (seconds * 1000.0) as i64
 }

@@ -4,8 +4,9 @@ use super::*;
 use crate::security::sasl::client::ClientCredentials;
 use crate::security::sasl::tests::{FROM, Fixture, damaged};
 use crate::security::sasl::{Exchange, Mechanism};
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use rand::SeedableRng;
 use serde_json::json;
 use std::time::Duration;
@@ -19,13 +20,14 @@ fn key(id: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[id; 32]).unwrap()
 }
 
-fn jwk(id: u8) -> Value {
+pub(super) fn jwk(id: u8) -> Value {
     json!({"kty": "OKP", "crv": "Ed25519", "kid": id.to_string(), "x": BASE64.encode(key(id).public_key())})
 }
 
 /// Valid claims with `changes`, in which null removes a claim.
 fn unsigned(header: Value, changes: &Value) -> String {
-    let mut claims = json!({"iss": "provider", "aud": "kafka", "sub": "alice", "exp": unix_ms() / 1000 + 600});
+    let mut claims =
+        json!({"iss": "provider", "aud": "kafka", "sub": "alice", "iat": 1, "exp": unix_ms() / 1000 + 600});
     let fields = claims.as_object_mut().unwrap();
     fields.extend(changes.as_object().unwrap().clone());
     fields.retain(|_, value| !value.is_null());
@@ -36,7 +38,7 @@ fn signed(id: u8, message: &str) -> String {
     format!("{message}.{}", BASE64.encode(key(id).sign(message.as_bytes())))
 }
 
-fn token(id: u8, changes: &Value) -> String {
+pub(super) fn token(id: u8, changes: &Value) -> String {
     signed(id, &unsigned(json!({"alg": "EdDSA", "kid": id.to_string()}), changes))
 }
 
@@ -52,6 +54,10 @@ fn listener_at(url: &str, settings: &[(&str, &str)]) -> Result<Fixture, ConfigEr
 fn listener(settings: &[(&str, &str)]) -> Result<Fixture, ConfigError> {
     let mut document = json!({"keys": [{"kty": "new"}, jwk(1), jwk(2), {"kty": "oct", "kid": "3", "k": "AAAA"}]});
     document["keys"][2]["use"] = "enc".into();
+    listener_with(&document, settings)
+}
+
+fn listener_with(document: &Value, settings: &[(&str, &str)]) -> Result<Fixture, ConfigError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, document.to_string()).unwrap();
     listener_at(&format!("file://{}", file.path().display()), settings)
@@ -71,8 +77,8 @@ async fn every_claim_of_a_bearer_token_is_checked() {
         assert!((100..=600).contains(&lifetime.as_secs()), "{valid}");
     }
     let invalid = json!({
-        "exp": [null, "never", now - 400], "nbf": ["x", now + 500], "iss": [null, "x", 1], "aud": [null, "x", []],
-        "sub": [null, " ", 1],
+        "exp": [null, "never", now - 400, 1e30], "nbf": ["x", now + 500], "iat": [null, "x", -1, now + 9000],
+        "iss": [null, "x", 1, ["provider"]], "aud": [null, "x", [], ["kafka", 1]], "sub": [null, " ", 1], "jti": [1],
     });
     for (claim, values) in invalid.as_object().unwrap() {
         for value in values.as_array().unwrap() {
@@ -83,6 +89,72 @@ async fn every_claim_of_a_bearer_token_is_checked() {
     assert!(Exchange::First(Mechanism::OAuthBearer).step(&f.server, as_bob.as_bytes(), FROM).await.is_err());
     let by_email = listener(&[EXPECTED[0], EXPECTED[1], ("sub.claim.name", "email")]).unwrap();
     assert_eq!(user(&by_email, &token(1, &json!({"email": "a@b"}))).await.unwrap(), "a@b");
+}
+
+/// The ways in which providers write an integer.
+fn spellings(bytes: &[u8]) -> [String; 5] {
+    let with_sign = [&[0], bytes].concat();
+    [
+        BASE64.encode(bytes),
+        BASE64.encode(bytes.strip_prefix(&[0]).unwrap_or(bytes)),
+        BASE64.encode(&with_sign),
+        BASE64_URL_SAFE.encode(bytes),
+        BASE64_STANDARD.encode(&with_sign) + "\r\n",
+    ]
+}
+
+/// Also asserts that the signature does not hold for other claims.
+async fn is_accepted(key: Value, algorithm: &str, sign: impl Fn(&str) -> Vec<u8>) -> bool {
+    let f = listener_with(&json!({"keys": [key]}), &EXPECTED).unwrap();
+    let [message, other] = ["alice", "bob"].map(|name| unsigned(json!({"alg": algorithm}), &json!({"sub": name})));
+    let signature = BASE64.encode(sign(&message));
+    assert_eq!(user(&f, &format!("{other}.{signature}")).await, None);
+    user(&f, &format!("{message}.{signature}")).await.is_some()
+}
+
+#[tokio::test(start_paused = true)]
+async fn rsa_keys_work_in_every_spelling_but_only_for_their_algorithm() {
+    let key = RsaKeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa2048).unwrap();
+    let modulus = key.public_key().modulus().big_endian_without_leading_zero().to_vec();
+    for (name, padding) in [
+        ("RS256", &signature::RSA_PKCS1_SHA256),
+        ("RS384", &signature::RSA_PKCS1_SHA384),
+        ("RS512", &signature::RSA_PKCS1_SHA512),
+        ("PS256", &signature::RSA_PSS_SHA256),
+        ("PS384", &signature::RSA_PSS_SHA384),
+        ("PS512", &signature::RSA_PSS_SHA512),
+    ] {
+        let sign = |message: &str| {
+            let mut signature = vec![0; 256];
+            key.sign(padding, &SystemRandom::new(), message.as_bytes(), &mut signature).unwrap();
+            signature
+        };
+        for (n, e) in spellings(&modulus).into_iter().zip(spellings(&[1, 0, 1])) {
+            assert!(is_accepted(json!({"kty": "RSA", "n": n, "e": e}), name, sign).await, "{name} {n}");
+        }
+        for (label, expected) in [("RS256", name == "RS256"), ("RSA", true), ("RSA-OAEP", false)] {
+            let key = json!({"kty": "RSA", "n": BASE64.encode(&modulus), "e": "AQAB", "alg": label});
+            assert_eq!(is_accepted(key, name, sign).await, expected, "{name} {label}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ecdsa_keys_work_in_every_spelling() {
+    for (name, curve, algorithm) in [
+        ("ES256", "P-256", &signature::ECDSA_P256_SHA256_FIXED_SIGNING),
+        ("ES384", "P-384", &signature::ECDSA_P384_SHA384_FIXED_SIGNING),
+        ("ES512", "P-521", &signature::ECDSA_P521_SHA512_FIXED_SIGNING),
+    ] {
+        let mut keys = std::iter::repeat_with(|| EcdsaKeyPair::generate(algorithm).unwrap());
+        let key = keys.find(|key| key.public_key().as_ref()[1] == 0).unwrap();
+        let sign = |message: &str| key.sign(&SystemRandom::new(), message.as_bytes()).unwrap().as_ref().to_vec();
+        let point = &key.public_key().as_ref()[1..];
+        let (x, y) = point.split_at(point.len() / 2);
+        for (x, y) in spellings(x).into_iter().zip(spellings(y)) {
+            assert!(is_accepted(json!({"kty": "EC", "crv": curve, "x": x, "y": y}), name, sign).await, "{name} {x}");
+        }
+    }
 }
 
 /// CVE-2026-110952.
@@ -121,7 +193,7 @@ async fn forged_and_damaged_tokens_are_refused() {
     let rng = &mut rand::rngs::StdRng::seed_from_u64(0);
     for _ in 0..500 {
         forged.push(String::from_utf8_lossy(&damaged(valid.as_bytes(), rng)).into_owned());
-        keys::parse(&damaged(document.as_bytes(), rng));
+        jwk::parse_set(&serde_json::from_slice(&damaged(document.as_bytes(), rng)).unwrap_or_default());
     }
     for token in forged {
         assert!(f.server.verify_bearer(&token, FROM).await.is_err(), "{token:?}");

@@ -14,7 +14,8 @@ pub fn key(seed: u8) -> Ed25519KeyPair {
 }
 
 pub fn token(seed: u8, lifetime_s: i64) -> String {
-    let claims = json!({ "iss": "provider", "aud": "kafka", "sub": "admin", "exp": rookery::client::now_ms() / 1000 + lifetime_s });
+    let expiry = rookery::client::now_ms() / 1000 + lifetime_s;
+    let claims = json!({ "iss": "provider", "aud": "kafka", "sub": "admin", "iat": expiry - 600, "exp": expiry });
     let message = [json!({ "alg": "EdDSA", "kid": "1" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
     format!("{message}.{}", BASE64.encode(key(seed).sign(message.as_bytes())))
 }

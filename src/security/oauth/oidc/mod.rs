@@ -1,0 +1,211 @@
+//! The console's login through an OpenID Connect provider: the authorization code flow (OpenID
+//! Connect Core 1.0, section 3.1) with PKCE (RFC 7636).
+//!
+//! 1. [`OidcClient::start`] returns a random secret, the attempt, and the provider's login URL.
+//!    The state, the nonce and the PKCE verifier are derived from the attempt.
+//! 2. The browser tab keeps the attempt, visits the URL, and returns with a code and the state.
+//! 3. [`OidcClient::finish`] takes all three, redeems the code and verifies the ID token.
+//!
+//! # Invariants
+//!
+//! 1. A node stores nothing between the steps, so any node can serve any step. The provider
+//!    expires a code, and accepts it only once and only with a registered redirect URI.
+//! 2. A code logs in only with the attempt that requested it. No URL contains the attempt.
+//! 3. The browser never receives a token or the client secret.
+//! 4. At most [`EXCHANGES_MAX`] token requests run at once, even if their clients disconnect.
+
+#[cfg(test)]
+mod tests;
+
+use super::discovery::{ProviderMetadata, confidential_uri};
+use super::keys::{Endpoint, KeySet};
+use super::{JwtVerifier, clock_skew_ms, http};
+use crate::config::{ConfigError, Scope, Secret};
+use crate::security::sasl::{AuthError, Identity};
+use aws_lc_rs::{digest, hmac};
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+const ISSUER: &str = "http.oidc.issuer";
+const CLIENT_ID: &str = "http.oidc.client.id";
+const EXCHANGES_MAX: usize = 16;
+/// Shorter than the time that an HTTP connection has to log in.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The reasons are for the log, and contain no secret.
+#[derive(Debug)]
+pub(crate) enum OidcError {
+    Refused(String),
+    Unavailable(String),
+}
+
+impl From<AuthError> for OidcError {
+    fn from(error: AuthError) -> Self {
+        Self::Refused(format!("invalid ID token: {error}"))
+    }
+}
+
+/// What the browser has when it returns from the provider.
+pub(crate) struct Callback<'a> {
+    pub attempt: &'a str,
+    pub state: &'a str,
+    pub code: &'a str,
+    pub redirect_uri: &'a str,
+}
+
+pub(crate) struct OidcClient {
+    pub issuer: String,
+    client_id: String,
+    client_secret: Option<Secret>,
+    scope: String,
+    agent: ureq::Agent,
+    verifier: JwtVerifier,
+    exchanges: Arc<Semaphore>,
+}
+
+impl OidcClient {
+    /// `None` without an issuer. Does not contact the provider: a node starts while that is down.
+    pub fn new(settings: &Scope) -> Result<Option<Arc<Self>>, ConfigError> {
+        let issuer = settings.text(ISSUER);
+        let client_id = settings.text(CLIENT_ID);
+        if issuer.is_empty() && client_id.is_empty() {
+            return Ok(None);
+        }
+        let uri = confidential_uri(issuer)
+            .ok_or_else(|| settings.invalid(ISSUER, "an https URL, or an http URL on loopback"))?;
+        if client_id.is_empty() {
+            return Err(settings.invalid(CLIENT_ID, "the id under which the provider knows the console"));
+        }
+        if settings.text("http.authentication") == "none" {
+            return Err(ConfigError::Conflict(format!("{ISSUER} needs http.authentication=required or optional")));
+        }
+        let ssl = |name: &str| (name == "ssl.ca.location").then(|| settings.text("http.oidc.ca.file").to_owned());
+        let agent = http::agent(settings, ISSUER, &uri, &ssl)?;
+        let scopes = settings.list("http.oidc.scopes").flat_map(str::split_whitespace);
+        let scopes: Vec<_> = ["openid"].into_iter().chain(scopes.filter(|scope| *scope != "openid")).collect();
+        Ok(Some(Arc::new(Self {
+            issuer: issuer.to_owned(),
+            client_id: client_id.to_owned(),
+            client_secret: settings.secret("http.oidc.client.secret").cloned(),
+            scope: scopes.join(" "),
+            verifier: JwtVerifier {
+                keys: KeySet::new(settings, ISSUER, Endpoint::Issuer(agent.clone(), issuer.to_owned()))?,
+                issuer: Some(issuer.to_owned()),
+                audiences: Some(vec![client_id.to_owned()]),
+                skew_ms: clock_skew_ms(settings)?,
+                subject_claim: settings.text("http.oidc.user.claim").to_owned(),
+            },
+            agent,
+            exchanges: Arc::new(Semaphore::new(EXCHANGES_MAX)),
+        })))
+    }
+
+    /// Keeps the provider's endpoints and keys current.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        stop.run_until_cancelled(self.verifier.keys.refresh()).await;
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        self.verifier.keys.warning()
+    }
+
+    /// Returns the attempt and the URL of the provider's login page.
+    pub async fn start(&self, redirect_uri: &str) -> Result<(Secret, String), OidcError> {
+        let provider = self.provider().await?;
+        let attempt = BASE64.encode(rand::random::<[u8; 32]>());
+        let challenge = digest::digest(&digest::SHA256, derive(&attempt, "verifier").as_bytes());
+        let query = form_urlencoded::Serializer::new(String::new())
+            .append_pair("response_type", "code")
+            .append_pair("client_id", &self.client_id)
+            .append_pair("redirect_uri", redirect_uri)
+            .append_pair("scope", &self.scope)
+            .append_pair("state", &derive(&attempt, "state"))
+            .append_pair("nonce", &derive(&attempt, "nonce"))
+            .append_pair("code_challenge", &BASE64.encode(challenge))
+            .append_pair("code_challenge_method", "S256")
+            .finish();
+        let endpoint = &provider.authorization_endpoint;
+        let separator = if endpoint.query().is_some() { '&' } else { '?' };
+        Ok((attempt.into(), format!("{endpoint}{separator}{query}")))
+    }
+
+    /// The identity expires with the ID token.
+    pub async fn finish(&self, callback: &Callback<'_>) -> Result<Identity, OidcError> {
+        require(callback.state == derive(callback.attempt, "state"), "the state belongs to another login")?;
+        let token = timeout(EXCHANGE_TIMEOUT, self.redeem(callback)).await;
+        let token = token.map_err(|_| OidcError::Unavailable("the token request timed out".to_owned()))??;
+        let keys = self.verifier.keys_for(token.expose()).await?;
+        let claims = self.verifier.claims(token.expose(), &keys)?;
+        let claim = |name: &str| claims.others.get(name).unwrap_or(&Value::Null);
+        require(*claim("nonce") == derive(callback.attempt, "nonce"), "the ID token has the nonce of another login")?;
+        let is_for_this_client = match claim("azp") {
+            Value::Null => claims.audiences().len() == 1,
+            party => *party == self.client_id,
+        };
+        require(is_for_this_client, "the ID token was issued to another client")?;
+        // Otherwise a user could enter the address of another user at the provider.
+        let is_verified = claim("email_verified").as_bool() == Some(true) || *claim("email_verified") == "true";
+        require(self.verifier.subject_claim != "email" || is_verified, "the ID token lacks email_verified=true")?;
+        self.verifier.identity(&claims).map_err(|_| {
+            let name = &self.verifier.subject_claim;
+            OidcError::Refused(format!("the ID token has no valid {name} (http.oidc.user.claim, http.oidc.scopes)"))
+        })
+    }
+
+    async fn provider(&self) -> Result<Arc<ProviderMetadata>, OidcError> {
+        let provider = self.verifier.keys.provider().await;
+        provider.ok_or_else(|| OidcError::Unavailable(self.warning().unwrap_or_else(|| "no response yet".to_owned())))
+    }
+
+    /// Exchanges the code for the ID token.
+    async fn redeem(&self, callback: &Callback<'_>) -> Result<Secret, OidcError> {
+        let provider = self.provider().await?;
+        let permit = self.exchanges.clone().acquire_owned().await;
+        let mut request = self.agent.post(&provider.token_endpoint).header("accept", "application/json");
+        let mut form = vec![
+            ("grant_type", "authorization_code".to_owned()),
+            ("code", callback.code.to_owned()),
+            ("redirect_uri", callback.redirect_uri.to_owned()),
+            ("code_verifier", derive(callback.attempt, "verifier")),
+        ];
+        match &self.client_secret {
+            Some(secret) if !provider.needs_secret_in_body => {
+                // RFC 6749, section 2.3.1.
+                let pair = [self.client_id.as_str(), secret.expose()]
+                    .map(|part| form_urlencoded::byte_serialize(part.as_bytes()).collect::<String>());
+                request = request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode(pair.join(":"))));
+            }
+            secret => {
+                form.push(("client_id", self.client_id.clone()));
+                form.extend(secret.iter().map(|secret| ("client_secret", secret.expose().to_owned())));
+            }
+        }
+        let response = http::in_background(move || {
+            let _permit = permit;
+            let response = request.send_form(form).map_err(|error| error.to_string())?;
+            match response.status().as_u16() {
+                200 | 400..=403 => http::read_json(response.into_body().into_reader()),
+                status => Err(format!("HTTP status {status}")),
+            }
+        });
+        let response = response.await.map_err(|error| OidcError::Unavailable(format!("token request: {error}")))?;
+        // The error's description could quote the code or the secret.
+        let error = response["error"].as_str().unwrap_or("no ID token");
+        let token = response["id_token"].as_str().map(Secret::from);
+        token.ok_or_else(|| OidcError::Refused(format!("the token endpoint returned {error:.64}")))
+    }
+}
+
+/// 43 characters that reveal neither the attempt nor the value for another purpose.
+fn derive(attempt: &str, purpose: &str) -> String {
+    BASE64.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, attempt.as_bytes()), purpose.as_bytes()))
+}
+
+fn require(condition: bool, otherwise: &str) -> Result<(), OidcError> {
+    if condition { Ok(()) } else { Err(OidcError::Refused(otherwise.to_owned())) }
+}

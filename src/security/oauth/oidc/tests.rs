@@ -1,0 +1,140 @@
+//! Responses that a correct provider never sends. `tests/console/oidc.spec.js` uses a real one.
+
+use super::*;
+use crate::config::Settings;
+use crate::security::oauth::tests::{jwk, token};
+use axum::routing::{get, post};
+use axum::{Form, Json, Router};
+use serde_json::json;
+use std::collections::BTreeMap;
+use tokio::net::TcpListener;
+
+const ATTEMPT: &str = "attempt";
+
+fn merged(mut object: Value, changes: &Value) -> Value {
+    object.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    object
+}
+
+/// Returns the code as the ID token, and never responds to the code `hang`.
+async fn token_endpoint(Form(form): Form<BTreeMap<String, String>>) -> Json<Value> {
+    assert_eq!([&form["client_id"], &form["client_secret"]], ["console", "a&b"]);
+    if form["code"] == "hang" {
+        std::future::pending::<()>().await;
+    }
+    Json(json!({"id_token": form["code"]}))
+}
+
+/// A client of a provider on loopback whose metadata has `changes`.
+async fn client(user_claim: &str, changes: &Value) -> Arc<OidcClient> {
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let issuer = format!("http://{}/", socket.local_addr().unwrap());
+    let metadata = json!({
+        "issuer": issuer, "authorization_endpoint": format!("{issuer}login?tenant=1"),
+        "token_endpoint": format!("{issuer}token"), "jwks_uri": format!("{issuer}keys"),
+        "token_endpoint_auth_methods_supported": ["client_secret_post"],
+    });
+    let router: Router = Router::new()
+        .route("/.well-known/openid-configuration", get(Json(merged(metadata, changes))))
+        .route("/keys", get(Json(json!({"keys": [jwk(1)]}))))
+        .route("/token", post(token_endpoint));
+    tokio::spawn(axum::serve(socket, router).into_future());
+    let settings = Settings::of(&[
+        (ISSUER, issuer.as_str()),
+        (CLIENT_ID, "console"),
+        ("http.oidc.client.secret", "a&b"),
+        ("http.oidc.user.claim", user_claim),
+    ]);
+    let client = OidcClient::new(&settings.node()).unwrap().unwrap();
+    tokio::spawn(client.clone().run(CancellationToken::new()));
+    client
+}
+
+fn id_token(client: &OidcClient, changes: &Value) -> String {
+    token(1, &merged(json!({"iss": client.issuer, "aud": "console", "nonce": derive(ATTEMPT, "nonce")}), changes))
+}
+
+/// The user, or `None` if the login is refused.
+async fn finish(client: &OidcClient, state_of: &str, code: &str) -> Option<String> {
+    let state = derive(state_of, "state");
+    match client.finish(&Callback { attempt: ATTEMPT, state: &state, code, redirect_uri: "" }).await {
+        Ok(identity) => Some(identity.principal.name().to_owned()),
+        Err(OidcError::Refused(_)) => None,
+        Err(error) => panic!("{error:?}"),
+    }
+}
+
+#[tokio::test]
+async fn only_an_id_token_for_this_client_and_this_attempt_logs_in() {
+    let client = client("sub", &json!({})).await;
+    let valid = id_token(&client, &json!({"aud": ["console", "x"], "azp": "console"}));
+    assert_eq!(finish(&client, ATTEMPT, &valid).await.unwrap(), "alice");
+    assert_eq!(finish(&client, "another", &valid).await, None);
+    assert_eq!(finish(&client, ATTEMPT, valid.trim_end_matches(|c| c != '.')).await, None);
+    let invalid = json!({
+        "nonce": [null, derive("another", "nonce")], "aud": [null, "x", ["console", "x"]], "azp": ["x"],
+        "iss": [null, "x"], "exp": [2], "sub": [null],
+    });
+    for (claim, values) in invalid.as_object().unwrap() {
+        for value in values.as_array().unwrap() {
+            let token = id_token(&client, &json!({claim: value}));
+            assert_eq!(finish(&client, ATTEMPT, &token).await, None, "{claim}: {value}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_email_address_is_a_user_name_only_if_it_is_verified() {
+    let client = client("email", &json!({})).await;
+    for (is_verified, user) in [(Some(true), Some("a@b")), (Some(false), None), (None, None)] {
+        let token = id_token(&client, &json!({"email": "a@b", "email_verified": is_verified}));
+        assert_eq!(finish(&client, ATTEMPT, &token).await.as_deref(), user);
+    }
+}
+
+#[tokio::test]
+async fn the_login_url_is_new_each_time_and_has_no_secret() {
+    let client = client("sub", &json!({})).await;
+    let (attempt, url) = client.start("a&b").await.unwrap();
+    assert!(url.contains("/login?tenant=1&") && url.contains("&redirect_uri=a%26b&"), "{url}");
+    assert!(!url.contains(attempt.expose()) && !url.contains(&derive(attempt.expose(), "verifier")));
+    assert_ne!(client.start("a&b").await.unwrap().1, url);
+}
+
+#[tokio::test]
+async fn metadata_with_another_issuer_or_an_unsafe_endpoint_is_not_used() {
+    for (name, value) in [
+        ("issuer", "http://localhost"),
+        ("authorization_endpoint", "javascript://localhost/"),
+        ("authorization_endpoint", "http://login.invalid/"),
+    ] {
+        let client = client("sub", &json!({name: value})).await;
+        assert!(client.start("").await.is_err() && client.warning().unwrap().contains(name), "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_request_counts_towards_the_limit_after_its_client_has_left() {
+    let client = client("sub", &json!({})).await;
+    client.start("").await.unwrap();
+    for _ in 0..EXCHANGES_MAX {
+        assert!(timeout(Duration::from_millis(5), finish(&client, ATTEMPT, "hang")).await.is_err());
+    }
+    assert_eq!(client.exchanges.available_permits(), 0);
+}
+
+#[test]
+fn incomplete_or_unsafe_settings_stop_the_start() {
+    for (name, value) in [
+        (ISSUER, ""),
+        (ISSUER, "http://login.invalid"),
+        (CLIENT_ID, ""),
+        ("http.authentication", "none"),
+        ("oauth.proxy.url", "socks5://user:hunter2@localhost:1"),
+    ] {
+        let mut pairs = BTreeMap::from([(ISSUER, "http://localhost"), (CLIENT_ID, "console")]);
+        pairs.insert(name, value);
+        let error = OidcClient::new(&Settings::of(&Vec::from_iter(pairs)).node()).err().unwrap().to_string();
+        assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
+    }
+}
