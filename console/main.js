@@ -5,7 +5,7 @@ import { failure, loading } from "./lib/ui.js";
 import { access, identify } from "./shell/access.js";
 import { frame } from "./shell/frame.js";
 import { openJump } from "./shell/jump.js";
-import { gate, loginForm } from "./shell/login.js";
+import { enter, gate, loginForm } from "./shell/login.js";
 import { drawScreen, followLink, leaveScreen, placeFocus } from "./shell/screen.js";
 
 function app() {
@@ -36,4 +36,4 @@ addEventListener("keydown", (event) => {
 });
 
 drawNow();
-void identify();
+void enter();

@@ -8,6 +8,8 @@ import { ApiError, api, apiEvents } from "../lib/api.js";
 import { redraw } from "../lib/html.js";
 import { session } from "../lib/session.js";
 
+export const LOGIN_TIMEOUT_MS = 30_000;
+
 /** @type {{ state: "unknown" | "login" | "admitted", error?: unknown }} */
 export const access = { state: "unknown" };
 
@@ -27,11 +29,23 @@ export async function identify() {
   redraw();
 }
 
+/**
+ * The node closes connections that have not logged in, possibly just as the browser reuses one.
+ * @template T
+ * @param {() => Promise<T>} send
+ */
+export function beforeLogin(send) {
+  return send().catch((error) => (error instanceof ApiError && error.status === 0 ? send() : Promise.reject(error)));
+}
+
 /** @param {string} authorization The value of the Authorization header. */
-export async function logIn(authorization) {
-  const send = () => api.post("/admin/v1/login", { headers: { authorization }, timeout: 30_000 });
-  // The node closes connections that have not logged in, possibly just as the browser reuses one.
-  await send().catch((error) => (error instanceof ApiError && error.status === 0 ? send() : Promise.reject(error)));
+export function logIn(authorization) {
+  return openSession(() => api.post("/admin/v1/login", { headers: { authorization }, timeout: LOGIN_TIMEOUT_MS }));
+}
+
+/** @param {() => Promise<unknown>} send Requests the session cookie. */
+export async function openSession(send) {
+  await beforeLogin(send);
   await identify();
   if (access.error) throw new Error("The login succeeded, but the session did not start. Are cookies blocked?");
 }

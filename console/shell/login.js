@@ -1,4 +1,4 @@
-// The login form, for a password or a bearer token.
+// The login form, for a password, a bearer token or an OpenID Connect provider.
 
 import { ApiError } from "../lib/api.js";
 import { html, keyed, nothing, redraw, ref } from "../lib/html.js";
@@ -6,11 +6,32 @@ import { session } from "../lib/session.js";
 import { readForm } from "../lib/ui/dialog.js";
 import { messageOf } from "../lib/ui/toast.js";
 import { button, field, notice, segmented } from "../lib/ui.js";
-import { access, identify, logIn } from "./access.js";
+import { access, askForLogin, identify, logIn } from "./access.js";
+import { leaveForProvider, providerHost, returnFromProvider } from "./oidc.js";
 
 let method = "password";
 let problem = "";
 let isSending = false;
+let provider = "";
+
+/** Finds out who the user is when the page loads. */
+export async function enter() {
+  try {
+    if (!(await returnFromProvider())) await identify();
+  } catch (error) {
+    await identify();
+    explain(error, "The node refused the login from the identity provider. Its log has the reason.");
+    askForLogin();
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @param {string} refusal The message for a 401.
+ */
+function explain(error, refusal) {
+  problem = error instanceof ApiError && error.status === 401 ? refusal : messageOf(error);
+}
 
 /**
  * The page around whatever comes before the console.
@@ -30,20 +51,24 @@ export function gate(title, content) {
 export function loginForm() {
   const options = Object.entries({ password: "Password", token: "Token" });
   const mayStayAnonymous = session.method === "anonymous" && !access.error;
-  return html`<form class="stack" @submit=${submit} ${ref(focusFirstField)}>
+  return html`<form class="stack" @submit=${submit} ${ref(onShown)}>
     ${session.method === "cookie" ? notice("info", "Your session has ended. Log in to continue.") : nothing}
     ${segmented({ label: "Login method", value: method, options, onChange: choose })}
     ${keyed(method, fields())}
     ${problem ? html`<div role="alert">${notice("bad", problem)}</div>` : nothing}
     <button class="button primary" ?data-working=${isSending}>Log in</button>
+    ${provider ? button({ label: `Continue with ${provider}`, onClick: leaveForProvider }) : nothing}
     ${mayStayAnonymous ? button({ label: "Continue anonymously", kind: "quiet", onClick: identify }) : nothing}
   </form>`;
 }
 
 /** @param {Element} [form] */
-function focusFirstField(form) {
+async function onShown(form) {
+  if (!form) return;
   // The form enters the document at the end of this redraw.
-  queueMicrotask(() => form?.querySelector("input")?.focus());
+  queueMicrotask(() => form.querySelector("input")?.focus());
+  provider = await providerHost().catch(() => provider);
+  redraw();
 }
 
 /** @param {string} chosen */
@@ -85,7 +110,7 @@ async function submit(event) {
       method === "token"
         ? "The token is invalid or has expired, or this node does not accept tokens."
         : "Wrong user name or password.";
-    problem = error instanceof ApiError && error.status === 401 ? refusal : messageOf(error);
+    explain(error, refusal);
   }
   isSending = false;
   redraw();
