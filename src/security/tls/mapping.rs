@@ -5,13 +5,17 @@
 //! rule whose pattern matches the whole subject applies. Kafka skips a malformed rule; here it is
 //! an error, because a later rule would then assign another name.
 
-use regex_lite::{Captures, Regex};
+use super::java_pattern;
+use fancy_regex::{Captures, Regex};
+
+/// The Kelvin sign and the long s, which `(?i)` would take for ASCII letters, unlike in Java.
+const FOLDED_TO_ASCII: [char; 2] = ['\u{212A}', '\u{17F}'];
 
 pub(super) struct MappingRules(Vec<Rule>);
 
 enum Rule {
     Default,
-    Replace { whole: Regex, pattern: Regex, replacement: Vec<Piece>, change_case: fn(&str) -> String },
+    Replace { whole: Box<Regex>, pattern: Box<Regex>, replacement: Vec<Piece>, change_case: fn(&str) -> String },
 }
 
 enum Piece {
@@ -41,14 +45,20 @@ impl MappingRules {
 
     /// `None` if no rule matches, or if the name would be empty.
     pub fn apply(&self, subject: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| rule.apply(subject)).filter(|name| !name.is_empty())
+        for rule in &self.0 {
+            if rule.matches(subject)? {
+                return rule.apply(subject).filter(|name| !name.is_empty());
+            }
+        }
+        None
     }
 }
 
 impl Rule {
     fn new(pattern: &str, replacement: &str, flag: &str) -> Result<Self, String> {
-        let compile =
-            |text: &str| Regex::new(text).map_err(|error| format!("the pattern `{pattern}` is not supported: {error}"));
+        let unsupported = |why: &str| format!("the pattern `{pattern}` is not supported: {why}");
+        let compile = |text: &str| Regex::new(text).map(Box::new).map_err(|error| unsupported(&error.to_string()));
+        let pattern = &java_pattern::translate(pattern).map_err(unsupported)?;
         let change_case: fn(&str) -> String = match flag {
             "" => str::to_owned,
             "L" => str::to_lowercase,
@@ -61,29 +71,45 @@ impl Rule {
         Ok(Self::Replace { whole, pattern: compile(pattern)?, replacement, change_case })
     }
 
+    /// `None` if Java's result is unknown, as after too much backtracking. No later rule may apply.
+    fn matches(&self, subject: &str) -> Option<bool> {
+        match self {
+            Self::Default => Some(true),
+            Self::Replace { whole, .. }
+                if subject.contains(FOLDED_TO_ASCII) && java_pattern::has_flag(whole.as_str(), 'i') =>
+            {
+                None
+            }
+            Self::Replace { whole, .. } => whole.is_match(subject).ok(),
+        }
+    }
+
     /// Replaces every match like Java's `replaceAll`, which also counts an empty match directly
     /// after another one. This matters only for patterns without `^` and `$`.
     fn apply(&self, subject: &str) -> Option<String> {
-        let Self::Replace { whole, pattern, replacement, change_case } = self else { return Some(subject.to_owned()) };
-        whole.find(subject)?;
+        let Self::Replace { pattern, replacement, change_case, .. } = self else { return Some(subject.to_owned()) };
         let mut name = String::new();
         let mut copied = 0;
         let mut from = 0;
         while from <= subject.len()
-            && let Some(groups) = pattern.captures_at(subject, from)
+            && let Some(groups) = pattern.captures_from_pos(subject, from).ok()?
         {
             let found = groups.get(0)?;
             name.push_str(&subject[copied..found.start()]);
             expand(replacement, &groups, &mut name);
             copied = found.end();
-            from =
-                copied + if found.is_empty() { subject[copied..].chars().next().map_or(1, char::len_utf8) } else { 0 };
+            from = copied
+                + if found.as_str().is_empty() {
+                    subject[copied..].chars().next().map_or(1, char::len_utf8)
+                } else {
+                    0
+                };
         }
         Some(change_case(&(name + &subject[copied..])))
     }
 }
 
-fn expand(replacement: &[Piece], groups: &Captures<'_>, name: &mut String) {
+fn expand(replacement: &[Piece], groups: &Captures<'_, str>, name: &mut String) {
     for piece in replacement {
         match piece {
             Piece::Literal(character) => name.push(*character),
@@ -159,8 +185,32 @@ mod tests {
     }
 
     #[test]
+    fn patterns_have_their_meaning_in_java() {
+        for (pattern, matching, other) in [
+            (r"[\w-.]+", "a-b.c", "é"),
+            (r"[a-c-e]+", "a-e", "d"),
+            (r"[+--]", ",", "."),
+            (r"[^]\d~~]", "a", "]"),
+            (r"[\w&&[^b]]", "a", "b"),
+            (r"\d\s\W", "1 é", "٣ é"),
+            (r"\p{Alpha}\P{Digit}", "ab", "éb"),
+            (r"\p{L}\pL\h", "éa ", "éaa"),
+            (r"\Qa.(\E\<\=\,\ \@", "a.(<=, @", "ab(<=, @"),
+            (r"(?!admin)\w+(?<!x)", "alice", "admin"),
+            (r"(?<n>.)\k<n>\1", "aaa", "aab"),
+            (r"a*+b|c++c", "aab", "cc"),
+            (r"(?i)zoë", "ZOë", "ZOË"),
+            (r"(?iu)zoë", "ZOË", "zoe"),
+            (r"(?i)k", "K", "\u{212A}"),
+        ] {
+            let rules = MappingRules::parse(&format!("RULE:{pattern}/x/")).unwrap();
+            assert_eq!([matching, other].map(|subject| rules.apply(subject)), [Some("x".into()), None], "{pattern}");
+        }
+    }
+
+    #[test]
     fn malformed_rules_are_refused() {
-        for rules in ["", "default", "RULE:a/b", "RULE:a/b/X", "RULE:(?!a)/b/", "RULE:a)(b/c/", "RULE:a/${b}/"] {
+        for rules in ["", "default", "RULE:a/b", "RULE:a/b/X", "RULE:(?U)a/b/", "RULE:a)(b/c/", "RULE:a/${b}/"] {
             assert!(MappingRules::parse(rules).is_err(), "{rules}");
         }
     }

@@ -7,7 +7,7 @@
 //! | `unverified` | TLS for the peer port, where the cluster secret replaces certificates |
 //! | `options`, `store` | the settings of both sides; PEM and PKCS12 stores |
 //! | `trust`, `verifier`, `x509` | what a truststore admits; adapters for rustls and AWS-LC |
-//! | `subject`, `mapping` | from a client certificate to a principal |
+//! | `subject`, `mapping`, `java_pattern` | from a client certificate to a principal |
 //! | `stream` | the encrypted stream and its buffers |
 //! | `authority` | issues certificates for `rookery security` |
 //!
@@ -18,6 +18,7 @@ mod acceptor;
 pub(crate) mod authority;
 mod client;
 mod https;
+mod java_pattern;
 mod mapping;
 mod options;
 mod store;
