@@ -35,6 +35,24 @@ pub const OWN: &[ConfigDef] = &[
          `send` while a running cluster is being secured",
     ),
     ConfigDef::setting(
+        "ssl.key.location",
+        Text,
+        "",
+        "PEM file with the private key, instead of a keystore; it is reloaded when it changes",
+    ),
+    ConfigDef::setting(
+        "ssl.certificate.location",
+        Text,
+        "",
+        "PEM file with the certificate chain for `ssl.key.location`; it is reloaded when it changes",
+    ),
+    ConfigDef::setting(
+        "ssl.crl.location",
+        Text,
+        "",
+        "PEM or DER file with revocation lists for client certificates; it is reloaded when it changes",
+    ),
+    ConfigDef::setting(
         "ssl.expiry.warning.days",
         Int(0, 36_500),
         "21",

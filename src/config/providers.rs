@@ -4,7 +4,7 @@
 //! resolve as literal text; here that is an error, unless the setting has no effect or had none in
 //! release 0.1.0 (`formerly_ignored`).
 
-use super::{ConfigError, Settings, definitions, file, formerly_ignored, images, properties, security};
+use super::{ConfigError, Settings, definitions, file, formerly_ignored, images, properties, renewable, security};
 use rookery_raft::image::config_def::{Effect, topic_config_of_broker_config};
 use std::path::{Component, Path};
 
@@ -17,6 +17,7 @@ pub(super) fn resolve(s: &mut Settings, skipped: &[&str]) -> Result<(), ConfigEr
     resolve_named(s, &always)?;
     if s.secures_clients() {
         images::apply(s)?;
+        renewable::keep_references(s);
         resolve_named(s, &conditional)?;
         resolve_scoped(s)?;
     }

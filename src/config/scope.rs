@@ -88,7 +88,7 @@ impl Settings {
 /// The settings as one listener or mechanism sees them. Every name must have a definition.
 #[derive(Clone)]
 pub(crate) struct Scope<'a> {
-    settings: &'a Settings,
+    pub(super) settings: &'a Settings,
     /// The most specific one is last.
     prefixes: Vec<String>,
 }

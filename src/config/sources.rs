@@ -42,6 +42,8 @@ pub struct Settings {
     values: BTreeMap<&'static str, (String, Source)>,
     /// Passwords and prefixed settings by their full names, read through a [`super::Scope`].
     pub(super) scoped: BTreeMap<String, ScopedValue>,
+    /// The unresolved text of `ssl.*` settings with provider references, by their full names.
+    pub(super) references: BTreeMap<String, super::Secret>,
     /// What belongs to a Kafka broker and is no setting here, with why.
     foreign: BTreeMap<String, &'static str>,
     /// Names in a properties file or in `KAFKA_*` variables that neither Kafka nor Rookery knows.
@@ -69,6 +71,7 @@ impl Default for Settings {
         Self {
             values,
             scoped: BTreeMap::new(),
+            references: BTreeMap::new(),
             foreign: BTreeMap::new(),
             unknown: BTreeSet::new(),
             ignored: BTreeMap::new(),

@@ -3,8 +3,9 @@
 use crate::harness::{Cluster, Role, Stream, ask_on, expected, free_ports, refused, rookery, server_args};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{DescribeLogDirsRequest, MetadataRequest};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::fs;
-use std::io::Read;
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -59,6 +60,64 @@ fn a_security_setting_that_cannot_be_honoured_stops_the_start() {
         let (line, code) = refused(&args);
         assert!(line.contains(cause) && code == Some(2) && !cluster.data_dir(0).exists(), "{line}");
     }
+}
+
+/// Writes a revocation list of the cluster's CA with the certificates of `names`.
+fn revoke(cluster: &Cluster, names: &[&str]) {
+    let read = |name: &str| fs::read_to_string(cluster.security_file(name)).unwrap();
+    let this_update = rcgen::date_time_ymd(2020, 1, 1);
+    let entry = |name: &&str| {
+        let der = CertificateDer::from_pem_slice(read(&format!("{name}.pem")).as_bytes()).unwrap();
+        let serial_number = x509_parser::parse_x509_certificate(&der).unwrap().1.raw_serial().to_vec().into();
+        rcgen::RevokedCertParams {
+            serial_number,
+            revocation_time: this_update,
+            reason_code: None,
+            invalidity_date: None,
+        }
+    };
+    let list = rcgen::CertificateRevocationListParams {
+        this_update,
+        next_update: rcgen::date_time_ymd(2100, 1, 1),
+        crl_number: 1u64.into(),
+        issuing_distribution_point: None,
+        revoked_certs: names.iter().map(entry).collect(),
+        key_identifier_method: rcgen::KeyIdMethod::Sha256,
+    };
+    let ca = rcgen::Issuer::from_ca_cert_pem(&read("ca.pem"), rcgen::KeyPair::from_pem(&read("ca.key")).unwrap());
+    fs::write(cluster.security_file("ca.crl"), list.signed_by(&ca.unwrap()).unwrap().der()).unwrap();
+}
+
+#[test]
+fn a_revoked_certificate_loses_its_connections_and_doctor_names_it() {
+    let mut cluster = Cluster::planned(&[Role::Both]);
+    cluster.secure();
+    revoke(&cluster, &[]);
+    let [mutual] = free_ports();
+    let listeners = format!("listeners=SASL_SSL://127.0.0.1:{},SSL://127.0.0.1:{mutual}", cluster.nodes[0].kafka);
+    let crl = format!("ssl.crl.location={}", cluster.security_file("ca.crl").display());
+    cluster.launch_with(0, &flags(&[&listeners, &crl, "ssl.client.auth=required", "http.ssl.client.auth=requested"]));
+    cluster.wait_ready(0);
+    let [mut kept, mut revoked] = ["kept", "revoked"].map(|name| cluster.connect_tls(mutual, Some(name)));
+    for client in [&mut kept, &mut revoked] {
+        ask_on(client, 12, &MetadataRequest::default());
+    }
+    let mut late = cluster.connect_tls(cluster.nodes[0].http, Some("late"));
+    let mut http = cluster.connect_tls(cluster.nodes[0].http, Some("http"));
+    http.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    http.read_exact(&mut [0]).unwrap();
+
+    revoke(&cluster, &["revoked", "http", "late"]);
+    cluster.signal(0, "HUP");
+    for mut client in [revoked, http] {
+        let end = client.read_to_end(&mut Vec::new());
+        assert!(!end.is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
+    }
+    assert!(late.read(&mut [0]).unwrap_err().to_string().contains("CertificateRevoked"));
+    assert_eq!(ask_on(&mut kept, 12, &MetadataRequest::default()).brokers.len(), 1);
+    cluster.until("three log lines", || (logged(&cluster, 0, "is revoked") == 3).then_some(()));
+    let doctor = cluster.rookery_as(&cluster.security_file("client.properties"), &["doctor"], "");
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("CN=late"), "{doctor:?}");
 }
 
 #[test]

@@ -41,6 +41,9 @@ pub(crate) struct NodeSecurity {
     pub anonymous_clients: Vec<String>,
     /// The latest distinct denials, enforced or not; empty after ten minutes without one.
     pub denials: Vec<String>,
+    /// Client certificates of the last ten minutes that were refused or that are CAs.
+    #[serde(default)]
+    pub certificate_problems: Vec<String>,
 }
 
 impl NodeSecurity {
@@ -54,6 +57,7 @@ impl NodeSecurity {
                 .map_or("off", |authorizer| if authorizer.is_enforcing() { "enforce" } else { "log" })
                 .to_owned(),
             anonymous_clients: security.anonymous.recent(),
+            certificate_problems: security.tls.iter().flat_map(|acceptor| acceptor.certificate_problems()).collect(),
             denials: denying.map(|authorizer| authorizer.recent_denials()).unwrap_or_default(),
         }
     }

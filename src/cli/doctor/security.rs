@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {
     match http.get("/admin/v1/security").and_then(|status| Ok(serde_json::from_value(status)?)) {
-        Ok(status) => findings(&status),
+        Ok(status) => findings(&status).into_iter().chain(certificates(&status)).collect(),
         // An older version.
         Err(error) if Failure::of(&error) == Failure::Unknown => Vec::new(),
         Err(error) => vec![finding("security", false, format!("not checked: {error:#}"))],
@@ -18,6 +18,11 @@ pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {
 
 fn finding(what: &str, is_ok: bool, found: String) -> Finding {
     Finding { what: what.to_owned(), verdict: if is_ok { Verdict::Ok } else { Verdict::Warning }, found }
+}
+
+fn certificates(status: &SecurityStatus) -> Vec<Finding> {
+    let problems: BTreeSet<_> = status.nodes.values().flat_map(|node| &node.certificate_problems).collect();
+    abridged(problems.into_iter().cloned()).into_iter().map(|text| finding("client certificate", false, text)).collect()
 }
 
 fn modes(node: &NodeSecurity) -> [&str; 3] {
@@ -78,6 +83,7 @@ mod tests {
                 authorizer,
                 anonymous_clients: vec![],
                 denials: vec![],
+                certificate_problems: vec![],
             };
             findings(&SecurityStatus { nodes: [(1, node)].into(), unchecked_nodes })
                 .iter()

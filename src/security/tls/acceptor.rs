@@ -2,16 +2,19 @@
 
 use super::TlsStream;
 use super::mapping::MappingRules;
-use super::options::TlsOptions;
+use super::options::{CRL, TlsOptions};
+use super::revocation::Revocations;
 use super::store::{self, Store};
 use super::subject::distinguished_name;
-use super::trust::Trust;
+use super::trust::{Purpose, Refusal, Trust, describe};
 use super::verifier::{self, ClientVerifier};
-use crate::config::{ConfigError, Scope, SecurityProtocol, ServerConfig, definitions};
+use crate::config::{ConfigError, RenewableSettings, Scope, Secret, SecurityProtocol, ServerConfig};
 use crate::principal::Principal;
+use crate::security::anonymous::RECENT;
 use crate::security::reload::{Content, ReloadStatus};
 use arc_swap::ArcSwap;
 use futures_util::future::poll_immediate;
+use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
@@ -23,12 +26,14 @@ use std::sync::Arc;
 use std::task::Poll;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 const DAY_SECONDS: i64 = 86_400;
 /// Handshakes of one listener that may be scheduled at once.
 const TURNS: usize = 16;
+const PROBLEMS_MAX: usize = 16;
 
 /// Settings that load Java code, and the value that stands for none.
 const PLUGINS: &[(&str, &str)] = &[
@@ -61,6 +66,10 @@ impl Acceptors {
             acceptors.http = config.http.as_ref().map(|_| Acceptor::new("http", &http, Login::Any)).transpose()?;
         } else if http.is_prefixed(CLIENT_AUTH) && http.text(CLIENT_AUTH) != "none" {
             return Err(http.invalid(CLIENT_AUTH, "`none`, or http.ssl.enable=true"));
+        }
+        let checks_lists = acceptors.iter().any(|acceptor| acceptor.revocations.is_some());
+        if !settings.text(CRL).is_empty() && !acceptors.listeners.is_empty() && !checks_lists {
+            return Err(settings.invalid(CRL, "no value, or a listener with ssl.client.auth"));
         }
         Ok(acceptors)
     }
@@ -104,7 +113,10 @@ pub(crate) struct Accepted {
 pub(crate) enum HandshakeError {
     #[error("TLS handshake failed: {0}")]
     Tls(#[from] io::Error),
-    #[error("no rule of {MAPPING_RULES} gives a user name for the certificate {0:?}")]
+    #[error(
+        "no rule of {MAPPING_RULES} gives a user name for {0}. Add a rule, or reissue it with a subject that has one: {command}",
+        command = Purpose::Client.reissue_command()
+    )]
     Unmapped(String),
 }
 
@@ -113,12 +125,22 @@ impl HandshakeError {
     pub fn is_refusal(&self) -> bool {
         !matches!(self, Self::Tls(error) if error.kind() != io::ErrorKind::InvalidData)
     }
+
+    fn names_certificate(&self) -> bool {
+        match self {
+            Self::Tls(error) => error.get_ref().is_some_and(|cause| cause.is::<Refusal>()),
+            Self::Unmapped(_) => true,
+        }
+    }
 }
 
 /// Runs the handshakes of one listener with its current certificates.
 pub(crate) struct Acceptor {
     listener: String,
-    options: TlsOptions,
+    settings: RenewableSettings,
+    revocations: Option<Arc<Revocations>>,
+    /// Distinct problems with client certificates, the latest one first.
+    problems: Mutex<Vec<(String, Instant)>>,
     client_auth: ClientAuth,
     rules: Option<MappingRules>,
     warning_days: i64,
@@ -143,21 +165,25 @@ impl Acceptor {
         let rules = (login != Login::Sasl).then(|| MappingRules::parse(scope.text(MAPPING_RULES))).transpose();
         let rules = rules.map_err(|why| scope.invalid(MAPPING_RULES, format!("valid rules, but {why}")))?;
         let failed = |why| ConfigError::Conflict(format!("listener {listener} cannot use TLS: {why}"));
-        let get = |name: &str| {
-            definitions::find(name)?;
-            let value = scope.secret(name).cloned().unwrap_or_else(|| scope.text(name).into());
-            (!value.is_empty()).then_some(value)
-        };
-        let mut options = TlsOptions::new(&get).map_err(failed)?;
-        options.truststore.take_if(|_| client_auth == ClientAuth::None);
-        let loaded = Contents::read(&options).and_then(|contents| Loaded::new(&options, client_auth, contents));
+        let settings = RenewableSettings::new(scope);
+        let (mut options, contents) = Contents::read(&settings, client_auth).map_err(failed)?;
+        if options.crl.take_if(|_| client_auth == ClientAuth::None).is_some() && scope.is_prefixed(CRL) {
+            return Err(scope.invalid(CRL, "no value, or ssl.client.auth for this listener"));
+        }
+        let revocations = options.crl.take().map(|file| Revocations::new(file, &format!("listener {listener}")));
+        let loaded = Loaded::new(&options, client_auth, contents, revocations.clone()).map_err(failed)?;
+        if let Some(revocations) = &revocations {
+            revocations.load(&loaded.trust.entries).map_err(failed)?;
+        }
         Ok(Arc::new(Self {
             listener: listener.to_owned(),
             warning_days: scope.number("ssl.expiry.warning.days")?,
-            loaded: ArcSwap::from_pointee(loaded.map_err(failed)?),
+            loaded: ArcSwap::from_pointee(loaded),
             status: ReloadStatus::new(format!("certificates of listener {listener}")),
             turns: Semaphore::new(TURNS),
-            options,
+            problems: Mutex::default(),
+            settings,
+            revocations,
             client_auth,
             rules,
         }))
@@ -166,6 +192,9 @@ impl Acceptor {
     /// The caller limits the time.
     pub async fn accept(&self, tcp: TcpStream) -> Result<Accepted, HandshakeError> {
         let accepted = self.handshake(tcp).await;
+        if let Some(error) = accepted.as_ref().err().filter(|error| error.names_certificate()) {
+            self.record_problem(&error.to_string());
+        }
         let outcome = match &accepted {
             Ok(_) => "accepted",
             Err(error) if error.is_refusal() => "refused",
@@ -180,14 +209,37 @@ impl Acceptor {
         // A silent client gets no TLS state.
         tcp.readable().await?;
         let config = self.loaded.load().config.clone();
-        let (stream, path) = verifier::observe(self.in_turns(TlsStream::accept(config, tcp))).await?;
+        let (mut stream, path) = verifier::observe(self.in_turns(TlsStream::accept(config, tcp))).await?;
+        if let Some(revocations) = self.revocations.as_ref().filter(|_| !path.is_empty()) {
+            revocations.watch(stream.closer(), &path).map_err(io::Error::from)?;
+        }
         let Some((rules, der)) = self.rules.as_ref().zip(path.first()) else {
             return Ok(Accepted { stream, principal: None });
         };
         let certificate = store::parse(der).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
         let subject = distinguished_name(certificate.subject());
-        let name = rules.apply(&subject).ok_or(HandshakeError::Unmapped(subject))?;
+        let name = rules.apply(&subject).ok_or_else(|| HandshakeError::Unmapped(describe(der)))?;
+        let is_version_1_root = certificate.version().0 == 0 && certificate.subject() == certificate.issuer();
+        if certificate.is_ca() || is_version_1_root {
+            let [name, command] = [describe(der), Purpose::Client.reissue_command()];
+            self.record_problem(&format!(
+                "{name} is admitted, but it is a CA, so its holder can sign for other users. Replace it: {command}"
+            ));
+        }
         Ok(Accepted { stream, principal: Some(Principal::user(&name)) })
+    }
+
+    fn record_problem(&self, problem: &str) {
+        let problem = format!("listener {}: {problem}", self.listener);
+        let mut problems = self.problems.lock();
+        problems.retain(|(known, _)| *known != problem);
+        problems.insert(0, (problem, Instant::now()));
+        problems.truncate(PROBLEMS_MAX);
+    }
+
+    /// Client certificates that were recently refused, or admitted although they are CAs.
+    pub fn certificate_problems(&self) -> Vec<String> {
+        self.problems.lock().iter().filter(|(_, seen)| seen.elapsed() < RECENT).map(|(text, _)| text.clone()).collect()
     }
 
     /// Polls `handshake` only while it holds a turn, and after the tasks that are already runnable.
@@ -210,18 +262,26 @@ impl Acceptor {
 
     /// Blocks on the files.
     pub fn reload(&self) {
-        self.status.record(Contents::read(&self.options).and_then(|contents| {
+        self.status.record(Contents::read(&self.settings, self.client_auth).and_then(|(options, contents)| {
             let is_changed = contents != self.loaded.load().contents;
             if is_changed {
-                self.loaded.store(Arc::new(Loaded::new(&self.options, self.client_auth, contents)?));
+                self.loaded.store(Arc::new(Loaded::new(
+                    &options,
+                    self.client_auth,
+                    contents,
+                    self.revocations.clone(),
+                )?));
             }
             Ok(is_changed)
         }));
+        if let Some(revocations) = &self.revocations {
+            revocations.reload(&self.loaded.load().trust.entries);
+        }
         metrics::gauge!("rookery_tls_certificate_expiry_timestamp_seconds", "listener" => self.listener.clone())
             .set(self.loaded.load().expires as f64);
     }
 
-    /// A failed reload, and a certificate that expires soon.
+    /// A failed reload, a certificate that expires soon, and outdated revocation lists.
     pub fn warnings(&self, now: UnixTime) -> Vec<String> {
         let left = self.loaded.load().expires.saturating_sub_unsigned(now.as_secs());
         let expiry = match left {
@@ -232,24 +292,31 @@ impl Acceptor {
         };
         let expiry =
             expiry.map(|when| format!("the certificate of listener {} {when}; replace its keystore", self.listener));
-        self.status.warning().into_iter().chain(expiry).collect()
+        let lists = self.revocations.iter().flat_map(|revocations| revocations.warnings(now));
+        self.status.warning().into_iter().chain(expiry).chain(lists).collect()
     }
 }
 
 #[derive(PartialEq)]
 struct Contents {
+    settings: BTreeMap<&'static str, Secret>,
     keystore: Vec<Content>,
     truststore: Vec<Content>,
 }
 
 impl Contents {
-    fn read(options: &TlsOptions) -> Result<Self, String> {
+    fn read(settings: &RenewableSettings, client_auth: ClientAuth) -> Result<(TlsOptions, Self), String> {
+        let settings = settings.read()?;
+        let mut options = TlsOptions::new(&|name| settings.get(name).filter(|value| !value.is_empty()).cloned())?;
+        options.truststore.take_if(|_| client_auth == ClientAuth::None);
         let read = |store: &Option<Store>| store.as_ref().map_or(Ok(Vec::new()), Store::read);
-        Ok(Self { keystore: read(&options.keystore)?, truststore: read(&options.truststore)? })
+        let contents = Self { settings, keystore: read(&options.keystore)?, truststore: read(&options.truststore)? };
+        Ok((options, contents))
     }
 }
 
 struct Loaded {
+    trust: Arc<Trust>,
     contents: Contents,
     config: Arc<rustls::ServerConfig>,
     /// In seconds since the Unix epoch.
@@ -257,20 +324,28 @@ struct Loaded {
 }
 
 impl Loaded {
-    fn new(options: &TlsOptions, client_auth: ClientAuth, contents: Contents) -> Result<Self, String> {
+    fn new(
+        options: &TlsOptions,
+        client_auth: ClientAuth,
+        contents: Contents,
+        revocations: Option<Arc<Revocations>>,
+    ) -> Result<Self, String> {
         let keystore = options.keystore.as_ref();
         let keystore =
             keystore.ok_or("ssl.keystore.location is not set; `rookery security init` creates certificates")?;
         let identity = keystore.identity(&contents.keystore)?;
+        let entries = options.truststore.as_ref().map(|store| store.trusted(&contents.truststore)).transpose()?;
+        let mut trust = Trust::new(entries.unwrap_or_default());
+        trust.revocations = revocations;
+        let trust = Arc::new(trust);
         let verifier = if client_auth == ClientAuth::None {
             WebPkiClientVerifier::no_client_auth()
         } else {
             // Kafka falls back to the public CAs, any of which could then name a principal.
-            let truststore = options.truststore.as_ref().ok_or("ssl.client.auth needs ssl.truststore.location")?;
-            let trust = Arc::new(Trust::new(truststore.trusted(&contents.truststore)?));
+            options.truststore.as_ref().ok_or("ssl.client.auth needs ssl.truststore.location")?;
             Arc::new(ClientVerifier {
                 issuer_names: trust.issuer_names(),
-                trust,
+                trust: trust.clone(),
                 is_mandatory: client_auth == ClientAuth::Required,
                 algorithms: options.provider.signature_verification_algorithms,
             })
@@ -283,6 +358,6 @@ impl Loaded {
         config.ignore_client_order = true;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Self { contents, config: Arc::new(config), expires: identity.expires })
+        Ok(Self { trust, contents, config: Arc::new(config), expires: identity.expires })
     }
 }

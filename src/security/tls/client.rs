@@ -1,6 +1,7 @@
 //! The client side of TLS, from the `ssl.*` properties of Kafka's Java client or of librdkafka.
 
 use super::options::TlsOptions;
+use super::revocation::Revocations;
 use super::trust::Trust;
 use super::verifier::{self, ServerVerifier};
 use super::{TlsStream, https};
@@ -29,10 +30,14 @@ impl ClientTls {
     /// `get` returns a property. Without a truststore, the system's certificates are trusted.
     pub fn new(get: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         let options = TlsOptions::new(&|name| get(name).filter(|value| !value.is_empty()).map(Secret::from))?;
-        let trust = Arc::new(match &options.truststore {
+        let mut trust = match &options.truststore {
             Some(store) => Trust::new(store.trusted(&store.read()?)?),
             None => Trust::system(),
-        });
+        };
+        if let Some(file) = options.crl {
+            trust.revocations.insert(Revocations::new(file, "a client")).load(&trust.entries)?;
+        }
+        let trust = Arc::new(trust);
         let identity = options.keystore.as_ref().map(|store| store.identity(&store.read()?)).transpose()?;
         let identity = identity.map(|identity| Arc::new(SingleCertAndKey::from(identity.certified)));
         let builder = ClientConfig::builder_with_provider(options.provider.clone());

@@ -5,22 +5,27 @@
 //! | `acceptor` | the server side of one listener: handshakes, reload, expiry |
 //! | `client`, `https` | the client side, for the command line and for JWKS endpoints |
 //! | `unverified` | TLS for the peer port, where the cluster secret replaces certificates |
-//! | `options`, `store` | the settings of both sides; PEM and PKCS12 stores |
+//! | `options` | the settings of both sides |
+//! | `store`, `jks`, `encrypted_key` | PEM, PKCS12, JKS and JCEKS stores |
+//! | `revocation` | revocation lists |
 //! | `trust`, `verifier`, `x509` | what a truststore admits; adapters for rustls and AWS-LC |
 //! | `subject`, `mapping`, `java_pattern` | from a client certificate to a principal |
 //! | `stream` | the encrypted stream and its buffers |
 //! | `authority` | issues certificates for `rookery security` |
 //!
 //! Sessions are never resumed, so every connection is checked against the current truststore and
-//! the current time. A reload affects only later handshakes.
+//! the current time. New stores affect only later handshakes; a revocation closes connections.
 
 mod acceptor;
 pub(crate) mod authority;
 mod client;
+mod encrypted_key;
 mod https;
 mod java_pattern;
+mod jks;
 mod mapping;
 mod options;
+mod revocation;
 mod store;
 mod stream;
 mod subject;

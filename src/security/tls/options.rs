@@ -7,9 +7,12 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use std::sync::Arc;
 
+pub(super) const CRL: &str = "ssl.crl.location";
+
 pub(super) struct TlsOptions {
     pub keystore: Option<Store>,
     pub truststore: Option<Store>,
+    pub crl: Option<Store>,
     pub versions: Vec<&'static SupportedProtocolVersion>,
     pub provider: Arc<CryptoProvider>,
 }
@@ -46,6 +49,7 @@ impl TlsOptions {
         Ok(Self {
             keystore: store("ssl.keystore.location", &key_parts, "ssl.keystore.password", get("ssl.key.password"))?,
             truststore: store("ssl.truststore.location", &trust_parts, "ssl.truststore.password", None)?,
+            crl: input(CRL).map(|input| Store { inputs: vec![input], password: None, key_password: None }),
             versions,
             provider: Arc::new(provider),
         })

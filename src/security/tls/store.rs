@@ -1,10 +1,11 @@
-//! Reads keys and certificates from PEM and PKCS12 stores. Errors never quote their content.
+//! Reads keys and certificates from PEM, PKCS12, JKS and JCEKS stores, and never quotes them.
 //!
 //! The content decides the format: `ssl.keystore.type` defaults to JKS, while `keytool` has written
 //! PKCS12 since Java 9, also into files named `.jks`.
 
 use super::subject::distinguished_name;
 use super::x509::Certificate;
+use super::{encrypted_key, jks};
 use crate::config::{Secret, text};
 use crate::security::reload::{self, Content};
 use base64::Engine;
@@ -45,11 +46,17 @@ pub(super) struct Identity {
     pub expires: i64,
 }
 
+enum Key {
+    Plain(PrivateKeyDer<'static>),
+    /// A truststore may hold keys whose password is not configured.
+    Encrypted(Vec<u8>),
+}
+
 #[derive(Default)]
 struct Entries {
-    keys: Vec<PrivateKeyDer<'static>>,
+    keys: Vec<Key>,
     certificates: Vec<CertificateDer<'static>>,
-    /// Issuers that a PKCS12 store holds only for a key's chain. Java does not trust them either.
+    /// Issuers that a store holds only for a key's chain. Java does not trust them either.
     untrusted: Vec<CertificateDer<'static>>,
 }
 
@@ -63,9 +70,17 @@ impl Store {
         self.inputs.iter().map(read).collect()
     }
 
-    /// The first key, with a chain that is valid now.
+    /// The first key that has a chain that is valid now.
     pub fn identity(&self, contents: &[Content]) -> Result<Identity, String> {
-        self.decode(contents).and_then(Entries::into_identity).map_err(|why| self.error(&why))
+        let entries = self.decode(contents).map_err(|why| self.error(&why))?;
+        let mut first_error = None;
+        for key in &entries.keys {
+            match entries.identity(key, self.key_password.as_ref().or(self.password.as_ref())) {
+                Ok(identity) => return Ok(identity),
+                Err(why) => first_error = first_error.or(Some(why)),
+            }
+        }
+        Err(self.error(first_error.as_deref().unwrap_or("it has no private key")))
     }
 
     pub fn trusted(&self, contents: &[Content]) -> Result<Vec<Certificate>, String> {
@@ -74,7 +89,21 @@ impl Store {
         parsed.filter(|all| !all.is_empty()).ok_or_else(|| self.error("it has no certificate, or a malformed one"))
     }
 
-    fn error(&self, why: &str) -> String {
+    /// The DER of each list in a PEM or DER file.
+    pub fn revocation_lists(&self, contents: &[Content]) -> Result<Vec<Vec<u8>>, String> {
+        let mut lists = Vec::new();
+        for content in contents {
+            if let [0x30, 0x81..=0x84, ..] = content[..] {
+                lists.push(content.to_vec());
+                continue;
+            }
+            let blocks = pem_blocks(content).map_err(|why| self.error(why))?;
+            lists.extend(blocks.into_iter().filter(|(label, _)| label == "X509 CRL").map(|(_, der)| der));
+        }
+        if lists.is_empty() { Err(self.error("it has no revocation list in PEM or DER")) } else { Ok(lists) }
+    }
+
+    pub fn error(&self, why: &str) -> String {
         let name = |input: &Input| match input.path() {
             Some(path) => format!("{} = {path}", input.setting),
             None => input.setting.to_owned(),
@@ -87,13 +116,11 @@ impl Store {
         for content in contents {
             match content[..] {
                 [0xFE, 0xED, 0xFE, 0xED, ..] | [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
-                    return Err("the JKS format is not supported; convert the store with `keytool -importkeystore \
-                                -srckeystore OLD -destkeystore NEW -deststoretype pkcs12`"
-                        .to_owned());
+                    entries.add_jks(content, self.password.as_ref())?;
                 }
                 // A long ASN.1 sequence, which no text begins with.
                 [0x30, 0x80..=0x84, ..] => entries.add_pkcs12(content, self.password.as_ref())?,
-                _ => entries.add_pem(&text::decode(content), self.key_password.as_ref())?,
+                _ => entries.add_pem(content)?,
             }
         }
         Ok(entries)
@@ -105,7 +132,8 @@ impl Entries {
         let archive = Pkcs12Archive::from_pkcs12(content, password.map_or("", Secret::expose)).map_err(|error| {
             format!("the password is wrong, the key has another password, or this is no valid PKCS12 store ({error})")
         })?;
-        self.keys.extend(archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())));
+        self.keys
+            .extend(archive.keys.iter().map(|bag| Key::Plain(PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()))));
         for bag in &archive.certs {
             // OpenSSL marks no certificate as trusted.
             let is_trusted = bag.trusted || bag.local_key_id.is_some() || archive.keys.is_empty();
@@ -115,36 +143,40 @@ impl Entries {
         Ok(())
     }
 
-    /// Line breaks are optional, because a properties file joins continued lines.
-    fn add_pem(&mut self, text: &str, password: Option<&Secret>) -> Result<(), String> {
-        const MALFORMED: &str = "a PEM block is incomplete or malformed";
-        if !text.contains(PEM_BEGIN) {
-            return Err("it is neither PEM nor PKCS12".to_owned());
+    fn add_jks(&mut self, content: &[u8], password: Option<&Secret>) -> Result<(), String> {
+        for entry in jks::parse(content, password)? {
+            self.keys.extend(entry.key.map(|der| Key::Encrypted(der.to_vec())));
+            let mut chain = entry.chain.iter().map(|der| CertificateDer::from(der.to_vec()));
+            self.certificates.extend(chain.next());
+            self.untrusted.extend(chain);
         }
-        for block in text.split(PEM_BEGIN).skip(1) {
-            let (label, rest) = block.split_once("-----").ok_or(MALFORMED)?;
-            let (body, _) = rest.split_once("-----END ").ok_or(MALFORMED)?;
-            if body.contains("DEK-Info") {
-                return Err(
-                    "the key uses OpenSSL's legacy encryption; convert it with `openssl pkcs8 -topk8`".to_owned()
-                );
-            }
-            let der = BASE64_STANDARD.decode(body.split_whitespace().collect::<String>()).map_err(|_| MALFORMED)?;
-            match label {
+        Ok(())
+    }
+
+    fn add_pem(&mut self, content: &[u8]) -> Result<(), String> {
+        let blocks = pem_blocks(content)?;
+        if blocks.is_empty() {
+            return Err("it is neither PEM nor PKCS12 nor JKS".to_owned());
+        }
+        for (label, der) in blocks {
+            match label.as_str() {
                 "CERTIFICATE" => self.certificates.push(der.into()),
-                "PRIVATE KEY" => self.keys.push(PrivateKeyDer::Pkcs8(der.into())),
-                "RSA PRIVATE KEY" => self.keys.push(PrivateKeyDer::Pkcs1(der.into())),
-                "EC PRIVATE KEY" => self.keys.push(PrivateKeyDer::Sec1(der.into())),
-                "ENCRYPTED PRIVATE KEY" => self.keys.push(decrypt(&der, password)?),
-                "X509 CRL" => return Err("certificate revocation lists are not supported".to_owned()),
+                "PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Pkcs8(der.into()))),
+                "RSA PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Pkcs1(der.into()))),
+                "EC PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Sec1(der.into()))),
+                "ENCRYPTED PRIVATE KEY" => self.keys.push(Key::Encrypted(der)),
+                "X509 CRL" => return Err("move its revocation list to the file in ssl.crl.location".to_owned()),
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn into_identity(self) -> Result<Identity, String> {
-        let key = self.keys.into_iter().next().ok_or("it has no private key")?;
+    fn identity(&self, key: &Key, password: Option<&Secret>) -> Result<Identity, String> {
+        let key = match key {
+            Key::Plain(key) => key.clone_key(),
+            Key::Encrypted(der) => encrypted_key::decrypt(der, password)?,
+        };
         let signer = any_supported_type(&key)
             .map_err(|_| "the private key must be RSA (2048 to 8192 bits), ECDSA (P-256, P-384, P-521) or Ed25519")?;
         let all = self.untrusted.iter().chain(&self.certificates);
@@ -178,12 +210,21 @@ impl Entries {
     }
 }
 
-fn decrypt(der: &[u8], password: Option<&Secret>) -> Result<PrivateKeyDer<'static>, &'static str> {
-    let password = password.ok_or("the key is encrypted, and ssl.key.password is not set")?;
-    let key = pkcs8::EncryptedPrivateKeyInfoRef::try_from(der).and_then(|key| key.decrypt(password.expose()));
-    let key = key
-        .map_err(|_| "ssl.key.password is wrong, or the key does not use PBES2 (`openssl pkcs8 -topk8 -v2 aes256`)")?;
-    Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into()))
+/// The label and the DER of each block. Line breaks are optional, because a properties file joins
+/// continued lines.
+fn pem_blocks(content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static str> {
+    const MALFORMED: &str = "a PEM block is incomplete or malformed";
+    let mut blocks = Vec::new();
+    for block in text::decode(content).split(PEM_BEGIN).skip(1) {
+        let (label, rest) = block.split_once("-----").ok_or(MALFORMED)?;
+        let (body, _) = rest.split_once("-----END ").ok_or(MALFORMED)?;
+        if body.contains("DEK-Info") {
+            return Err("the key uses OpenSSL's legacy encryption; convert it with `openssl pkcs8 -topk8`");
+        }
+        let der = BASE64_STANDARD.decode(body.split_whitespace().collect::<String>()).map_err(|_| MALFORMED)?;
+        blocks.push((label.to_owned(), der));
+    }
+    Ok(blocks)
 }
 
 pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, &'static str> {

@@ -5,11 +5,13 @@
 //! number of them. Vectored writes are packed into full records and sent together.
 
 use bytes::{Buf, BytesMut};
+use futures_util::task::AtomicWaker;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -44,6 +46,15 @@ impl TlsStream {
         Ok(Self(Box::new(stream.into())))
     }
 
+    /// A handle that lives as long as the stream.
+    pub(super) fn closer(&mut self) -> Weak<Closer> {
+        Arc::downgrade(self.0.get_mut().0.closer.get_or_insert_default())
+    }
+
+    fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
+        self.0.get_ref().0.check_open(cx)
+    }
+
     /// A value that only the two ends of this connection share (RFC 9266).
     pub fn channel_binding(&self) -> io::Result<[u8; 32]> {
         const LABEL: &[u8] = b"EXPORTER-Channel-Binding";
@@ -57,6 +68,7 @@ impl TlsStream {
 
 impl AsyncRead for TlsStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.check_open(cx)?;
         // Many clients close without `close_notify`. The length of each message reveals truncation.
         match ready!(Pin::new(&mut self.0).poll_read(cx, out)) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
@@ -65,8 +77,23 @@ impl AsyncRead for TlsStream {
     }
 }
 
+/// Makes every further read and write of a stream fail, and wakes its task.
+#[derive(Debug, Default)]
+pub(super) struct Closer {
+    is_closed: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl Closer {
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+}
+
 #[derive(Debug)]
 struct Socket {
+    closer: Option<Arc<Closer>>,
     tcp: TcpStream,
     /// Whether the last read filled its buffer, so that more bytes are probably waiting.
     is_busy: bool,
@@ -75,7 +102,16 @@ struct Socket {
 
 impl Socket {
     fn new(tcp: TcpStream) -> Self {
-        Self { tcp, is_busy: false, ahead: None }
+        Self { tcp, is_busy: false, ahead: None, closer: None }
+    }
+
+    fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
+        let Some(closer) = &self.closer else { return Ok(()) };
+        closer.waker.register(cx.waker());
+        match closer.is_closed.load(Ordering::Acquire) {
+            true => Err(io::ErrorKind::ConnectionAborted.into()),
+            false => Ok(()),
+        }
     }
 }
 
@@ -109,6 +145,7 @@ macro_rules! forward_writes {
     ($wrapper:ty, $field:tt) => {
         impl AsyncWrite for $wrapper {
             fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+                self.check_open(cx)?;
                 Pin::new(&mut self.$field).poll_write(cx, bytes)
             }
 
@@ -117,6 +154,7 @@ macro_rules! forward_writes {
                 cx: &mut Context<'_>,
                 slices: &[IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
+                self.check_open(cx)?;
                 Pin::new(&mut self.$field).poll_write_vectored(cx, slices)
             }
 

@@ -1,5 +1,7 @@
 //! TLS between a listener and a client, over loopback.
 
+mod certificates;
+mod revocation;
 mod vouching;
 
 use super::authority::Authority;
@@ -127,6 +129,11 @@ async fn stores_from_keytool_and_openssl_work() {
         ("openssl.p12", "openssl-trust.p12"),
         ("openssl-legacy.p12", "openssl-trust.p12"),
         ("encrypted.pem", "openssl-trust.p12"),
+        ("keytool.jks", "keytool-trust.jks"),
+        ("keytool.jceks", "keytool.jceks"),
+        ("PBE-SHA1-3DES.pem", "keytool-trust.jks"),
+        ("PBE-SHA1-RC2-128.pem", "keytool-trust.jks"),
+        ("PBE-MD5-DES.pem", "keytool-trust.jks"),
     ] {
         let [keys, trust] = [keys, trust].map(fixture);
         let passwords =
@@ -175,7 +182,12 @@ fn unusable_settings_are_refused_without_showing_a_secret() {
         (&[(KEY, &own.server), REQUIRED], "needs ssl.truststore.location"),
         (&[(KEYSTORE, key)], "no certificate matches"),
         (&[(KEYSTORE, &fixture("missing"))], "cannot be read"),
-        (&[(KEYSTORE, &fixture("keytool-trust.jks"))], "keytool -importkeystore"),
+        (&[(KEYSTORE, &fixture("keytool-trust.jks"))], "no private key"),
+        (&[(KEYSTORE, &fixture("keytool.jks")), ("ssl.keystore.password", "hunter3")], "password is wrong"),
+        (&[(KEYSTORE, &fixture("keytool.jks")), ("ssl.key.password", "hunter3")], "ssl.key.password is wrong"),
+        (&[(KEYSTORE, &fixture("keytool.jceks")), ("ssl.key.password", "hunter3")], "ssl.key.password is wrong"),
+        (&[(KEY, &own.server), (options::CRL, "a")], "a listener with ssl.client.auth"),
+        (&[(KEY, &own.server), (TRUSTED, &own.ca), REQUIRED, (options::CRL, &own.ca)], "no revocation list"),
         (&[(KEYSTORE, &fixture("openssl.p12")), ("ssl.keystore.password", "hunter3")], "password is wrong"),
         (&[(KEYSTORE, &fixture("encrypted.pem")), ("ssl.key.password", "hunter3")], "password is wrong"),
         (&[("ssl.client.auth", "true")], "`required`"),
@@ -261,4 +273,53 @@ fn a_pem_file_in_utf16_is_read() {
     let pem = format!("\u{feff}{}", pki().server.replace('\n', "\r\n"));
     std::fs::write(&file, pem.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
     assert_eq!(listener(&[(KEYSTORE, file.path().to_str().unwrap())]).err(), None);
+}
+
+#[test]
+fn a_truncated_or_damaged_jks_store_never_panics() {
+    let intact = std::fs::read(fixture("keytool.jks")).unwrap();
+    assert_eq!(jks::parse(&intact, None).unwrap()[0].chain.len(), 2);
+    for at in 0..intact.len() {
+        assert!(jks::parse(&intact[..at], None).is_err());
+        let mut damaged = intact.clone();
+        damaged[at] ^= 0xFF;
+        assert!(jks::parse(&damaged, Some(&"hunter2".into())).is_err());
+        let _ = jks::parse(&damaged, None);
+    }
+}
+
+#[tokio::test]
+async fn a_key_whose_certificate_has_expired_is_skipped() {
+    let own = pki();
+    let acceptor = listener(&[(KEY, &(own.expired + &own.server))]).unwrap();
+    assert_eq!(user(&acceptor, &[(TRUSTED, &own.ca)]).await, "anonymous");
+}
+
+#[tokio::test]
+async fn separate_key_and_certificate_files_renew_once_both_match() {
+    let [old, new] = [pki(), pki()];
+    let directory = tempfile::tempdir().unwrap();
+    let [key, chain] = ["tls.key", "tls.crt"].map(|name| directory.path().join(name).display().to_string());
+    let reference = |name: &str| format!("${{dir:{}:{name}}}", directory.path().display());
+    for settings in [
+        &[("ssl.key.location", key.as_str()), ("ssl.certificate.location", &chain)][..],
+        &[
+            ("config.providers", "dir"),
+            ("config.providers.dir.class", "org.apache.kafka.common.config.provider.DirectoryConfigProvider"),
+            ("listener.name.ssl.ssl.keystore.key", &reference("tls.key")),
+            ("ssl.keystore.certificate.chain", &reference("tls.crt")),
+        ],
+    ] {
+        std::fs::write(&key, split(&old.server).0).unwrap();
+        std::fs::write(&chain, split(&old.server).1).unwrap();
+        let acceptor = listener(settings).unwrap();
+        for (file, content, served, warnings) in
+            [(&key, split(&new.server).0, &old, 1), (&chain, split(&new.server).1, &new, 0)]
+        {
+            std::fs::write(file, content).unwrap();
+            acceptor.reload();
+            assert_eq!(user(&acceptor, &[(TRUSTED, &served.ca)]).await, "anonymous");
+            assert_eq!(acceptor.warnings(UnixTime::now()).len(), warnings);
+        }
+    }
 }

@@ -9,6 +9,7 @@
 //! the stricter rules of the web apply to them: no SHA-1, no host name in the CN, and an
 //! intermediate CA's extended key usage limits what it issues.
 
+use super::revocation::Revocations;
 use super::store;
 use super::subject::distinguished_name;
 use super::x509::{self, Certificate, PathError};
@@ -16,6 +17,7 @@ use aws_lc_sys as lc;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use x509_parser::extensions::ParsedExtension;
 
 /// Further certificates from a peer are ignored. Java has the same limit.
@@ -52,17 +54,24 @@ pub(super) struct Refusal {
     pub message: String,
 }
 
+impl From<Refusal> for std::io::Error {
+    fn from(refusal: Refusal) -> Self {
+        Self::new(std::io::ErrorKind::InvalidData, refusal)
+    }
+}
+
 /// A refusal's kind and cause, and the certificate of the chain that has the fault.
 struct Fault<'a>(CertificateError, String, &'a Certificate);
 
 pub(super) struct Trust {
-    entries: Vec<Certificate>,
+    pub entries: Vec<Certificate>,
+    pub revocations: Option<Arc<Revocations>>,
     is_system: bool,
 }
 
 impl Trust {
     pub fn new(entries: Vec<Certificate>) -> Self {
-        Self { entries, is_system: false }
+        Self { entries, revocations: None, is_system: false }
     }
 
     /// Leaves out malformed certificates.
@@ -109,7 +118,24 @@ impl Trust {
             let cause = format!("it is not valid for the host {:?}", host.to_str());
             return Err(refuse(CertificateError::NotValidForName, &cause));
         }
-        Ok(path.iter().map(|certificate| certificate.der.clone()).collect())
+        let mut path: Vec<_> = path.iter().map(|certificate| certificate.der.clone()).collect();
+        if let Some(revocations) = &self.revocations {
+            self.add_trusted_issuers(&mut path);
+            revocations.check(&path)?;
+        }
+        Ok(path)
+    }
+
+    /// A path ends at any entry, but the revocation of an entry above that one must count too.
+    fn add_trusted_issuers(&self, path: &mut Vec<CertificateDer<'static>>) {
+        while let Some(last) = self.entries.iter().find(|entry| Some(&entry.der) == path.last())
+            && !last.names_as_issuer(last)
+            && let Some(issuer) =
+                self.entries.iter().find(|entry| last.names_as_issuer(entry) && last.is_signed_by(entry))
+            && !path.contains(&issuer.der)
+        {
+            path.push(issuer.der.clone());
+        }
     }
 
     fn path<'a>(

@@ -31,7 +31,7 @@ pub(super) fn observe_blocking<T>(handshake: impl FnOnce() -> io::Result<T>) -> 
 }
 
 fn with_outcome<T>(result: io::Result<T>) -> io::Result<(T, VerifiedPath)> {
-    let path = OUTCOME.with(Cell::take).transpose().map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+    let path = OUTCOME.with(Cell::take).transpose()?;
     Ok((result?, path.unwrap_or_default()))
 }
 

@@ -79,6 +79,11 @@ impl Certificate {
         unsafe { lc::X509_get0_pubkey(self.x509.0) }
     }
 
+    pub fn is_signed_by(&self, issuer: &Self) -> bool {
+        // SAFETY: both objects are alive, and the key is not null.
+        !issuer.key().is_null() && unsafe { lc::X509_verify(self.x509.0, issuer.key()) == 1 }
+    }
+
     pub fn has_strong_key(&self) -> bool {
         let key = self.key();
         // SAFETY: the key is alive and not null.
@@ -112,6 +117,38 @@ impl Certificate {
             ServerName::IpAddress(IpAddr::V6(address)) => has_address(address.as_ref()),
             _ => false,
         }
+    }
+}
+
+/// A certificate revocation list.
+pub(super) struct Crl(Owned<lc::X509_CRL>);
+
+// SAFETY: see the module doc.
+unsafe impl Send for Crl {}
+// SAFETY: see the module doc.
+unsafe impl Sync for Crl {}
+
+impl Crl {
+    pub fn parse(der: &[u8]) -> Option<Self> {
+        // SAFETY: the functions belong to the type.
+        unsafe { Owned::parse(der, lc::d2i_X509_CRL, lc::X509_CRL_free) }.map(Self)
+    }
+
+    pub fn names_as_issuer(&self, other: &Certificate) -> bool {
+        // SAFETY: both objects are alive and have these names.
+        unsafe { lc::X509_NAME_cmp(lc::X509_CRL_get_issuer(self.0.0), lc::X509_get_subject_name(other.x509.0)) == 0 }
+    }
+
+    pub fn is_signed_by(&self, issuer: &Certificate) -> bool {
+        // SAFETY: both objects are alive, and the key is not null.
+        !issuer.key().is_null() && unsafe { lc::X509_CRL_verify(self.0.0, issuer.key()) == 1 }
+    }
+
+    /// Compares the issuer's name and the serial number.
+    pub fn lists(&self, certificate: &Certificate) -> bool {
+        let mut entry = null_mut();
+        // SAFETY: both objects are alive. The list owns `entry`.
+        unsafe { lc::X509_CRL_get0_by_cert(self.0.0, &raw mut entry, certificate.x509.0) != 0 }
     }
 }
 

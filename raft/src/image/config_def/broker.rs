@@ -40,7 +40,7 @@ pub(super) const TIERED: &str = "there is no tiered storage";
 const TLS: &str = "TLS is provided by rustls, not by a JVM";
 const TLS_PLUGIN: &str = "there is no JVM; a TLS listener refuses to start with a value other than the default";
 const RELOADED: &str = "a reloaded certificate may have any subject and host names";
-const STORE_TYPE: &str = "PEM and PKCS12 are recognized by their content";
+const STORE_TYPE: &str = "PEM, PKCS12, JKS and JCEKS are recognized by their content";
 const TRANSACTION_TIMERS: &str = "each transactional id has its own timer";
 const UNENFORCED: &str = "not enforced, so the node refuses to start with any value but the default";
 
@@ -349,12 +349,12 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", Does("allowed TLS versions: TLSv1.2, TLSv1.3 or both")),
     fixed("ssl.endpoint.identification.algorithm", Text, "https", Nothing("nodes authenticate each other with cluster.secret.file")),
     fixed("ssl.engine.factory.class", Class, "", Nothing(TLS_PLUGIN)),
-    fixed("ssl.key.password", Password, "", Does("password of an encrypted PEM key")),
+    fixed("ssl.key.password", Password, "", Does("password of the key in a PEM or JKS keystore")),
     fixed("ssl.keymanager.algorithm", Text, "SunX509", Nothing(TLS)),
     fixed("ssl.keystore.certificate.chain", Password, "", Does("certificate chain as PEM text, instead of `ssl.keystore.location`")),
     fixed("ssl.keystore.key", Password, "", Does("private key as PEM text, instead of `ssl.keystore.location`")),
-    fixed("ssl.keystore.location", Text, "", Does("PEM or PKCS12 file with the private key and its certificate chain; it is reloaded when it changes")),
-    fixed("ssl.keystore.password", Password, "", Does("password of a PKCS12 keystore")),
+    fixed("ssl.keystore.location", Text, "", Does("PEM, PKCS12 or JKS file with the private key and its certificate chain; it is reloaded when it changes")),
+    fixed("ssl.keystore.password", Password, "", Does("password of a PKCS12 or JKS keystore")),
     fixed("ssl.keystore.type", Text, "JKS", Nothing(STORE_TYPE)),
     fixed("ssl.principal.mapping.rules", Text, "DEFAULT", Does("rules that map the subject of a client certificate to a user name")),
     fixed("ssl.protocol", Text, "TLSv1.3", Nothing("ssl.enabled.protocols selects the TLS versions")),
@@ -362,8 +362,8 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     fixed("ssl.secure.random.implementation", Text, "", Nothing(TLS)),
     fixed("ssl.trustmanager.algorithm", Text, "PKIX", Nothing(TLS)),
     fixed("ssl.truststore.certificates", Password, "", Does("CAs of client certificates as PEM text, instead of `ssl.truststore.location`")),
-    fixed("ssl.truststore.location", Text, "", Does("PEM or PKCS12 file with the CAs of client certificates; it is reloaded when it changes")),
-    fixed("ssl.truststore.password", Password, "", Does("password of a PKCS12 truststore")),
+    fixed("ssl.truststore.location", Text, "", Does("PEM, PKCS12 or JKS file with the CAs of client certificates; it is reloaded when it changes")),
+    fixed("ssl.truststore.password", Password, "", Does("password of a PKCS12 or JKS truststore")),
     fixed("ssl.truststore.type", Text, "JKS", Nothing(STORE_TYPE)),
     fixed("telemetry.max.bytes", Int(1, INT), "1048576", Nothing(TELEMETRY)),
     fixed("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT), "10000", Nothing(TRANSACTION_TIMERS)),
