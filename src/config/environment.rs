@@ -28,7 +28,7 @@ pub(super) fn kafka_config_name(variable: &str) -> Option<String> {
     }
     if config_def::definition(ConfigResourceType::Broker, &name).is_some()
         || security::is_conditional(&name)
-        || scope::overridden(&name).is_some_and(|_| name.starts_with("listener."))
+        || name.starts_with("listener.name.")
     {
         return Some(name);
     }

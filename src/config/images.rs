@@ -71,11 +71,12 @@ fn read_value(variable: &str, path: &Path) -> Result<Secret, ConfigError> {
     Ok(text.expose().trim_end_matches('\n').into())
 }
 
-/// Sets `key`, unless a flag or a variable of its own has set it.
+/// Sets `key`, unless a flag, a `KAFKA_CFG_*` or a `ROOKERY_*` variable has set it.
 fn supply(s: &mut Settings, key: &str, value: &str, variable: &str) -> Result<(), ConfigError> {
     match s.source_of(key) {
-        Source::Default | Source::File(_) => s.set(key, value, Source::Environment(variable.to_owned())),
-        Source::Environment(_) | Source::Flag(_) => Ok(()),
+        Source::Flag(_) => Ok(()),
+        Source::Environment(other) if other.starts_with("KAFKA_CFG_") || other.starts_with("ROOKERY_") => Ok(()),
+        _ => s.set(key, value, Source::Environment(variable.to_owned())),
     }
 }
 
@@ -98,6 +99,14 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
         s.replace("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
     }
     bitnami_client_auth(s)
+}
+
+/// For a node that secures no clients.
+pub(super) fn warn_of_unused(s: &mut Settings) {
+    let names = s.variables.keys().map(String::as_str).filter(|name| reads(name)).collect::<Vec<_>>().join(", ");
+    if !names.is_empty() {
+        s.warn(format!("no listener is secured, so these variables have no effect: {names}"));
+    }
 }
 
 /// Where the script reads a variable, it overrides `KAFKA_SSL_KEYSTORE_LOCATION` and the like.

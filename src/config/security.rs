@@ -108,6 +108,8 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     if s.secures_clients() {
         images::apply_users(s)?;
         jvm::apply(s)?;
+    } else {
+        images::warn_of_unused(s);
     }
     unenforced::check(s)?;
     if s.peer_mode()? == PeerMode::Require { Ok(()) } else { check_nodes_use_plaintext(s) }

@@ -57,8 +57,10 @@ const RESTRICTIONS: &[&str] = &[
 /// The beginnings of names that mean one of the [`RESTRICTIONS`] but are too far from it for a typo.
 const SYNONYMS: &[(&str, &str)] = &[
     ("authorizer.class", AUTHORIZER),
+    ("cluster.secret", "cluster.secret.file"),
     ("confluent.security.event.logger.enable", "audit.log.enable"),
     ("http.auth", "http.authentication"),
+    ("http.tls.enable", "http.ssl.enable"),
     ("ssl.client.auth", CLIENT_AUTH),
 ];
 
@@ -192,13 +194,15 @@ fn unknown_restriction(s: &Settings, key: &str) -> Option<String> {
         let nearest = || definitions::nearest(name).filter(|meant| is_restriction(meant) && !meant.contains(".crl."));
         let meant = synonym.or_else(nearest)?;
         let full = format!("{prefix}{meant}");
-        match *s.source_of(&full) {
-            Source::Default if at > 0 && scope::overridden(&full).is_none() => {
-                Some(format!("{meant} does not take this prefix"))
-            }
-            Source::Default if full == key => Some(format!("the name is {full}, or {}", variable_of(&full))),
-            Source::Default => Some(format!("the setting is named {full}")),
-            _ => None,
+        let value = s.scoped.get(&full).map(|entry| entry.value.expose());
+        if value.or_else(|| s.is_set(&full).then(|| s.text(&full))).is_some_and(is_on) {
+            None
+        } else if at > 0 && scope::overridden(&full).is_none() {
+            Some(format!("{meant} does not take this prefix"))
+        } else if full == key {
+            Some(format!("the name is {full}, or {}", variable_of(&full)))
+        } else {
+            Some(format!("the setting is named {full}"))
         }
     })
 }
