@@ -302,12 +302,15 @@ impl Callers {
         let Some(services) = self.services.as_ref().filter(|_| !self.has_caught_up.load(Ordering::Relaxed)) else {
             return false;
         };
-        let enforces = services.security.http.authentication == HttpAuthentication::Required
-            || self.authorizer().is_some_and(|authorizer| authorizer.is_enforcing());
-        let is_outdated =
-            enforces && !services.envelopes.is_local_broker_serving() && !self.view.not_ready().is_empty();
-        self.has_caught_up.fetch_or(!is_outdated, Ordering::Relaxed);
-        is_outdated
+        if services.envelopes.is_local_broker_serving() || self.view.not_ready().is_empty() {
+            self.has_caught_up.store(true, Ordering::Relaxed);
+            return false;
+        }
+        // Without metadata, a node of a secured cluster cannot know what the others enforce.
+        let is_uninformed = services.security.secret.is_some() && self.view.image().cluster.formation().is_none();
+        is_uninformed
+            || services.security.http.authentication == HttpAuthentication::Required
+            || self.authorizer().is_some_and(|authorizer| authorizer.is_enforcing())
     }
 
     fn authorizer(&self) -> Option<Arc<Authorizer>> {

@@ -53,7 +53,7 @@ pub(crate) struct Security {
     pub secret: Option<Arc<ClusterSecret>>,
     pub peer_mode: PeerMode,
     pub sasl: Arc<sasl::Sasl>,
-    /// Decides about this broker's partitions, groups and transactions.
+    /// Decides about the producers and consumers of this broker's partitions and groups.
     pub authorizer: Option<Arc<acl::Authorizer>>,
     /// Decides about everything else.
     pub cluster_authorizer: Arc<acl::ClusterAuthorizer>,

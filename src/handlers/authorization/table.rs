@@ -118,37 +118,14 @@ rules! {
     }
 }
 
-/// Whether the API changes the cluster's metadata, or shows more of it than clients need to produce
-/// and consume. The strictest settings of all nodes then apply. No in-order API may be listed.
+/// Whether the strictest settings of all nodes apply. Only producers and consumers that use this
+/// broker's own partitions and groups are exempt. Transactions reach other brokers' partitions.
 pub(super) fn is_cluster_wide(api: ApiKey) -> bool {
     use ApiKey::*;
-    matches!(
-        api,
-        AddRaftVoter
-            | AlterClientQuotas
-            | AlterConfigs
-            | AlterPartitionReassignments
-            | AlterUserScramCredentials
-            | CreateAcls
-            | CreateDelegationToken
-            | CreatePartitions
-            | CreateTopics
-            | DeleteAcls
-            | DeleteTopics
-            | DescribeAcls
-            | DescribeClientQuotas
-            | DescribeConfigs
-            | DescribeDelegationToken
-            | DescribeQuorum
-            | DescribeUserScramCredentials
-            | ElectLeaders
-            | ExpireDelegationToken
-            | IncrementalAlterConfigs
-            | ListConfigResources
-            | ListPartitionReassignments
-            | RemoveRaftVoter
-            | RenewDelegationToken
-            | UnregisterBroker
-            | UpdateFeatures
-    )
+    let is_discovery = matches!(api, ApiVersions | SaslHandshake | SaslAuthenticate | Metadata | FindCoordinator);
+    let is_for_leader =
+        matches!(api, Produce | Fetch | ListOffsets | OffsetForLeaderEpoch | ShareFetch | ShareAcknowledge);
+    let is_from_member = matches!(api, JoinGroup | SyncGroup | Heartbeat | LeaveGroup | OffsetCommit | OffsetFetch)
+        || matches!(api, ConsumerGroupHeartbeat | ShareGroupHeartbeat | StreamsGroupHeartbeat);
+    !(is_discovery || is_for_leader || is_from_member)
 }

@@ -10,7 +10,8 @@
 //! 2. A problem with the topic is an error, so the caller keeps the record. Kafka drops it.
 //! 3. A record that no retry could copy, because it is deleted or too large, becomes a reference:
 //!    headers only, one of which gives the reason. So it does not hold up the others.
-//! 4. A dead letter is written only while the principal that configured it may read the source.
+//! 4. A dead letter is written only while the principal that configured it may read the source
+//!    and write the dead-letter topic.
 
 mod copy;
 mod origin;

@@ -8,9 +8,10 @@ use crate::share::dead_letter::DeadLetters;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::record::AclOperation::Read;
+use rookery_raft::record::AclOperation::{Read, Write};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, DeadLetterOwner};
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 impl LocalBroker {
@@ -45,7 +46,7 @@ impl LocalBroker {
         Ok(())
     }
 
-    /// Checks that the group's [`DeadLetterOwner`], if it has one, may read the topic `source`.
+    /// Checks that the group's [`DeadLetterOwner`], if it has one, could copy the records itself.
     pub(in crate::share) fn authorize_dead_letters(&self, letters: &DeadLetters, source: &str) -> Result<(), RpcError> {
         let image = self.broker.image();
         let Some(authorizer) = self.authorizer(&image).filter(|authorizer| authorizer.is_enforcing()) else {
@@ -60,18 +61,20 @@ impl LocalBroker {
             return Err(RpcError::new(ErrorCode::InvalidConfig, "the group's dead-letter configs have just changed"));
         }
         let Some(owner) = image.cluster.dead_letter_owner(&letters.group) else { return Ok(()) };
-        let may_read =
-            Principal::parse(&owner.principal).zip(owner.host.parse().ok()).is_some_and(|(principal, host)| {
-                authorizer.decide(&image.acls, &principal, host, Action::topic(Read, source)).is_allowed()
+        let client = Principal::parse(&owner.principal).zip(owner.host.parse::<IpAddr>().ok());
+        for (operation, topic) in [(Read, source), (Write, &*letters.topic)] {
+            let is_allowed = client.as_ref().is_some_and(|(principal, host)| {
+                authorizer.decide(&image.acls, principal, *host, Action::topic(operation, topic)).is_allowed()
             });
-        if may_read {
-            return Ok(());
+            if !is_allowed {
+                let message = format!(
+                    "{} configured it and lacks {operation:?} on topic `{topic}`; grant that, or set {} again",
+                    owner.principal,
+                    DeadLetterOwner::TOPIC_CONFIG
+                );
+                return Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message));
+            }
         }
-        let message = format!(
-            "{} configured it and lacks Read on topic `{source}`; grant that, or set {} as a user who has it",
-            owner.principal,
-            DeadLetterOwner::TOPIC_CONFIG
-        );
-        Err(RpcError::new(ErrorCode::TopicAuthorizationFailed, message))
+        Ok(())
     }
 }

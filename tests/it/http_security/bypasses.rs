@@ -111,6 +111,10 @@ fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
     alice.ok("DELETE", &config("copy.record.enable"), "");
     reject();
     await_refusal(&cluster);
+    admin.grant(&["READ:TOPIC:jobs"]);
+    cluster.until("the owner also needs Write", || {
+        admin.get("/admin/v1/why/groups/jobs").to_string().contains("lacks Write").then_some(())
+    });
     admin.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     cluster.until("setting the same topic approves it", || (count("dlq.jobs") == 2).then_some(()));
 }

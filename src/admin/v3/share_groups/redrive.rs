@@ -221,12 +221,14 @@ impl Step {
 
     /// Reads the source, which compaction may have removed and an unclean election replaced.
     async fn choose(&self, reader: &mut RecordReader<'_>, origin: &Origin) -> Result<Action, Problem> {
-        // Any producer of the dead-letter topic can write an origin.
-        authorize_read(&self.caller, &origin.topic)?;
+        let id = TopicPartition { topic: origin.topic.as_str().into(), partition: origin.partition };
+        // Any producer of the dead-letter topic can write an origin. A false one can be skipped.
+        if !self.skip || self.consumed.contains(&id) {
+            authorize_read(&self.caller, &origin.topic)?;
+        }
         if self.skip {
             return Ok(Action::Skip);
         }
-        let id = TopicPartition { topic: origin.topic.as_str().into(), partition: origin.partition };
         let topic_id = self.caller.image().topics.id_of(&origin.topic);
         if let Some(topic_id) = topic_id.filter(|current| origin.topic_id == Some(*current))
             && self.consumed.contains(&id)
