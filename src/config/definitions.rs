@@ -72,6 +72,12 @@ pub const OWN: &[ConfigDef] = &[
          listener needs one, otherwise `optional` with TLS or an authorizer",
     ),
     ConfigDef::setting(
+        "http.over.kafka.enable",
+        Boolean,
+        "true",
+        "lets the commands of users with Alter on the cluster reach the HTTP API over their Kafka connection",
+    ),
+    ConfigDef::setting(
         "http.session.timeout.ms",
         Int(1000, 2_000_000_000),
         "28800000",

@@ -26,13 +26,13 @@ pub fn handle(
     let authorizer = handlers.security.as_ref().and_then(|security| security.cluster_authorizer.current(&image));
     let may_alter = authorizer.is_none_or(|authorizer| {
         let access = Access::new(authorizer, session.principal.clone(), address, connection.listener.clone());
-        access.allows_silently(&image.acls, Action::cluster(Alter))
+        access.is_granted(&image.acls, Action::cluster(Alter))
     });
     if !may_alter || !matches!(session.login, LoginKind::Sasl | LoginKind::Certificate) {
         return reply(TunnelResponse::error(403, "on a Kafka listener, the admin API needs Alter on the cluster"));
     }
     let Some(routes) = handlers.security.as_ref().and_then(|security| security.http.tunnel.routes()) else {
-        return reply(TunnelResponse::error(503, "the admin API is not running (http.listener)"));
+        return reply(TunnelResponse::error(503, "the admin API is off here: see http.over.kafka.enable"));
     };
     let principal = session.principal.clone();
     Handled::Later(Box::pin(async move {

@@ -9,6 +9,7 @@
 //! | all use TLS | serves no anonymous client in clear text | `http.authentication` |
 //! | every login needs a certificate | no login without a certificate | `http.ssl.client.auth` |
 //! | a certificate only accompanies SASL | a certificate alone is no login | the same |
+//! | one has its own revocation list | takes no certificate without one | `http.ssl.crl.location` |
 
 use super::acl::parse_host;
 use crate::config::{ConfigError, SecurityProtocol, ServerConfig, Settings};
@@ -20,6 +21,7 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 pub(crate) const LOGINS_REFUSED: &str = "the HTTP port accepts no login, because the Kafka listeners require a client \
     certificate: set http.ssl.enable=true and http.ssl.client.auth=required, or waive it with \
     http.ssl.client.auth=none. rookery commands with --bootstrap need neither";
+const CRL: &str = "ssl.crl.location";
 const PROXIES: &str = "http.trusted.proxies";
 
 /// `http.authentication`, from the weakest to the strictest.
@@ -40,6 +42,7 @@ pub(crate) struct HttpSettings {
     pub refuses_logins: bool,
     /// Whether a client certificate alone names a principal.
     pub certificate_is_login: bool,
+    pub is_tunnel_enabled: bool,
     pub tunnel: super::tunnel::Endpoint,
     trusted_proxies: Vec<IpNet>,
 }
@@ -64,6 +67,12 @@ impl HttpSettings {
         let needs_certificate = names().any(is_mutual) && names().filter(has_sasl).all(is_mutual);
         let needs_both = needs_certificate && names().all(|name| has_sasl(&name) || !is_mutual(name));
         let http = config.settings.http();
+        let takes_certificates = http.is_prefixed(CLIENT_AUTH) && !http.text(CLIENT_AUTH).eq_ignore_ascii_case("none");
+        let has_own_crl = |name: &str| !["", http.text(CRL)].contains(&config.settings.listener(name).text(CRL));
+        if takes_certificates && !http.is_prefixed(CRL) && names().any(has_own_crl) {
+            let why = format!("HTTP would accept the certificates that a listener's {CRL} revokes: set http.{CRL}");
+            return Err(ConfigError::Conflict(why));
+        }
         let refuses_logins = needs_certificate && !http.is_prefixed(CLIENT_AUTH);
         if refuses_logins && config.http.is_some() && authentication != HttpAuthentication::None {
             tracing::warn!("{LOGINS_REFUSED}");
@@ -73,6 +82,7 @@ impl HttpSettings {
             anonymous_needs_https: settings.text(AUTHENTICATION).is_empty() && names().all(has_tls),
             refuses_logins,
             certificate_is_login: !(needs_both && http.text(CLIENT_AUTH).eq_ignore_ascii_case("required")),
+            is_tunnel_enabled: settings.boolean("http.over.kafka.enable")?,
             tunnel: super::tunnel::Endpoint::default(),
             session_timeout_ms: settings.number("http.session.timeout.ms")?,
             trusted_proxies: proxies

@@ -115,6 +115,8 @@ pub(super) async fn identify(callers: &Callers, head: &Parts, is_public: bool) -
 pub struct Authenticator {
     security: Arc<Security>,
     pub(super) cookies: Cookies,
+    /// When the last logout went to the controller. Later ones queue for the lock.
+    pub(super) last_logout: tokio::sync::Mutex<tokio::time::Instant>,
 }
 
 impl Authenticator {
@@ -125,6 +127,7 @@ impl Authenticator {
             cookies: Cookies::new(security.secret.clone(), security.http.session_timeout_ms, move || {
                 sasl.http().logouts()
             }),
+            last_logout: tokio::time::Instant::now().into(),
             security: security.clone(),
         })
     }

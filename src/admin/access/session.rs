@@ -21,6 +21,8 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+/// A logout needs no ACL, so this limits the metadata writes that any user can cause.
+const LOGOUT_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub fn routes() -> OpenApiRouter<Api> {
@@ -119,6 +121,11 @@ enum Ending {
 }
 
 async fn end_sessions(caller: &Caller, user: &str, ending: Ending) -> Result<StatusCode, Problem> {
+    if let Some(authenticator) = caller.authenticator().filter(|_| ending == Ending::Logout) {
+        let mut last = authenticator.last_logout.lock().await;
+        tokio::time::sleep_until(*last + LOGOUT_INTERVAL).await;
+        *last = tokio::time::Instant::now();
+    }
     let issued_ms = caller.identity().cookie_issued_ms;
     let revoked = caller.authenticator().map(|authenticator| authenticator.cookies.revoke(user, issued_ms, now_ms()));
     let command = SecurityCommand::EndSessions {

@@ -5,7 +5,7 @@ use crate::principal::Principal;
 use crate::security::Security;
 use crate::security::tunnel::{RESPONSE_BYTES_MAX, Routes, TunnelRequest, TunnelResponse};
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, HttpBody, to_bytes};
 use axum::http::{Request, header};
 use futures_util::FutureExt;
 use hyper::service::Service;
@@ -13,11 +13,16 @@ use hyper_util::service::TowerToHyperService;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// No memory pool covers a streamed response once it is gathered.
+const STREAM_BYTES_MAX: usize = 64 << 10;
+
 /// Offers `app` to the Kafka handlers until the result is dropped.
 pub fn open(security: &Security, app: Router) -> Arc<Routes> {
     let routes: Arc<Routes> =
         Arc::new(move |principal, address, request| run(app.clone(), principal, address, request).boxed());
-    security.http.tunnel.open(&routes);
+    if security.http.is_tunnel_enabled {
+        security.http.tunnel.open(&routes);
+    }
     routes
 }
 
@@ -32,7 +37,8 @@ async fn run(app: Router, principal: Principal, address: IpAddr, request: Tunnel
     crate::admin::segment::restore_dots(request.uri_mut());
     let Ok(response) = TowerToHyperService::new(app).call(request).await;
     let status = response.status().as_u16();
-    match to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await {
+    let limit = if response.body().size_hint().exact().is_some() { RESPONSE_BYTES_MAX } else { STREAM_BYTES_MAX };
+    match to_bytes(response.into_body(), limit).await {
         Ok(body) => TunnelResponse::new(status, body),
         Err(error) => TunnelResponse::error(500, &format!("cannot send the response on a Kafka listener: {error}")),
     }

@@ -143,9 +143,16 @@ fn http_needs_certificate_and_password_if_the_listener_does() {
 #[test]
 fn anonymous_clients_need_https_if_all_listeners_use_tls() {
     for (setting, expected) in [("http.authentication=", 403), ("http.authentication=optional", 200)] {
-        let node = Node::start("SSL", &["http.trusted.proxies=127.0.0.1", setting]);
+        let mut node = Node::start("SSL", &["http.trusted.proxies=127.0.0.1", setting]);
         node.cluster.wait_ready(0);
         let clients = ["", REMOTE, "x-forwarded-for: 192.0.2.1\r\n"];
         assert_eq!(clients.map(|headers| status(&node.whoami(headers))), [200, 200, expected]);
     }
+}
+
+#[test]
+fn the_operator_can_keep_the_admin_api_off_the_kafka_listeners() {
+    let mut node = Node::start("SSL", &[MUTUAL, "http.over.kafka.enable=false"]);
+    node.cluster.wait_ready(0);
+    assert!(node.run(CERTIFICATE, "group list").unwrap_err().contains("403"));
 }
