@@ -59,8 +59,18 @@ pub(super) struct Candidates {
 struct Header {
     alg: String,
     kid: Option<String>,
-    /// Extensions that the verifier must understand. It understands none.
-    crit: Option<Value>,
+    crit: Option<Vec<String>>,
+    cty: Option<String>,
+    b64: Option<bool>,
+}
+
+impl Header {
+    /// No mandatory extension, no nested token, and no unencoded payload (RFC 7797).
+    fn is_supported(&self) -> bool {
+        self.crit.as_ref().is_none_or(Vec::is_empty)
+            && !self.cty.as_ref().is_some_and(|content| matches!(&*content.to_lowercase(), "jwt" | "application/jwt"))
+            && self.b64 != Some(false)
+    }
 }
 
 /// The registered claims have the types that Kafka requires. Times are seconds since 1970.
@@ -117,7 +127,7 @@ impl JwtVerifier {
 
     pub(super) async fn keys_for(&self, token: &str) -> Result<Candidates, AuthError> {
         let header = token.rsplitn(3, '.').nth(2).filter(|header| header.len() <= HEADER_BYTES_MAX);
-        let header = header.and_then(decode::<Header>).filter(|header| header.crit.is_none()).ok_or(MALFORMED)?;
+        let header = header.and_then(decode::<Header>).filter(Header::is_supported).ok_or(MALFORMED)?;
         let algorithm =
             Algorithm::from_name(&header.alg).ok_or("the bearer token has no RSA, ECDSA or EdDSA signature")?;
         let keys = self.keys.find(&header.alg, header.kid.as_deref()).await;
@@ -162,6 +172,8 @@ impl JwtVerifier {
         let subject = claims
             .text(&self.subject_claim)
             .filter(|subject| !subject.trim().is_empty() && subject.len() <= SUBJECT_BYTES_MAX)
+            // Kafka trims the name. Untrimmed it avoids a Deny; trimmed it is another user's.
+            .filter(|subject| subject.trim_matches(|c: char| c <= ' ') == *subject)
             .ok_or("the bearer token has no valid subject (sasl.oauthbearer.sub.claim.name)")?;
         let mut expiry_ms = to_ms(claims.exp);
         // A token that only the tolerance has admitted needs it for its session too.

@@ -78,7 +78,8 @@ async fn every_claim_of_a_bearer_token_is_checked() {
     }
     let invalid = json!({
         "exp": [null, "never", now - 400, 1e30], "nbf": ["x", now + 500], "iat": [null, "x", -1, now + 9000],
-        "iss": [null, "x", 1, ["provider"]], "aud": [null, "x", [], ["kafka", 1]], "sub": [null, " ", 1], "jti": [1],
+        "iss": [null, "x", 1, ["provider"]], "aud": [null, "x", [], ["kafka", 1]], "sub": [null, " ", " a", 1],
+        "jti": [1],
     });
     for (claim, values) in invalid.as_object().unwrap() {
         for value in values.as_array().unwrap() {
@@ -185,6 +186,8 @@ async fn forged_and_damaged_tokens_are_refused() {
         body(json!({"alg": "EdDSA", "kid": "1"})) + ".",
         signed(9, &body(json!({"alg": "EdDSA", "kid": "1", "jwk": jwk(9)}))),
         signed(1, &body(json!({"alg": "EdDSA", "crit": ["x"], "x": 1}))),
+        signed(1, &body(json!({"alg": "EdDSA", "cty": "JWT"}))),
+        signed(1, &body(json!({"alg": "EdDSA", "b64": false}))),
         token(2, &json!({})),
         with_hmac("1", key(1).public_key().as_ref()),
         with_hmac("3", &[0; 3]),
