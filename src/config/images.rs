@@ -5,7 +5,7 @@
 //! defaults apply only to settings that are not set. No default password is taken over.
 
 use super::jaas::{self, LoginModule};
-use super::{ConfigError, Secret, Settings, Source, read_text};
+use super::{ConfigError, Secret, Settings, Source, read_text, unenforced};
 use std::path::{Path, PathBuf};
 
 /// The config provider for Bitnami's PEM files, through which they are reloaded.
@@ -102,11 +102,18 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
 }
 
 /// For a node that secures no clients.
-pub(super) fn warn_of_unused(s: &mut Settings) {
+pub(super) fn check_unused(s: &mut Settings) -> Result<(), ConfigError> {
+    for name in s.variables.keys().filter(|name| *name == CLIENT_AUTH || client_auth_listener(name).is_some()) {
+        if s.variables[name].expose() == "required" && s.client_listeners().next().is_some() {
+            let hint = "listener.security.protocol.map gives no listener TLS";
+            return Err(ConfigError::Conflict(unenforced::message(name, hint)));
+        }
+    }
     let names = s.variables.keys().map(String::as_str).filter(|name| reads(name)).collect::<Vec<_>>().join(", ");
     if !names.is_empty() {
         s.warn(format!("no listener is secured, so these variables have no effect: {names}"));
     }
+    Ok(())
 }
 
 /// Where the script reads a variable, it overrides `KAFKA_SSL_KEYSTORE_LOCATION` and the like.

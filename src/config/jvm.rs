@@ -23,6 +23,8 @@ pub(super) const VARIABLES: &[&str] = &[
 
 const JAAS_FILE: &str = "java.security.auth.login.config";
 const SECURITY_FILE: &str = "java.security.properties";
+/// Stands in for the options of a file that cannot be read.
+const UNREADABLE: &str = "@";
 const TRUSTSTORE: &str = "ssl.truststore.location";
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
@@ -58,7 +60,7 @@ impl JvmProperties {
     pub fn new(get: impl Fn(&str) -> Option<String>) -> Self {
         let mut properties = BTreeMap::new();
         for variable in VARIABLES {
-            for word in words(&get(variable).unwrap_or_default()) {
+            for word in words(&get(variable).unwrap_or_default()).into_iter().flat_map(expand_file) {
                 if let Some(property) = word.strip_prefix("-D") {
                     let (name, value) = property.split_once('=').unwrap_or((property, ""));
                     properties.insert(name.to_owned(), (value.into(), *variable));
@@ -131,6 +133,9 @@ impl JvmProperties {
 
     /// Refuses the restrictions of TLS, also in the file that overrides `java.security`.
     pub fn check_tls(&self) -> Result<(), String> {
+        if let Some(file) = self.get(UNREADABLE) {
+            return Err(format!("{file} in {} cannot be read, and may restrict TLS", self.variable(UNREADABLE)));
+        }
         let check = |name: &str, value: &str, place: String| {
             let restriction = TLS_RESTRICTIONS.iter().find(|(start, _)| name.starts_with(start));
             match restriction.filter(|_| unenforced::is_on(value)) {
@@ -255,9 +260,22 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
         jvm.apply_jaas_file(s, &listener, &mechanism).map_err(ConfigError::Conflict)?;
         if mechanism == "OAUTHBEARER" {
             jvm.apply_truststore(s, &listener);
+            if jvm.get("https.proxyHost").is_some() && !s.is_set("oauth.proxy.url") {
+                s.warn("-Dhttps.proxyHost is ignored: set oauth.proxy.url for the JWKS endpoint".to_owned());
+            }
         }
     }
     Ok(())
+}
+
+/// Replaces `@FILE` by the options in that file.
+fn expand_file(word: String) -> Vec<String> {
+    let path = word.strip_prefix('@').or_else(|| word.strip_prefix("-XX:VMOptionsFile="));
+    match path.map(|path| read_text(Path::new(path))) {
+        Some(Ok(text)) => text.lines().filter(|line| !line.trim_start().starts_with('#')).flat_map(words).collect(),
+        Some(Err(_)) => vec![format!("-D{UNREADABLE}={word}")],
+        None => vec![word],
+    }
 }
 
 /// Splits at white space. Quotes group only around a whole option or a whole value: elsewhere they

@@ -109,7 +109,7 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
         images::apply_users(s)?;
         jvm::apply(s)?;
     } else {
-        images::warn_of_unused(s);
+        images::check_unused(s)?;
     }
     unenforced::check(s)?;
     if s.peer_mode()? == PeerMode::Require { Ok(()) } else { check_nodes_use_plaintext(s) }

@@ -46,6 +46,9 @@ const RESTRICTIONS: &[&str] = &[
     "http.ssl.enable",
     "listener.security.protocol.map",
     "peer.security",
+    "sasl.enabled.mechanisms",
+    "sasl.oauthbearer.expected.audience",
+    "sasl.oauthbearer.expected.issuer",
     "security.inter.broker.protocol",
     "ssl.cipher.suites",
     CLIENT_AUTH,
@@ -215,6 +218,10 @@ fn check_prefixes(s: &Settings) -> Result<(), ConfigError> {
     let exists = |name: &str| listeners.iter().any(|listener| listener.eq_ignore_ascii_case(name));
     for (key, entry) in s.scoped.iter().filter(|(_, entry)| is_on(entry.value.expose())) {
         let name = entry.definition.name;
+        let middle = key.strip_prefix("http.").and_then(|rest| rest.strip_suffix(name)?.strip_suffix('.'));
+        if middle.is_some_and(|middle| name.starts_with("ssl.") || super::jaas::class_of(middle).is_none()) {
+            return Err(refusal(key, &entry.source, &format!("{name} does not take this prefix")));
+        }
         let prefix = key.strip_prefix("listener.name.").and_then(|rest| rest.strip_suffix(name)?.strip_suffix('.'));
         let Some(prefix) = prefix.filter(|_| is_restriction(name) && s.client_listeners().next().is_some()) else {
             continue;

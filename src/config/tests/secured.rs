@@ -32,7 +32,10 @@ fn options(settings: &Settings, listener: &str, mechanism: &str) -> String {
 
 #[test]
 fn a_protection_that_would_not_be_enforced_is_refused() {
-    let dir = files(&[("java.security", "networkaddress.cache.ttl=5\nocsp.enable=true")]);
+    let dir = files(&[
+        ("java.security", "networkaddress.cache.ttl=5\nocsp.enable=true"),
+        ("args", "# a\n-Docsp.enable=true"),
+    ]);
     for (items, cause) in [
         ("client.quota.callback.class=a.B", "a plugin's quotas"),
         ("security.providers=a.B", "cannot be loaded"),
@@ -46,6 +49,11 @@ fn a_protection_that_would_not_be_enforced_is_refused() {
         ("control.plane.listener.name=A", "cluster.secret.file"),
         ("ssl.client.authentication=required", "named ssl.client.auth"),
         ("authoriser.class.name=hunter2", "named authorizer.class.name"),
+        ("http.oidc.ssl.truststore.location=a", "does not take this prefix"),
+        ("listener.name.c.oauthbearer.sasl.oauthbearer.expected.audience=a", "no listener is named c"),
+        ("listeners=UNMAPPED://h:1; KAFKA_TLS_CLIENT_AUTH=required", "no listener TLS"),
+        ("KAFKA_OPTS=@@DIR/args", "-Docsp.enable"),
+        ("KAFKA_OPTS=@@DIR/none", "cannot be read"),
         ("enable.fips=true", "no FIPS mode"),
         ("ssl.ocsp.enable=true", "ssl.crl.location"),
         (&format!("{CONFLUENT}; confluent.authorizer.access.rule.providers=CONFLUENT,KRAFT_ACL"), "role bindings"),
