@@ -1,6 +1,7 @@
 //! The server side of TLS: one [`Acceptor`] for each listener that uses it.
 
 use super::TlsStream;
+use super::connections::Connections;
 use super::mapping::MappingRules;
 use super::options::{CRL, TlsOptions};
 use super::revocation::Revocations;
@@ -68,7 +69,7 @@ impl Acceptors {
             return Err(http.invalid(CLIENT_AUTH, "`none`, or http.ssl.enable=true"));
         }
         let checks_lists = acceptors.iter().any(|acceptor| acceptor.revocations.is_some());
-        if !settings.text(CRL).is_empty() && !acceptors.listeners.is_empty() && !checks_lists {
+        if !settings.text(CRL).is_empty() && config.is_broker && acceptors.iter().next().is_some() && !checks_lists {
             return Err(settings.invalid(CRL, "no value, or a listener with ssl.client.auth"));
         }
         Ok(acceptors)
@@ -138,6 +139,7 @@ impl HandshakeError {
 pub(crate) struct Acceptor {
     listener: String,
     settings: RenewableSettings,
+    connections: Connections,
     revocations: Option<Arc<Revocations>>,
     /// Distinct problems with client certificates, the latest one first.
     problems: Mutex<Vec<(String, Instant)>>,
@@ -181,6 +183,7 @@ impl Acceptor {
             loaded: ArcSwap::from_pointee(loaded),
             status: ReloadStatus::new(format!("certificates of listener {listener}")),
             turns: Semaphore::new(TURNS),
+            connections: Connections::default(),
             problems: Mutex::default(),
             settings,
             revocations,
@@ -208,10 +211,13 @@ impl Acceptor {
     async fn handshake(&self, tcp: TcpStream) -> Result<Accepted, HandshakeError> {
         // A silent client gets no TLS state.
         tcp.readable().await?;
-        let config = self.loaded.load().config.clone();
+        let loaded = self.loaded.load_full();
+        let config = loaded.config.clone();
         let (mut stream, path) = verifier::observe(self.in_turns(TlsStream::accept(config, tcp))).await?;
-        if let Some(revocations) = self.revocations.as_ref().filter(|_| !path.is_empty()) {
-            revocations.watch(stream.closer(), &path).map_err(io::Error::from)?;
+        if !path.is_empty() {
+            // A reload may have run during the handshake.
+            let connection = self.connections.register(stream.closer(), path.clone(), &loaded.trust);
+            connection.check(&self.loaded.load().trust).map_err(io::Error::from)?;
         }
         let Some((rules, der)) = self.rules.as_ref().zip(path.first()) else {
             return Ok(Accepted { stream, principal: None });
@@ -262,6 +268,7 @@ impl Acceptor {
 
     /// Blocks on the files.
     pub fn reload(&self) {
+        let previous = self.loaded.load().trust.clone();
         self.status.record(Contents::read(&self.settings, self.client_auth).and_then(|(options, contents)| {
             let is_changed = contents != self.loaded.load().contents;
             if is_changed {
@@ -274,8 +281,11 @@ impl Acceptor {
             }
             Ok(is_changed)
         }));
-        if let Some(revocations) = &self.revocations {
-            revocations.reload(&self.loaded.load().trust.entries);
+        let trust = self.loaded.load().trust.clone();
+        let has_new_lists = self.revocations.as_ref().is_some_and(|revocations| revocations.reload(&trust.entries));
+        self.connections.forget_closed();
+        if has_new_lists || !Arc::ptr_eq(&previous, &trust) {
+            self.connections.sweep(&trust);
         }
         metrics::gauge!("rookery_tls_certificate_expiry_timestamp_seconds", "listener" => self.listener.clone())
             .set(self.loaded.load().expires as f64);

@@ -7,18 +7,19 @@
 //! | `unverified` | TLS for the peer port, where the cluster secret replaces certificates |
 //! | `options` | the settings of both sides |
 //! | `store`, `jks`, `encrypted_key` | PEM, PKCS12, JKS and JCEKS stores |
-//! | `revocation` | revocation lists |
+//! | `revocation`, `connections` | revocation lists; closes connections that have lost access |
 //! | `trust`, `verifier`, `x509` | what a truststore admits; adapters for rustls and AWS-LC |
 //! | `subject`, `mapping`, `java_pattern` | from a client certificate to a principal |
 //! | `stream` | the encrypted stream and its buffers |
 //! | `authority` | issues certificates for `rookery security` |
 //!
 //! Sessions are never resumed, so every connection is checked against the current truststore and
-//! the current time. New stores affect only later handshakes; a revocation closes connections.
+//! the current time.
 
 mod acceptor;
 pub(crate) mod authority;
 mod client;
+mod connections;
 mod encrypted_key;
 mod https;
 mod java_pattern;

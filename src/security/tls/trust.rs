@@ -5,9 +5,9 @@
 //! 1. Only a CA vouches for other certificates. Any other entry admits exactly itself.
 //! 2. AWS-LC validates every path. The checks in this file can only refuse more.
 //!
-//! The rules for a certificate's purpose are Java's. The system's CAs also issue to strangers, so
-//! the stricter rules of the web apply to them: no SHA-1, no host name in the CN, and an
-//! intermediate CA's extended key usage limits what it issues.
+//! The rules are Java's, with two stricter ones, because public CAs also issue to strangers. An
+//! intermediate CA's extended key usage limits its server certificates. With the system's CAs,
+//! neither SHA-1 nor a host name in the CN is accepted.
 
 use super::revocation::Revocations;
 use super::store;
@@ -80,6 +80,10 @@ impl Trust {
         Self { is_system: true, ..Self::new(found.iter().filter_map(|der| Certificate::parse(der)).collect()) }
     }
 
+    pub fn entry(&self, der: &CertificateDer<'_>) -> Option<&Certificate> {
+        self.entries.iter().find(|entry| entry.der[..] == der[..])
+    }
+
     /// Java clients present a certificate only if the server names its issuer.
     pub fn issuer_names(&self) -> Vec<DistinguishedName> {
         let name = |entry: &Certificate| {
@@ -144,7 +148,7 @@ impl Trust {
         issuers: &'a [Certificate],
         now: UnixTime,
     ) -> Result<Vec<&'a Certificate>, Fault<'a>> {
-        if let Some(entry) = self.entries.iter().find(|entry| entry.der == leaf.der) {
+        if let Some(entry) = self.entry(&leaf.der) {
             return x509::validate(leaf, &[], entry, now).map_err(explain);
         }
         let chain = || std::iter::once(leaf).chain(issuers);
@@ -181,7 +185,7 @@ impl Trust {
                 continue;
             } else if self.is_system && certificate.is_signed_with_sha1() {
                 "is signed with SHA-1".to_owned()
-            } else if (depth == 0 || self.is_system)
+            } else if (depth == 0 || purpose == Purpose::Server)
                 && let Some(missing) = missing_usage(certificate, purpose, depth == 0)
             {
                 format!("lacks {missing}")

@@ -41,7 +41,7 @@ async fn a_listed_certificate_anywhere_in_the_path_is_refused() {
         (vec![&lower, &upper, &root], &root, &upper, true),
         (vec![&alice], &lower, &alice, true),
         (vec![&root], &root, &alice, false),
-        (vec![&root, &namesake], &namesake, &upper, false),
+        (vec![&root, &namesake], &namesake, &upper, true),
     ]
     .into_iter()
     .enumerate()
@@ -91,4 +91,29 @@ async fn a_new_list_closes_connections_despite_a_bad_keystore_and_a_bad_list_res
     fs::write(&crl, &empty).unwrap();
     acceptor.reload();
     assert_eq!(user(&acceptor, &as_alice).await, "CN=alice");
+}
+
+#[tokio::test]
+async fn removing_a_client_from_the_truststore_closes_its_connection_even_during_the_handshake() {
+    let own = pki();
+    let [alice, bob] = ["alice", "bob"].map(|name| Holder::new(name, IsCa::NoCa, None));
+    let [as_alice, as_bob] = [&alice, &bob].map(|holder| [(TRUSTED, own.ca.as_str()), (KEY, &holder.keystore)]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, alice.certificate.clone() + &bob.certificate).unwrap();
+    let acceptor = listener(&[(KEY, &own.server), (TRUSTSTORE, file.path().to_str().unwrap()), REQUIRED]).unwrap();
+    let (_alice, mut removed) = connect(&acceptor, "localhost", &as_alice).await.unwrap();
+    let (_bob, mut kept) = connect(&acceptor, "localhost", &as_bob).await.unwrap();
+    let get = |name: &str| as_alice.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string());
+    let (near, far) = sockets().await;
+    // In TLS 1.3, the client finishes before the server reads its certificate.
+    let client = async {
+        let stream = ClientTls::new(&get).unwrap().connect("localhost", near).await;
+        fs::write(&file, &bob.certificate).unwrap();
+        acceptor.reload();
+        stream
+    };
+    let (_late, late) = tokio::join!(client, acceptor.accept(far));
+    assert!(late.is_err_and(|error| error.to_string().contains("was removed")));
+    assert!(removed.stream.write_u8(1).await.is_err());
+    assert!(kept.stream.write_u8(1).await.is_ok());
 }

@@ -96,6 +96,17 @@ async fn two_trusted_cas_may_have_one_name() {
     }
 }
 
+#[tokio::test]
+async fn an_intermediate_ca_for_another_purpose_vouches_for_no_server() {
+    let root = Holder::new("root", CA, None);
+    let issuer = Holder::with("issuer", Some(&root), |params| {
+        params.is_ca = CA;
+        params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
+    });
+    let alice = Holder::new("alice", IsCa::NoCa, Some(&issuer));
+    assert_eq!(admitted(&root.certificate, &alice).await, [true, false, false, false]);
+}
+
 #[test]
 fn only_a_trusted_ca_is_exempt_from_expiry() {
     let root = Holder::new("root", CA, None);
