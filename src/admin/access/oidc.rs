@@ -89,7 +89,7 @@ async fn oidc_finish(caller: Caller, body: Result<Json<OidcFinish>, JsonRejectio
     authenticator.check_transport(remote)?;
     let Json(body) = body?;
     let OidcFinish { redirect_uri, attempt, code, state } = &body;
-    let user = match client.finish(&Callback { attempt, state, code, redirect_uri }).await {
+    let user = match client.finish(&Callback { attempt, state, code, redirect_uri, from: remote.address }).await {
         Ok(user) => user,
         Err(error) => return Err(report(error, &caller, authenticator).await),
     };

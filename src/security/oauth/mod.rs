@@ -3,6 +3,9 @@
 //! There is no unsigned mode. Keys come only from the configured URL, never from a token's `jku`,
 //! `jwk` or `x5u`, and only asymmetric keys are used (RFC 8725, section 3).
 //!
+//! aws-lc verifies the signatures. The `jsonwebtoken` crate is not used, because it lacks ES512 and
+//! admits claims that Kafka refuses, such as a list of issuers.
+//!
 //! | file | job |
 //! |---|---|
 //! | this one | a token's header and claims |

@@ -12,7 +12,8 @@
 //!    expires a code, and accepts it only once and only with a registered redirect URI.
 //! 2. A code logs in only with the attempt that requested it. No URL contains the attempt.
 //! 3. The browser never receives a token or the client secret.
-//! 4. At most [`EXCHANGES_MAX`] token requests run at once, even if their clients disconnect.
+//! 4. At most [`EXCHANGES_MAX`] token requests run at once, and one address causes at most one
+//!    failed request per [`FAILURE_INTERVAL`]. Both hold even if clients disconnect.
 
 #[cfg(test)]
 mod tests;
@@ -25,15 +26,20 @@ use crate::security::sasl::{AuthError, Identity};
 use aws_lc_rs::{digest, hmac};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use serde_json::Value;
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 const ISSUER: &str = "http.oidc.issuer";
 const CLIENT_ID: &str = "http.oidc.client.id";
 const EXCHANGES_MAX: usize = 16;
+const FAILURE_INTERVAL: Duration = Duration::from_secs(1);
+/// Addresses share this many queues by a secret hash, so the memory does not depend on the clients.
+const QUEUES: usize = 1024;
 /// Shorter than the time that an HTTP connection has to log in.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(7);
 
@@ -56,6 +62,7 @@ pub(crate) struct Callback<'a> {
     pub state: &'a str,
     pub code: &'a str,
     pub redirect_uri: &'a str,
+    pub from: IpAddr,
 }
 
 pub(crate) struct OidcClient {
@@ -66,6 +73,9 @@ pub(crate) struct OidcClient {
     agent: ureq::Agent,
     verifier: JwtVerifier,
     exchanges: Arc<Semaphore>,
+    hasher: RandomState,
+    /// The earliest time for the next token request of each queue.
+    queues: Vec<Mutex<Instant>>,
 }
 
 impl OidcClient {
@@ -102,6 +112,8 @@ impl OidcClient {
             },
             agent,
             exchanges: Arc::new(Semaphore::new(EXCHANGES_MAX)),
+            hasher: RandomState::new(),
+            queues: (0..QUEUES).map(|_| Mutex::new(Instant::now())).collect(),
         })))
     }
 
@@ -165,7 +177,10 @@ impl OidcClient {
     /// Exchanges the code for the ID token.
     async fn redeem(&self, callback: &Callback<'_>) -> Result<Secret, OidcError> {
         let provider = self.provider().await?;
+        let mut not_before = self.queues[self.hasher.hash_one(callback.from) as usize % QUEUES].lock().await;
+        sleep_until(*not_before).await;
         let permit = self.exchanges.clone().acquire_owned().await;
+        *not_before = Instant::now() + FAILURE_INTERVAL;
         let mut request = self.agent.post(&provider.token_endpoint).header("accept", "application/json");
         let mut form = vec![
             ("grant_type", "authorization_code".to_owned()),
@@ -197,7 +212,9 @@ impl OidcClient {
         // The error's description could quote the code or the secret.
         let error = response["error"].as_str().unwrap_or("no ID token");
         let token = response["id_token"].as_str().map(Secret::from);
-        token.ok_or_else(|| OidcError::Refused(format!("the token endpoint returned {error:.64}")))
+        let token = token.ok_or_else(|| OidcError::Refused(format!("the token endpoint returned {error:.64}")))?;
+        *not_before = Instant::now();
+        Ok(token)
     }
 }
 

@@ -57,7 +57,10 @@ fn id_token(client: &OidcClient, changes: &Value) -> String {
 /// The user, or `None` if the login is refused.
 async fn finish(client: &OidcClient, state_of: &str, code: &str) -> Option<String> {
     let state = derive(state_of, "state");
-    match client.finish(&Callback { attempt: ATTEMPT, state: &state, code, redirect_uri: "" }).await {
+    match client
+        .finish(&Callback { attempt: ATTEMPT, state: &state, code, redirect_uri: "", from: [127, 0, 0, 1].into() })
+        .await
+    {
         Ok(identity) => Some(identity.principal.name().to_owned()),
         Err(OidcError::Refused(_)) => None,
         Err(error) => panic!("{error:?}"),
@@ -114,13 +117,22 @@ async fn metadata_with_another_issuer_or_an_unsafe_endpoint_is_not_used() {
 }
 
 #[tokio::test]
-async fn a_token_request_counts_towards_the_limit_after_its_client_has_left() {
+async fn a_token_request_counts_towards_the_limits_after_its_client_has_left() {
     let client = client("sub", &json!({})).await;
     client.start("").await.unwrap();
-    for _ in 0..EXCHANGES_MAX {
-        assert!(timeout(Duration::from_millis(5), finish(&client, ATTEMPT, "hang")).await.is_err());
+    let began = Instant::now();
+    while client.exchanges.available_permits() == EXCHANGES_MAX {
+        assert!(timeout(Duration::from_millis(20), finish(&client, ATTEMPT, "hang")).await.is_err());
+        assert!(began.elapsed() < Duration::from_secs(60), "the request did not keep its permit");
     }
-    assert_eq!(client.exchanges.available_permits(), 0);
+    assert!(finish(&client, ATTEMPT, &id_token(&client, &json!({}))).await.is_some());
+    assert!(began.elapsed() >= FAILURE_INTERVAL);
+}
+
+/// Only then are provider references in the client secret resolved.
+#[test]
+fn an_issuer_makes_a_node_a_secured_one() {
+    assert!(Settings::of(&[(ISSUER, "http://localhost")]).secures_clients());
 }
 
 #[test]
