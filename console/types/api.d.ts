@@ -298,6 +298,27 @@ export interface paths {
       responses: { 200: { content: { "application/json": Schemas["WhoAmI"] } } };
     };
   };
+  "/admin/v1/login/oidc": {
+    get: {
+      parameters: { path?: never; query?: never };
+      requestBody?: never;
+      responses: { 200: { content: { "application/json": Schemas["OidcProvider"] } } };
+    };
+  };
+  "/admin/v1/login/oidc/finish": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["OidcFinish"] } };
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/login/oidc/start": {
+    post: {
+      parameters: { path?: never; query?: never };
+      requestBody: { content: { "application/json": Schemas["OidcStart"] } };
+      responses: { 200: { content: { "application/json": Schemas["OidcRedirect"] } } };
+    };
+  };
   "/admin/v1/logout": {
     post: {
       parameters: { path?: never; query?: never };
@@ -514,6 +535,13 @@ export interface paths {
       requestBody: { content: { "application/json": Schemas["NewPassword"] } };
       responses: { 204: { content?: never } };
     };
+    delete: {
+      parameters: { path: { user: string }; query?: never };
+      requestBody?: never;
+      responses: { 204: { content?: never } };
+    };
+  };
+  "/admin/v1/users/{user}/sessions": {
     delete: {
       parameters: { path: { user: string }; query?: never };
       requestBody?: never;
@@ -1898,7 +1926,7 @@ interface Schemas {
     produce_p99_ms: Array<number | null>;
   });
   LogLevel: { level: string };
-  LoginMethod: "anonymous" | "basic" | "bearer" | "certificate" | "cookie";
+  LoginMethod: "anonymous" | "basic" | "bearer" | "certificate" | "cookie" | "kafka";
   LogsToAdopt: { topic: string; topic_id: string };
   MaintenanceToBegin: { duration_ms?: Int64 | null; force?: boolean };
   Metadata: { resource_name: string; self: string };
@@ -1930,6 +1958,7 @@ interface Schemas {
   NodeSecurity: {
     anonymous_clients: Array<string>;
     authorizer: string;
+    certificate_problems?: Array<string>;
     denials: Array<string>;
     http_authentication: string;
     peer_security: string;
@@ -1943,6 +1972,10 @@ interface Schemas {
     skipped?: Int64 | null;
     topic: string;
   };
+  OidcFinish: { attempt: string; code: string; redirect_uri: string; state: string };
+  OidcProvider: { issuer?: string | null };
+  OidcRedirect: { attempt: string; url: string };
+  OidcStart: { redirect_uri: string };
   Ownership: "owned" | "hanging" | "unknown";
   PartitionBelowMinIsr: { min_insync_replicas: number; partition: number; remaining: number; topic: string };
   PartitionData: {
