@@ -102,13 +102,14 @@ test("the provider's user reaches the linked screen, and a code works only once"
   const audit = () => cluster.api("GET", "/admin/v1/audit?principal=User:carol@example.com").then(JSON.stringify);
   await expect.poll(audit).toContain('"OIDC"');
 
+  await page.getByRole("button", { name: "Log out" }).click();
+  await providerButton(page).click();
+  await expect(page.getByTitle("User:carol@example.com")).toBeVisible();
+
   const callback = (await finishing).postDataJSON();
   const finish = (body) => cluster.api("POST", "/admin/v1/login/oidc/finish", body, { user: null });
   await expect(finish(callback)).rejects.toThrow(": 401 ");
   await expect(finish({ ...callback, code: "x".repeat(20_000) })).rejects.toThrow(": 413 ");
-  await page.getByRole("button", { name: "Log out" }).click();
-  await providerButton(page).click();
-  await expect(page.getByTitle("User:carol@example.com")).toBeVisible();
 
   site.provider.kill();
   await once(site.provider, "exit");
