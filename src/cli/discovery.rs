@@ -21,6 +21,8 @@ use std::net::{IpAddr, UdpSocket};
 pub fn admin_api(cluster: &ClusterAddress) -> Result<HttpAddress> {
     let search = async {
         let mut failures = Vec::new();
+        // An older broker may refuse a login that the next one takes.
+        let mut denial = None;
         for broker in cluster.bootstrap.addresses() {
             match of_broker(cluster, broker).await {
                 Ok(http) => return Ok(http),
@@ -30,10 +32,13 @@ pub fn admin_api(cluster: &ClusterAddress) -> Result<HttpAddress> {
                         .downcast_ref::<Refusal>()
                         .is_some_and(|refusal| matches!(refusal.status.as_u16(), 401 | 403)) =>
                 {
-                    return Err(error);
+                    denial = Some(error);
                 }
                 Err(error) => failures.push(ClientError::Unreachable(format!("{error:#}"))),
             }
+        }
+        if let Some(denial) = denial {
+            return Err(denial);
         }
         Err(ClientError::All(failures)).context("cannot find the admin API (--http sets its address)")
     };

@@ -31,6 +31,10 @@ pub(crate) enum Login {
 }
 
 impl ClientSecurity {
+    pub fn uses_scram_sha256(&self) -> bool {
+        matches!(self.login.as_deref(), Some(Login::Password { mechanism: Mechanism::ScramSha256, .. }))
+    }
+
     pub fn new(get: Lookup<'_>) -> Result<Self, String> {
         let (has_tls, has_sasl) = match get("security.protocol").map(|name| name.to_ascii_uppercase()).as_deref() {
             None | Some("PLAINTEXT") => (false, false),

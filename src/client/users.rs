@@ -16,8 +16,9 @@ use rookery_raft::controller::security_control::SCRAM_ITERATIONS;
 use rookery_raft::record::ScramMechanism;
 use std::collections::BTreeMap;
 
+/// SCRAM-SHA-512, which generated client configs use, is first: it survives an interrupted change.
 const MECHANISMS: [(ScramMechanism, &str); 2] =
-    [(ScramMechanism::Sha256, "SCRAM-SHA-256"), (ScramMechanism::Sha512, "SCRAM-SHA-512")];
+    [(ScramMechanism::Sha512, "SCRAM-SHA-512"), (ScramMechanism::Sha256, "SCRAM-SHA-256")];
 const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// A user's iteration counts, by mechanism name.

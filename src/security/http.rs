@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | one requires a login | requires a login | `http.authentication` |
 //! | all use TLS | serves no anonymous client in clear text | `http.authentication` |
-//! | every login needs a certificate | no login without a certificate | `http.ssl.client.auth` |
+//! | every login needs a certificate | only logins of `http.*` | `http.ssl.client.auth` |
 //! | a certificate only accompanies SASL | a certificate alone is no login | the same |
 //! | one has its own revocation list | takes no certificate without one | `http.ssl.crl.location` |
 
@@ -60,12 +60,10 @@ impl HttpSettings {
         let proxies: Option<_> = settings.list(PROXIES).map(parse_host).collect();
         let names = || config.listeners.iter().map(|listener| listener.name.as_str());
         let protocol = |name: &str| config.settings.security_protocol(name);
-        let has_sasl =
-            |name: &&str| matches!(protocol(name), SecurityProtocol::SaslSsl | SecurityProtocol::SaslPlaintext);
         let has_tls = |name: &str| matches!(protocol(name), SecurityProtocol::SaslSsl | SecurityProtocol::Ssl);
         let is_mutual = |name: &str| requires_certificate(&config.settings, name);
-        let needs_certificate = names().any(is_mutual) && names().filter(has_sasl).all(is_mutual);
-        let needs_both = needs_certificate && names().all(|name| has_sasl(&name) || !is_mutual(name));
+        let needs_both =
+            needs_certificate(config) && names().all(|name| has_sasl(&config.settings, name) || !is_mutual(name));
         let http = config.settings.http();
         let takes_certificates = http.is_prefixed(CLIENT_AUTH) && !http.text(CLIENT_AUTH).eq_ignore_ascii_case("none");
         let has_own_crl = |name: &str| !["", http.text(CRL)].contains(&config.settings.listener(name).text(CRL));
@@ -73,7 +71,8 @@ impl HttpSettings {
             let why = format!("HTTP would accept the certificates that a listener's {CRL} revokes: set http.{CRL}");
             return Err(ConfigError::Conflict(why));
         }
-        let refuses_logins = needs_certificate && !http.is_prefixed(CLIENT_AUTH);
+        let has_own_logins = http.overrides_any("sasl.") || !settings.text("http.oidc.issuer").is_empty();
+        let refuses_logins = lacks_certificate(config) && !has_own_logins;
         if refuses_logins && config.http.is_some() && authentication != HttpAuthentication::None {
             tracing::warn!("{LOGINS_REFUSED}");
         }
@@ -93,6 +92,22 @@ impl HttpSettings {
     pub fn is_trusted_proxy(&self, address: IpAddr) -> bool {
         self.trusted_proxies.iter().any(|range| range.contains(&address))
     }
+}
+
+fn has_sasl(settings: &Settings, listener: &str) -> bool {
+    matches!(settings.security_protocol(listener), SecurityProtocol::SaslSsl | SecurityProtocol::SaslPlaintext)
+}
+
+/// Whether every login on the Kafka listeners needs a client certificate.
+fn needs_certificate(config: &ServerConfig) -> bool {
+    let names = || config.listeners.iter().map(|listener| listener.name.as_str());
+    let is_mutual = |name: &str| requires_certificate(&config.settings, name);
+    names().any(is_mutual) && names().filter(|name| has_sasl(&config.settings, name)).all(is_mutual)
+}
+
+/// Whether HTTP would skip that certificate. It then takes only what `http.*` settings name.
+pub(super) fn lacks_certificate(config: &ServerConfig) -> bool {
+    needs_certificate(config) && !config.settings.http().is_prefixed(CLIENT_AUTH)
 }
 
 pub(super) fn requires_certificate(settings: &Settings, listener: &str) -> bool {

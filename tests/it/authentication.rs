@@ -153,7 +153,6 @@ fn a_password_change_ends_the_old_password_and_keeps_connections() {
         let plain = authenticate(&mut handshake(port, "PLAIN"), format!("\0first\0{password}"));
         [plain.is_some(), scram(port, "first", password, "").is_some()]
     };
-    // Its first request removes the credential with which the command has logged in.
     command(&cluster, "SCRAM-SHA-512", "first", "user set-password first");
     assert_eq!([PASSWORD, "new"].map(logins), [[false; 2], [true; 2]]);
     assert_eq!(alter(port, vec![upsertion("first")], &[]), [0]);

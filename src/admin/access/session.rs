@@ -121,13 +121,13 @@ enum Ending {
 }
 
 async fn end_sessions(caller: &Caller, user: &str, ending: Ending) -> Result<StatusCode, Problem> {
+    let issued_ms = caller.identity().cookie_issued_ms;
+    let revoked = caller.authenticator().map(|authenticator| authenticator.cookies.revoke(user, issued_ms, now_ms()));
     if let Some(authenticator) = caller.authenticator().filter(|_| ending == Ending::Logout) {
         let mut last = authenticator.last_logout.lock().await;
         tokio::time::sleep_until(*last + LOGOUT_INTERVAL).await;
         *last = tokio::time::Instant::now();
     }
-    let issued_ms = caller.identity().cookie_issued_ms;
-    let revoked = caller.authenticator().map(|authenticator| authenticator.cookies.revoke(user, issued_ms, now_ms()));
     let command = SecurityCommand::EndSessions {
         user: user.to_owned(),
         until_ms: revoked.unwrap_or_else(now_ms),

@@ -122,9 +122,19 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
             new
         }
     };
-    let (password, requests) = new.prepare()?;
+    let (password, mut requests) = new.prepare()?;
+    // The first request removes the other credential. If the second fails, an admin that changes
+    // its own password must know the new one and have it for its mechanism.
+    if cluster.properties.security.uses_scram_sha256() {
+        requests.reverse();
+    }
+    let second = requests.split_off(1);
     alter(&mut client, requests).await?;
-    new.report(&password, output)
+    let completed = alter(&mut client, second).await;
+    if completed.is_ok() || new.source.generate {
+        new.report(&password, output)?;
+    }
+    completed.context("the new password may be set for only one of the two SCRAM mechanisms: set it again")
 }
 
 async fn all(client: &mut KafkaClient) -> Result<BTreeMap<String, Credentials>> {

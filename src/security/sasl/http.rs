@@ -8,12 +8,14 @@
 //! | a fixed user, or a token of one listener's provider | the same, and only from loopback |
 //!
 //! The last row exists because a firewall may hide a listener from those who reach the HTTP port.
+//! Only the first applies if HTTP skips a certificate that the listeners need.
+//! `http.sasl.enabled.mechanisms` limits all of them.
 
 use super::credentials::{Credentials, fingerprint, user_identity};
 use super::server::MECHANISMS;
 use super::{AuthError, CredentialId, Identity, Mechanism, SaslServer};
-use crate::config::{ConfigError, Secret, Settings};
-use crate::security::http::requires_certificate;
+use crate::config::{ConfigError, Secret, ServerConfig};
+use crate::security::http::{lacks_certificate, requires_certificate};
 use crate::security::oauth::JWKS_URL;
 use rookery_raft::image::Logouts;
 use std::collections::BTreeMap;
@@ -21,12 +23,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+const NOT_ENABLED: &str = "this kind of login is not enabled: see http.sasl.enabled.mechanisms";
+
 pub(crate) struct HttpLogins {
     pub(super) own: SaslServer,
     listeners: Vec<Inherited>,
+    accepts_passwords: bool,
+    accepts_tokens: bool,
     accepts_scram_users: bool,
     /// `bootstrap.admin.user`, for whom the operator has configured a password.
-    first_admin: String,
+    first_admin: Option<String>,
 }
 
 struct Inherited {
@@ -36,14 +42,17 @@ struct Inherited {
 
 impl HttpLogins {
     pub(super) fn new(
-        settings: &Settings,
+        config: &ServerConfig,
         servers: &BTreeMap<String, Arc<SaslServer>>,
         credentials: Arc<Credentials>,
     ) -> Result<Self, ConfigError> {
+        let settings = &config.settings;
+        let inherits = !lacks_certificate(config);
         // If all of them need a certificate, so does HTTP. Otherwise those that do are left out.
         let all_need_certificates = servers.keys().all(|name| requires_certificate(settings, name));
         let listeners: Vec<_> = servers
             .iter()
+            .filter(|_| inherits)
             .filter(|(name, _)| all_need_certificates || !requires_certificate(settings, name))
             .map(|(name, server)| Inherited {
                 server: server.clone(),
@@ -61,10 +70,14 @@ impl HttpLogins {
             }
             false => listeners.iter().flat_map(|listener| listener.server.mechanisms()).collect(),
         };
+        let is_explicit = scope.is_prefixed(MECHANISMS);
+        let has_passwords = mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer);
         Ok(Self {
             own: SaslServer::for_http(&scope, credentials)?,
-            accepts_scram_users: mechanisms.is_empty() || mechanisms.iter().any(|one| *one != Mechanism::OAuthBearer),
-            first_admin: settings.text("bootstrap.admin.user").to_owned(),
+            accepts_passwords: !is_explicit || has_passwords,
+            accepts_tokens: !is_explicit || mechanisms.contains(&Mechanism::OAuthBearer),
+            accepts_scram_users: has_passwords || (inherits && mechanisms.is_empty()),
+            first_admin: inherits.then(|| settings.text("bootstrap.admin.user").to_owned()),
             listeners,
         })
     }
@@ -78,17 +91,26 @@ impl HttpLogins {
     }
 
     pub async fn verify_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Identity, AuthError> {
+        if !self.accepts_passwords {
+            return Err(AuthError::of(user, NOT_ENABLED));
+        }
         if from.is_loopback() && !password.is_empty() && self.fixed_passwords(user).contains(&&Secret::from(password)) {
             return Ok(user_identity(user, CredentialId::External));
         }
         let identity = self.own.verify_password(user, password, from).await?;
-        if identity.credential == CredentialId::Password && !self.accepts_scram_users && user != self.first_admin {
-            return Err(AuthError::of(user, "passwords are not enabled: see http.sasl.enabled.mechanisms"));
+        if identity.credential == CredentialId::Password
+            && !self.accepts_scram_users
+            && Some(user) != self.first_admin.as_deref()
+        {
+            return Err(AuthError::of(user, NOT_ENABLED));
         }
         Ok(identity)
     }
 
     pub async fn verify_bearer(&self, token: &str, from: IpAddr) -> Result<Identity, AuthError> {
+        if !self.accepts_tokens {
+            return Err(NOT_ENABLED.into());
+        }
         let mut verified = self.own.verify_bearer(token, from).await;
         for Inherited { server, has_own_provider } in &self.listeners {
             let applies = self.own.jwt.is_none() && server.jwt.is_some() && (from.is_loopback() || !has_own_provider);

@@ -139,7 +139,7 @@ impl Sasl {
                 listeners.insert(listener.name.to_string(), server);
             }
         }
-        let http = HttpLogins::new(settings, &listeners, credentials.clone())?;
+        let http = HttpLogins::new(config, &listeners, credentials.clone())?;
         Ok(Arc::new(Self { credentials, listeners, http }))
     }
 

@@ -135,6 +135,15 @@ fn http_needs_certificate_and_password_if_the_listener_does() {
     assert!(status(&refused) == 403 && refused.contains("http.ssl.client.auth"), "{refused}");
     assert_eq!(status(&start(&[MUTUAL, "http.ssl.client.auth=none"]).whoami(&password)), 200);
 
+    let own = start(&[
+        MUTUAL,
+        "http.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_a=b;",
+    ]);
+    let logins = [basic("a", "b"), basic("admin", "fixed"), password.clone()];
+    assert_eq!(logins.map(|headers| status(&own.whoami(&headers))), [200, 401, 401]);
+    let tokens_only = start(&["http.sasl.enabled.mechanisms=OAUTHBEARER"]);
+    assert_eq!(status(&tokens_only.whoami(&basic("admin", "fixed"))), 401);
+
     let Node { cluster, .. } = start(&[MUTUAL, "http.ssl.enable=true", "http.ssl.client.auth=required"]);
     let certified = |headers| status(&whoami_on(cluster.connect_tls(cluster.nodes[0].http, Some("carol")), headers));
     assert_eq!(["", &password].map(certified), [401, 200]);
