@@ -7,8 +7,10 @@
 import { ApiError, api, apiEvents } from "../lib/api.js";
 import { redraw } from "../lib/html.js";
 import { session } from "../lib/session.js";
+import { toast } from "../lib/ui/toast.js";
 
 export const LOGIN_TIMEOUT_MS = 30_000;
+const LOGOUT_FAILED = "rookery-logout-failed";
 
 /** @type {{ state: "unknown" | "login" | "admitted", error?: unknown }} */
 export const access = { state: "unknown" };
@@ -51,10 +53,17 @@ export async function openSession(send) {
 }
 
 export async function logOut() {
-  await api.post("/admin/v1/logout");
+  await api.post("/admin/v1/logout", { timeout: LOGIN_TIMEOUT_MS }).catch((error) => {
+    if (error.status !== 401) sessionStorage.setItem(LOGOUT_FAILED, "true");
+  });
   // Reloading drops everything that this user has read.
   history.replaceState(null, "", "#/");
   location.reload();
+}
+
+if (sessionStorage.getItem(LOGOUT_FAILED)) {
+  sessionStorage.removeItem(LOGOUT_FAILED);
+  toast("The logout did not reach every node. Log out again when the cluster is available.", "bad");
 }
 
 apiEvents.addEventListener("unauthenticated", askForLogin);

@@ -39,6 +39,18 @@ test.describe("where a login is required", () => {
     expect(await page.context().cookies()).toEqual([]);
   });
 
+  test("a logout without a quorum clears the page and warns", async ({ page, cluster, open, unique, logIn }) => {
+    await logIn(await cluster.createUser(unique("eve")));
+    await open("/topics");
+    await page.route("**/logout", async (route) => {
+      await page.context().clearCookies();
+      await route.fulfill({ status: 503, json: { detail: "no controller is known" } });
+    });
+    await page.getByRole("button", { name: "Log out" }).click();
+    await expect(page.getByText("The logout did not reach every node")).toBeVisible();
+    await expect(heading(page)).toHaveText("Log in");
+  });
+
   test("a session that ends closes dialogs and asks for a login", async ({ page, cluster, open, unique, logIn }) => {
     const user = await cluster.createUser(unique("bob"));
     await logIn(user);
