@@ -1958,6 +1958,7 @@ interface Schemas {
   NodeSecurity: {
     anonymous_clients: Array<string>;
     authorizer: string;
+    authorizer_settings?: string | null;
     certificate_problems?: Array<string>;
     denials: Array<string>;
     http_authentication: string;
@@ -2265,7 +2266,11 @@ interface Schemas {
     resource_type: string;
   };
   SearchedPartition: { end_offset: Int64; partition_id: number; remaining_offsets: Int64; start_offset: Int64 };
-  SecurityStatus: { nodes: Record<string, Schemas["NodeSecurity"]>; unchecked_nodes: Array<number> };
+  SecurityStatus: {
+    nodes: Record<string, Schemas["NodeSecurity"]>;
+    unchecked_nodes: Array<number>;
+    unowned_dead_letters?: Array<string>;
+  };
   ShareGroupData: {
     cluster_id: string;
     configs: Schemas["Link"];

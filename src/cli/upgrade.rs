@@ -4,6 +4,7 @@ use super::confirm::{Confirm, abridged};
 use super::exit::Failure;
 use super::http::{CHANGE_MAX, HttpAddress};
 use super::output::{OutputArgument, say};
+use crate::admin::security::status::SecurityStatus;
 use crate::admin::{UpgradeState, UpgradeStatus};
 use anyhow::{Result, bail};
 use clap::Args;
@@ -26,6 +27,14 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
     if !status.topics_to_compact.is_empty() {
         say("Finalizing starts log compaction, which permanently deletes superseded records from:");
         abridged(status.topics_to_compact.iter().map(|topic| format!("topic {topic}"))).into_iter().for_each(say);
+    }
+    if status.state == UpgradeState::Ready {
+        let security: SecurityStatus = serde_json::from_value(address.get("/admin/v1/security")?)?;
+        let differences = security.authorizer_differences();
+        if !differences.is_empty() {
+            say("Finalizing applies the strictest authorizer settings to administrative requests, and they differ:");
+            differences.into_iter().for_each(say);
+        }
     }
     match status.state {
         UpgradeState::Blocked => {

@@ -8,7 +8,8 @@ use axum::Json;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_raft::ids::NodeId;
-use rookery_raft::record::FeatureLevel;
+use rookery_raft::image::MetadataImage;
+use rookery_raft::record::{DeadLetterOwner, FeatureLevel};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use utoipa::ToSchema;
 /// On [`Lane::Replication`].
 pub(crate) const KIND_SECURITY_STATUS: u16 = 0x401;
 const TIMEOUT: Duration = Duration::from_secs(3);
+const GROUPS_MAX: usize = 1000;
 
 /// The security state of the cluster.
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -26,6 +28,25 @@ pub(crate) struct SecurityStatus {
     pub nodes: BTreeMap<i32, NodeSecurity>,
     /// The nodes that did not respond, or all others until the upgrade is finalized.
     pub unchecked_nodes: Vec<i32>,
+    /// Up to 1000 share groups whose dead letters have no owner, so that no ACL applies to them.
+    #[serde(default)]
+    pub unowned_dead_letters: Vec<String>,
+}
+
+impl SecurityStatus {
+    /// One line for each set of nodes that enforce ACLs alike; empty if all do.
+    pub fn authorizer_differences(&self) -> Vec<String> {
+        let mut by_settings = BTreeMap::<&str, Vec<i32>>::new();
+        for (id, node) in &self.nodes {
+            let settings =
+                if node.authorizer == "enforce" { node.authorizer_settings.as_deref() } else { Some("not enforced") };
+            if let Some(settings) = settings {
+                by_settings.entry(settings).or_default().push(*id);
+            }
+        }
+        let lines = by_settings.iter().map(|(settings, ids)| format!("nodes {ids:?}: {settings}"));
+        if by_settings.len() > 1 { lines.collect() } else { Vec::new() }
+    }
 }
 
 /// The security state of one node.
@@ -37,6 +58,9 @@ pub(crate) struct NodeSecurity {
     pub http_authentication: String,
     /// `off`, `log` or `enforce`.
     pub authorizer: String,
+    /// `super.users` and `allow.everyone.if.no.acl.found`, if the node enforces ACLs.
+    #[serde(default)]
+    pub authorizer_settings: Option<String>,
     /// The anonymous clients of the last ten minutes, as `ADDRESS on LISTENER`.
     pub anonymous_clients: Vec<String>,
     /// The latest distinct denials, enforced or not; empty after ten minutes without one.
@@ -56,6 +80,10 @@ impl NodeSecurity {
             authorizer: authorizer
                 .map_or("off", |authorizer| if authorizer.is_enforcing() { "enforce" } else { "log" })
                 .to_owned(),
+            authorizer_settings: security.cluster_authorizer.own_settings().map(|own| {
+                let users = own.super_users.iter().map(String::as_str).collect::<Vec<_>>().join(";");
+                format!("super.users={users}, allow.everyone.if.no.acl.found={}", own.allows_without_acl)
+            }),
             anonymous_clients: security.anonymous.recent(),
             certificate_problems: security.tls.iter().flat_map(|acceptor| acceptor.certificate_problems()).collect(),
             denials: denying.map(|authorizer| authorizer.recent_denials()).unwrap_or_default(),
@@ -92,5 +120,13 @@ pub(super) async fn security_status(caller: Caller) -> Result<Json<SecurityStatu
         );
     }
     let unchecked_nodes = others.iter().map(|id| id.0).filter(|id| !nodes.contains_key(id)).collect();
-    Ok(Json(SecurityStatus { nodes, unchecked_nodes }))
+    Ok(Json(SecurityStatus { nodes, unchecked_nodes, unowned_dead_letters: unowned_dead_letters(&scene.image) }))
+}
+
+fn unowned_dead_letters(image: &MetadataImage) -> Vec<String> {
+    let unowned = image.configs.iter().filter(|(group, configs)| {
+        configs.get(DeadLetterOwner::TOPIC_CONFIG).is_some_and(|topic| !topic.trim().is_empty())
+            && image.cluster.dead_letter_owner(&group.name).is_none()
+    });
+    unowned.map(|(group, _)| group.name).take(GROUPS_MAX).collect()
 }

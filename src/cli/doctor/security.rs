@@ -50,6 +50,15 @@ fn findings(status: &SecurityStatus) -> Vec<Finding> {
         finding("security", is_enforced, states.collect::<Vec<_>>().join("; ")),
         expect_none(status, "anonymous clients", nodes().flat_map(|node| &node.anonymous_clients).collect()),
     ];
+    let differences = status.authorizer_differences();
+    if !differences.is_empty() {
+        findings.push(finding("authorizer settings", false, format!("they differ: {}", differences.join("; "))));
+    }
+    if !status.unowned_dead_letters.is_empty() && nodes().any(|node| node.authorizer == "enforce") {
+        let groups = abridged(status.unowned_dead_letters.iter().cloned()).join(", ");
+        let remedy = "finalize any upgrade, then run `rookery queue configure QUEUE --dead-letter-topic TOPIC`";
+        findings.push(finding("dead letters", false, format!("copied without an ACL check for {groups}: {remedy}")));
+    }
     let logging: Vec<_> = nodes().filter(|node| node.authorizer == "log").collect();
     if !logging.is_empty() {
         findings.push(expect_none(status, "would-be denials", logging.iter().flat_map(|node| &node.denials).collect()));
@@ -83,9 +92,10 @@ mod tests {
                 authorizer,
                 anonymous_clients: vec![],
                 denials: vec![],
+                authorizer_settings: None,
                 certificate_problems: vec![],
             };
-            findings(&SecurityStatus { nodes: [(1, node)].into(), unchecked_nodes })
+            findings(&SecurityStatus { nodes: [(1, node)].into(), unchecked_nodes, unowned_dead_letters: vec![] })
                 .iter()
                 .map(|finding| finding.verdict)
                 .collect::<Vec<_>>()

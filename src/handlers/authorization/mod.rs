@@ -86,7 +86,7 @@ pub(super) fn attach(handlers: &Handlers, connection: &ConnectionInfo, session: 
 
 /// Runs the request's handler on what the caller is authorized for.
 pub(super) async fn call(handlers: &Handlers, context: &mut RequestContext, mut request: RequestKind) -> Outcome {
-    if context.api.is_some_and(table::is_cluster_wide)
+    if table::is_cluster_wide(&request)
         && let Some(access) = stricter_access(handlers, context)
     {
         // These requests are deferred, so the connection keeps its own session.

@@ -1,7 +1,8 @@
 //! Neither a node with laxer settings nor a feature that copies or shows data gets around an ACL.
 
 use super::{Client, PASSWORD, record, secured_node};
-use crate::harness::{Cluster, Role};
+use crate::harness::{Cluster, Role, ask_on};
+use rookery_protocol::messages::InitProducerIdRequest;
 use serde_json::json;
 
 const RECEIVE: &str = "~/share-groups/jobs/receive";
@@ -16,6 +17,10 @@ fn mixed_cluster(lax: usize, setting: &str) -> Cluster {
     cluster.launch(1 - lax);
     (0..2).for_each(|i| cluster.wait_ready(i));
     cluster
+}
+
+fn doctor(cluster: &Cluster) -> String {
+    String::from_utf8(cluster.rookery_fallible(&["doctor", "--output=json"], "").stdout).unwrap()
 }
 
 fn await_status(cluster: &Cluster, client: &Client, status: u16) {
@@ -66,6 +71,11 @@ fn a_laxer_broker_makes_no_change_that_the_controller_would_deny() {
             assert!(String::from_utf8_lossy(&output.stderr).contains("AUTHORIZATION_FAILED"), "{setting}: {output:?}");
         }
         cluster.rookery(&create, "");
+        admin.grant(&["READ:TOPIC:t"]);
+        assert!(doctor(&cluster).contains("they differ: nodes"), "{setting}");
+        let mut alice = cluster.login(1, "alice", PASSWORD);
+        let idempotent = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        cluster.until("its own producers work", || (ask_on(&mut alice, 1, &idempotent).error_code == 0).then_some(()));
     }
 }
 
@@ -117,6 +127,18 @@ fn dead_letters_are_copied_only_for_a_principal_that_may_read_them() {
     });
     admin.ok("PUT", &config("topic.name"), json!({ "value": "dlq.jobs" }));
     cluster.until("setting the same topic approves it", || (count("dlq.jobs") == 2).then_some(()));
+}
+
+#[test]
+fn doctor_lists_a_dead_letter_topic_from_before_enforcement_until_it_is_set_again() {
+    let mut cluster = secured_node(&["authorizer.mode=log"]);
+    cluster.rookery(&["queue", "create", "jobs", "--partitions", "1"], "");
+    cluster.terminate(0);
+    cluster.launch_all();
+    let report = doctor(&cluster);
+    assert!(report.contains("without an ACL check for jobs"), "{report}");
+    cluster.rookery(&["queue", "configure", "jobs", "--dead-letter-topic", "dlq.jobs"], "");
+    assert!(!doctor(&cluster).contains("without an ACL check"));
 }
 
 #[test]
