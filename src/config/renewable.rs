@@ -38,17 +38,18 @@ impl RenewableSettings {
     }
 
     /// The values by their names without a prefix. Blocks on files.
-    pub fn read(&self) -> Result<BTreeMap<&'static str, Secret>, String> {
-        let mut values = self.initial.clone();
+    pub fn read(&self) -> BTreeMap<&'static str, Result<Secret, String>> {
+        let mut values: BTreeMap<_, _> = self.initial.iter().map(|(name, value)| (*name, Ok(value.clone()))).collect();
         for (definition, reference) in &self.references {
             let name = definition.name;
-            match providers::substitute(&self.settings, reference.expose(), true) {
-                Ok(value) => drop(values.insert(name, definition.normalize(&value).into())),
+            let value = match providers::substitute(&self.settings, reference.expose(), true) {
+                Ok(value) => Ok(definition.normalize(&value).into()),
                 // A file with passwords may be removed after the start.
-                Err(_) if name.ends_with(".password") => {}
-                Err(why) => return Err(format!("{name}: {why}")),
-            }
+                Err(_) if name.ends_with(".password") => continue,
+                Err(why) => Err(format!("{name}: {why}")),
+            };
+            values.insert(name, value);
         }
-        Ok(values)
+        values
     }
 }

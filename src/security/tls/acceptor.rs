@@ -5,7 +5,7 @@ use super::connections::Connections;
 use super::mapping::MappingRules;
 use super::options::{CRL, TlsOptions};
 use super::revocation::Revocations;
-use super::store::{self, Store};
+use super::store::{self, Identity, Store};
 use super::subject::distinguished_name;
 use super::trust::{Purpose, Refusal, Trust, describe};
 use super::verifier::{self, ClientVerifier};
@@ -173,7 +173,8 @@ impl Acceptor {
             return Err(scope.invalid(CRL, "no value, or ssl.client.auth for this listener"));
         }
         let revocations = options.crl.take().map(|file| Revocations::new(file, &format!("listener {listener}")));
-        let loaded = Loaded::new(&options, client_auth, contents, revocations.clone()).map_err(failed)?;
+        let identity = contents.identity(&options).map_err(failed)?;
+        let loaded = Loaded::new(&options, client_auth, contents, identity, revocations.clone()).map_err(failed)?;
         if let Some(revocations) = &revocations {
             revocations.load(&loaded.trust.entries).map_err(failed)?;
         }
@@ -269,18 +270,7 @@ impl Acceptor {
     /// Blocks on the files.
     pub fn reload(&self) {
         let previous = self.loaded.load().trust.clone();
-        self.status.record(Contents::read(&self.settings, self.client_auth).and_then(|(options, contents)| {
-            let is_changed = contents != self.loaded.load().contents;
-            if is_changed {
-                self.loaded.store(Arc::new(Loaded::new(
-                    &options,
-                    self.client_auth,
-                    contents,
-                    self.revocations.clone(),
-                )?));
-            }
-            Ok(is_changed)
-        }));
+        self.status.record(self.reload_stores());
         let trust = self.loaded.load().trust.clone();
         let has_new_lists = self.revocations.as_ref().is_some_and(|revocations| revocations.reload(&trust.entries));
         self.connections.forget_closed();
@@ -288,12 +278,31 @@ impl Acceptor {
             self.connections.sweep(&trust);
         }
         metrics::gauge!("rookery_tls_certificate_expiry_timestamp_seconds", "listener" => self.listener.clone())
-            .set(self.loaded.load().expires as f64);
+            .set(self.loaded.load().identity.expires as f64);
+    }
+
+    /// A bad truststore changes nothing. With a bad keystore, a new truststore still takes effect.
+    fn reload_stores(&self) -> Result<bool, String> {
+        let current = self.loaded.load_full();
+        let (options, contents) = Contents::read(&self.settings, self.client_auth)?;
+        let is_changed = contents != current.contents;
+        // An unchanged store may hold the successor, or a certificate that has become valid.
+        let has_expired = current.identity.expires < UnixTime::now().as_secs().cast_signed();
+        if !is_changed && !has_expired && self.status.warning().is_none() {
+            return Ok(false);
+        }
+        let renewed = contents.identity(&options);
+        if is_changed || renewed.is_ok() {
+            let identity = renewed.as_ref().unwrap_or(&current.identity).clone();
+            let loaded = Loaded::new(&options, self.client_auth, contents, identity, self.revocations.clone())?;
+            self.loaded.store(Arc::new(loaded));
+        }
+        renewed.map(|_| true)
     }
 
     /// A failed reload, a certificate that expires soon, and outdated revocation lists.
     pub fn warnings(&self, now: UnixTime) -> Vec<String> {
-        let left = self.loaded.load().expires.saturating_sub_unsigned(now.as_secs());
+        let left = self.loaded.load().identity.expires.saturating_sub_unsigned(now.as_secs());
         let expiry = match left {
             ..0 => Some("has expired, so clients cannot connect".to_owned()),
             _ if left >= self.warning_days * DAY_SECONDS => None,
@@ -310,18 +319,32 @@ impl Acceptor {
 #[derive(PartialEq)]
 struct Contents {
     settings: BTreeMap<&'static str, Secret>,
-    keystore: Vec<Content>,
+    keystore: Result<Vec<Content>, String>,
     truststore: Vec<Content>,
 }
 
 impl Contents {
-    fn read(settings: &RenewableSettings, client_auth: ClientAuth) -> Result<(TlsOptions, Self), String> {
-        let settings = settings.read()?;
+    fn read(source: &RenewableSettings, client_auth: ClientAuth) -> Result<(TlsOptions, Self), String> {
+        let mut settings: BTreeMap<&'static str, Secret> = BTreeMap::new();
+        let mut resolved_keystore = Ok(());
+        for (name, value) in source.read() {
+            match value {
+                Err(why) if name.starts_with("ssl.key") => resolved_keystore = Err(why),
+                value => drop(settings.insert(name, value?)),
+            }
+        }
         let mut options = TlsOptions::new(&|name| settings.get(name).filter(|value| !value.is_empty()).cloned())?;
         options.truststore.take_if(|_| client_auth == ClientAuth::None);
         let read = |store: &Option<Store>| store.as_ref().map_or(Ok(Vec::new()), Store::read);
-        let contents = Self { settings, keystore: read(&options.keystore)?, truststore: read(&options.truststore)? };
+        let keystore = resolved_keystore.and_then(|()| read(&options.keystore));
+        let contents = Self { settings, keystore, truststore: read(&options.truststore)? };
         Ok((options, contents))
+    }
+
+    fn identity(&self, options: &TlsOptions) -> Result<Identity, String> {
+        const MISSING: &str = "ssl.keystore.location is not set; `rookery security init` creates certificates";
+        let contents = self.keystore.as_ref().map_err(String::clone)?;
+        options.keystore.as_ref().ok_or(MISSING)?.identity(contents)
     }
 }
 
@@ -329,8 +352,7 @@ struct Loaded {
     trust: Arc<Trust>,
     contents: Contents,
     config: Arc<rustls::ServerConfig>,
-    /// In seconds since the Unix epoch.
-    expires: i64,
+    identity: Identity,
 }
 
 impl Loaded {
@@ -338,12 +360,9 @@ impl Loaded {
         options: &TlsOptions,
         client_auth: ClientAuth,
         contents: Contents,
+        identity: Identity,
         revocations: Option<Arc<Revocations>>,
     ) -> Result<Self, String> {
-        let keystore = options.keystore.as_ref();
-        let keystore =
-            keystore.ok_or("ssl.keystore.location is not set; `rookery security init` creates certificates")?;
-        let identity = keystore.identity(&contents.keystore)?;
         let entries = options.truststore.as_ref().map(|store| store.trusted(&contents.truststore)).transpose()?;
         let mut trust = Trust::new(entries.unwrap_or_default());
         trust.revocations = revocations;
@@ -364,10 +383,10 @@ impl Loaded {
             .with_protocol_versions(&options.versions)
             .map_err(|error| error.to_string())?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified)));
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified.clone())));
         config.ignore_client_order = true;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Self { trust, contents, config: Arc::new(config), expires: identity.expires })
+        Ok(Self { trust, contents, config: Arc::new(config), identity })
     }
 }

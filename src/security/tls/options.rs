@@ -24,7 +24,10 @@ impl TlsOptions {
         let store = |location, inline: &[&'static str], password, key_password| {
             let mut inputs: Vec<Input> = inline.iter().copied().filter_map(input).collect();
             if let (Some(other), Some(_)) = (inputs.first(), input(location)) {
-                return Err(format!("{location} and {} are both set; remove one", other.setting));
+                return Err(format!(
+                    "{location} and {} are both set; remove one, or override it with an empty value",
+                    other.setting
+                ));
             }
             inputs.extend(input(location));
             Ok((!inputs.is_empty()).then(|| Store { inputs, password: get(password), key_password }))

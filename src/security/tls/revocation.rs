@@ -5,8 +5,8 @@
 //! 1. A list only takes access away. A CA needs no list, and an outdated list still applies.
 //! 2. The lists are reloaded apart from the stores, so a bad keystore cannot delay a revocation.
 //!
-//! A list must be signed by its issuer if the truststore has that issuer. The list of another CA,
-//! such as an intermediate one, is trusted like the rest of the operator's configuration.
+//! The file is the operator's configuration, so every list in it applies. One that has a trusted
+//! CA's name but not its signature may be damaged, and does not replace that CA's previous lists.
 //! A list covers all certificates with its issuer's name, including those of the CA's earlier keys.
 
 use super::store::Store;
@@ -24,6 +24,7 @@ use x509_parser::time::ASN1Time;
 struct List {
     crl: Crl,
     issuer: String,
+    has_wrong_signature: bool,
     next_update: Option<ASN1Time>,
 }
 
@@ -39,17 +40,15 @@ impl List {
             return Err(format!("the list of {issuer:?} is a delta or indirect list; use the CA's complete list"));
         }
         let named: Vec<_> = trusted.iter().filter(|entry| crl.names_as_issuer(entry)).collect();
-        if !named.is_empty() && !named.iter().any(|entry| crl.is_signed_by(entry)) {
-            return Err(format!("the list of {issuer:?} is not signed by a trusted CA of that name; remove it"));
-        }
-        Ok(Self { crl, issuer, next_update: parsed.next_update() })
+        let has_wrong_signature = !named.is_empty() && !named.iter().any(|entry| crl.is_signed_by(entry));
+        Ok(Self { crl, issuer, has_wrong_signature, next_update: parsed.next_update() })
     }
 }
 
 #[derive(Default)]
 struct Loaded {
     contents: Vec<Content>,
-    lists: Vec<List>,
+    lists: Vec<Arc<List>>,
 }
 
 /// The current lists of one listener or client.
@@ -72,8 +71,15 @@ impl Revocations {
         if contents == self.loaded.load().contents {
             return Ok(false);
         }
-        let parse = |der: Vec<u8>| List::parse(&der, trusted).map_err(|why| self.file.error(&why));
-        let lists = self.file.revocation_lists(&contents)?.into_iter().map(parse).collect::<Result<_, _>>()?;
+        let parse = |der: Vec<u8>| List::parse(&der, trusted).map(Arc::new).map_err(|why| self.file.error(&why));
+        let mut lists: Vec<Arc<List>> =
+            self.file.revocation_lists(&contents)?.into_iter().map(parse).collect::<Result<_, _>>()?;
+        let mut previous = self.loaded.load().lists.clone();
+        previous.retain(|old| {
+            let mut successors = lists.iter().filter(|new| new.issuer == old.issuer).peekable();
+            !old.has_wrong_signature && successors.peek().is_some() && successors.all(|new| new.has_wrong_signature)
+        });
+        lists.append(&mut previous);
         self.loaded.store(Arc::new(Loaded { contents, lists }));
         Ok(true)
     }
@@ -97,10 +103,16 @@ impl Revocations {
         }
     }
 
-    /// A failed reload, and outdated lists.
+    /// A failed reload, and outdated or wrongly signed lists.
     pub fn warnings(&self, now: UnixTime) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.status.warning());
-        for List { issuer, next_update, .. } in &self.loaded.load().lists {
+        for list in &self.loaded.load().lists {
+            let List { issuer, next_update, .. } = &**list;
+            if list.has_wrong_signature {
+                warnings.push(
+                    self.file.error(&format!("a list of {issuer:?} is not signed by the trusted CA of that name")),
+                );
+            }
             if let Some(due) = next_update.filter(|due| due.timestamp() < now.as_secs().cast_signed()) {
                 warnings.push(self.file.error(&format!("the list of {issuer:?} is outdated since {due}; replace it")));
             }

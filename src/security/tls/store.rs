@@ -40,6 +40,7 @@ pub(super) struct Store {
 }
 
 /// A private key and its certificate chain, the key's own certificate first.
+#[derive(Clone)]
 pub(super) struct Identity {
     pub certified: CertifiedKey,
     /// When the first certificate of the chain expires, in seconds since the Unix epoch.

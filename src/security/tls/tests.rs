@@ -201,7 +201,7 @@ fn unusable_settings_are_refused_without_showing_a_secret() {
 }
 
 #[tokio::test]
-async fn a_reload_replaces_both_stores_or_neither_and_keeps_connections() {
+async fn a_reload_waits_for_a_valid_truststore_and_keeps_connections() {
     let [old, new] = [pki(), pki()];
     let directory = tempfile::tempdir().unwrap();
     let [keys, trust] = ["keys", "trust"].map(|name| directory.path().join(name).display().to_string());
@@ -285,6 +285,19 @@ fn a_truncated_or_damaged_jks_store_never_panics() {
         damaged[at] ^= 0xFF;
         assert!(jks::parse(&damaged, Some(&"hunter2".into())).is_err());
         let _ = jks::parse(&damaged, None);
+    }
+}
+
+#[tokio::test]
+async fn an_unchanged_keystore_moves_to_its_next_key_on_expiry() {
+    let own = pki();
+    let expires = SystemTime::now() + Duration::from_secs(2);
+    let old = vouching::Holder::with("old", None, |params| params.not_after = expires.into());
+    let acceptor = listener(&[(KEY, &(old.keystore + &own.server))]).unwrap();
+    while user(&acceptor, &[(TRUSTED, &own.ca)]).await == "refused" {
+        assert!(SystemTime::now() < expires + Duration::from_secs(60));
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        acceptor.reload();
     }
 }
 

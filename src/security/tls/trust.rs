@@ -113,7 +113,9 @@ impl Trust {
         let leaf = Certificate::parse(leaf).ok_or_else(|| refuse(CertificateError::BadEncoding, "it is malformed"))?;
         let issuers: Vec<_> =
             issuers.iter().take(CHAIN_LENGTH_MAX - 1).filter_map(|der| Certificate::parse(der)).collect();
-        let path = self.path(&leaf, &issuers, now).and_then(|path| self.check_use(&path, purpose).map(|()| path));
+        let path = self
+            .path(&leaf, &issuers, host.is_some(), now)
+            .and_then(|path| self.check_use(&path, purpose).map(|()| path));
         let path = path.map_err(|Fault(kind, cause, certificate)| match certificate.der == leaf.der {
             true => refuse(kind, &format!("it {cause}")),
             false => refuse(kind, &format!("in its chain, {} {cause}", describe(&certificate.der))),
@@ -146,10 +148,11 @@ impl Trust {
         &'a self,
         leaf: &'a Certificate,
         issuers: &'a [Certificate],
+        checks_host: bool,
         now: UnixTime,
     ) -> Result<Vec<&'a Certificate>, Fault<'a>> {
         if let Some(entry) = self.entry(&leaf.der) {
-            return x509::validate(leaf, &[], entry, now).map_err(explain);
+            return x509::validate(leaf, &[], entry, checks_host, now).map_err(explain);
         }
         let chain = || std::iter::once(leaf).chain(issuers);
         let mut error = None;
@@ -159,7 +162,7 @@ impl Trust {
                 error.get_or_insert(PathError { code: lc::X509_V_ERR_INVALID_CA, certificate: entry });
                 continue;
             }
-            match x509::validate(leaf, issuers, entry, now) {
+            match x509::validate(leaf, issuers, entry, checks_host, now) {
                 Ok(path) => return Ok(path),
                 Err(found) => error = Some(found),
             }

@@ -172,6 +172,7 @@ pub(super) fn validate<'a>(
     leaf: &'a Certificate,
     issuers: &'a [Certificate],
     anchor: &'a Certificate,
+    common_name_is_host: bool,
     now: UnixTime,
 ) -> Result<Vec<&'a Certificate>, PathError<'a>> {
     const FLAGS: c_int = lc::X509_V_FLAG_PARTIAL_CHAIN | lc::X509_V_FLAG_TRUSTED_FIRST | lc::X509_V_FLAG_POLICY_CHECK;
@@ -194,7 +195,12 @@ pub(super) fn validate<'a>(
         lc::X509_STORE_CTX_set0_trusted_stack(context.0, trusted.0.cast());
         lc::X509_STORE_CTX_set_flags(context.0, FLAGS.unsigned_abs().into());
         lc::X509_STORE_CTX_set_time_posix(context.0, 0, now.as_secs().cast_signed());
-        lc::X509_STORE_CTX_set_verify_cb(context.0, Some(ignore_anchor_dates));
+        lc::X509_STORE_CTX_set_verify_cb(context.0, Some(exempt_anchor));
+        if !common_name_is_host {
+            // Otherwise a user name with a dot must satisfy the constraints on DNS names.
+            let flags = lc::X509_CHECK_FLAG_NEVER_CHECK_SUBJECT.unsigned_abs();
+            lc::X509_VERIFY_PARAM_set_hostflags(lc::X509_STORE_CTX_get0_param(context.0), flags);
+        }
         if lc::X509_verify_cert(context.0) != 1 {
             lc::ERR_clear_error();
             let certificate = find(lc::X509_STORE_CTX_get_current_cert(context.0)).unwrap_or(leaf);
@@ -205,14 +211,18 @@ pub(super) fn validate<'a>(
     }
 }
 
-/// In RFC 5280 and in Java, a trusted CA is a name and a key, and does not expire.
-unsafe extern "C" fn ignore_anchor_dates(is_ok: c_int, context: *mut lc::X509_STORE_CTX) -> c_int {
-    const DATE_ERRORS: [c_int; 2] = [lc::X509_V_ERR_CERT_HAS_EXPIRED, lc::X509_V_ERR_CERT_NOT_YET_VALID];
+/// In RFC 5280 and in Java, the dates and unknown extensions of a trusted CA do not count.
+unsafe extern "C" fn exempt_anchor(is_ok: c_int, context: *mut lc::X509_STORE_CTX) -> c_int {
+    const EXEMPT: [c_int; 3] = [
+        lc::X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION,
+        lc::X509_V_ERR_CERT_HAS_EXPIRED,
+        lc::X509_V_ERR_CERT_NOT_YET_VALID,
+    ];
     // SAFETY: AWS-LC passes the context that it is validating.
     unsafe {
         let depth = lc::X509_STORE_CTX_get_error_depth(context);
         let length = lc::OPENSSL_sk_num(lc::X509_STORE_CTX_get0_chain(context).cast());
         let is_anchor = depth > 0 && depth as usize + 1 == length;
-        c_int::from(is_ok == 1 || (is_anchor && DATE_ERRORS.contains(&lc::X509_STORE_CTX_get_error(context))))
+        c_int::from(is_ok == 1 || (is_anchor && EXEMPT.contains(&lc::X509_STORE_CTX_get_error(context))))
     }
 }

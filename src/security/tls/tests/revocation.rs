@@ -91,6 +91,9 @@ async fn a_new_list_closes_connections_despite_a_bad_keystore_and_a_bad_list_res
     fs::write(&crl, &empty).unwrap();
     acceptor.reload();
     assert_eq!(user(&acceptor, &as_alice).await, "CN=alice");
+    fs::write(&crl, foreign + &list(&root, &[&bob]).pem().unwrap()).unwrap();
+    acceptor.reload();
+    assert_eq!(user(&acceptor, &as_bob).await, "refused");
 }
 
 #[tokio::test]
@@ -100,7 +103,12 @@ async fn removing_a_client_from_the_truststore_closes_its_connection_even_during
     let [as_alice, as_bob] = [&alice, &bob].map(|holder| [(TRUSTED, own.ca.as_str()), (KEY, &holder.keystore)]);
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, alice.certificate.clone() + &bob.certificate).unwrap();
-    let acceptor = listener(&[(KEY, &own.server), (TRUSTSTORE, file.path().to_str().unwrap()), REQUIRED]).unwrap();
+    let keys = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&keys, &own.server).unwrap();
+    let [keystore, truststore] = [&keys, &file].map(|store| store.path().to_str().unwrap());
+    let acceptor = listener(&[(KEYSTORE, keystore), (TRUSTSTORE, truststore), REQUIRED]).unwrap();
+    // A missing keystore must not delay the removal.
+    drop(keys);
     let (_alice, mut removed) = connect(&acceptor, "localhost", &as_alice).await.unwrap();
     let (_bob, mut kept) = connect(&acceptor, "localhost", &as_bob).await.unwrap();
     let get = |name: &str| as_alice.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string());

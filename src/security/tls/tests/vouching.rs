@@ -107,6 +107,21 @@ async fn an_intermediate_ca_for_another_purpose_vouches_for_no_server() {
     assert_eq!(admitted(&root.certificate, &alice).await, [true, false, false, false]);
 }
 
+#[tokio::test]
+async fn dns_constraints_apply_to_a_common_name_only_as_a_host_name() {
+    let root = Holder::with("root", None, |params| {
+        params.is_ca = CA;
+        let permitted_subtrees = vec![rcgen::GeneralSubtree::DnsName("a.example".to_owned())];
+        params.name_constraints = Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: vec![] });
+        params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]));
+        params.custom_extensions[0].set_criticality(true);
+    });
+    let holder = Holder::with("b.example", Some(&root), |params| params.subject_alt_names.clear());
+    assert!(admitted(&root.certificate, &holder).await[0]);
+    let server = listener(&[(KEY, &holder.keystore)]).unwrap();
+    assert!(connect(&server, "b.example", &[(TRUSTED, &root.certificate)]).await.is_err());
+}
+
 #[test]
 fn only_a_trusted_ca_is_exempt_from_expiry() {
     let root = Holder::new("root", CA, None);
