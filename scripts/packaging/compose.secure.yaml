@@ -2,6 +2,7 @@
 #
 #   export ROOKERY_SECRETS=$PWD/secrets ROOKERY_UID=$(id -u)
 #   rookery security init "$ROOKERY_SECRETS" --host rookery-1 --host rookery-2 --host rookery-3
+#   mv "$ROOKERY_SECRETS/ca.key" rookery-ca.key
 #   docker compose -f compose.yaml -f compose.secure.yaml up --wait
 
 # The nodes run as another user, so they do not share the volumes of the plaintext cluster.

@@ -8,9 +8,6 @@ use super::jaas::{self, LoginModule};
 use super::{ConfigError, Secret, Settings, Source, read_text, unenforced};
 use std::path::{Path, PathBuf};
 
-/// The config provider for Bitnami's PEM files, through which they are reloaded.
-pub(super) const PROVIDER: &str = "bitnami-certs";
-
 const APACHE_SECRETS: &str = "/etc/kafka/secrets";
 /// Each variable names a file in [`APACHE_SECRETS`].
 const APACHE: &[(&str, &str)] = &[
@@ -101,16 +98,20 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     bitnami_client_auth(s)
 }
 
-/// For a node that secures no clients.
+/// Refuses required certificates on a broker without TLS, and warns of variables without effect.
 pub(super) fn check_unused(s: &mut Settings) -> Result<(), ConfigError> {
-    for name in s.variables.keys().filter(|name| *name == CLIENT_AUTH || client_auth_listener(name).is_some()) {
-        if s.variables[name].expose() == "required" && s.client_listeners().next().is_some() {
-            let hint = "listener.security.protocol.map gives no listener TLS";
-            return Err(ConfigError::Conflict(unenforced::message(name, hint)));
+    let has_tls = s.named_listeners().any(|(_, protocol)| unenforced::has_tls(protocol));
+    if !has_tls && s.client_listeners().next().is_some() {
+        let own = s.variables.keys().map(String::as_str).filter(|name| client_auth_listener(name).is_some());
+        for name in own.chain([CLIENT_AUTH]) {
+            if variable(s, name)?.is_some_and(|value| value.expose().eq_ignore_ascii_case("required")) {
+                let hint = "listener.security.protocol.map gives no listener TLS";
+                return Err(ConfigError::Conflict(unenforced::message(name, hint)));
+            }
         }
     }
     let names = s.variables.keys().map(String::as_str).filter(|name| reads(name)).collect::<Vec<_>>().join(", ");
-    if !names.is_empty() {
+    if !names.is_empty() && !s.secures_clients() {
         s.warn(format!("no listener is secured, so these variables have no effect: {names}"));
     }
     Ok(())
@@ -176,24 +177,29 @@ fn bitnami_stores(s: &mut Settings) -> Result<(), ConfigError> {
             supply(s, LOCATION, &path.to_string_lossy(), STORE_TYPE)?;
         }
     }
-    let has_keystore = s.is_set("ssl.keystore.location") || s.is_set("ssl.keystore.key");
+    let has_keystore =
+        ["ssl.keystore.location", "ssl.keystore.key", "ssl.key.location"].iter().any(|name| s.is_set(name));
     match bitnami_file(s, &format!("certs/kafka.keystore.{format}")).filter(|_| !has_keystore) {
-        Some(path) if format == "pem" => bitnami_pem_keystore(s, path.parent().unwrap_or(&path)),
+        Some(path) if format == "pem" => {
+            supply(s, "ssl.key.location", &path.with_extension("key").to_string_lossy(), STORE_TYPE)?;
+            supply(s, "ssl.certificate.location", &path.to_string_lossy(), STORE_TYPE)
+        }
         Some(path) => supply(s, "ssl.keystore.location", &path.to_string_lossy(), STORE_TYPE),
         None => Ok(()),
     }
 }
 
-fn bitnami_pem_keystore(s: &mut Settings, directory: &Path) -> Result<(), ConfigError> {
-    let providers = s.list("config.providers").chain([PROVIDER]).collect::<Vec<_>>().join(",");
-    s.replace("config.providers", &providers);
-    supply(s, &format!("config.providers.{PROVIDER}.class"), "DirectoryConfigProvider", STORE_TYPE)?;
-    for (setting, extension) in [("ssl.keystore.key", "key"), ("ssl.keystore.certificate.chain", "pem")] {
-        let file = format!("kafka.keystore.{extension}");
-        let path = directory.join(&file);
-        std::fs::File::open(&path)
-            .map_err(|why| ConfigError::Conflict(format!("{STORE_TYPE}=PEM needs {}: {why}", path.display())))?;
-        supply(s, setting, &format!("${{{PROVIDER}:{}:{file}}}", directory.display()), STORE_TYPE)?;
+/// Like [`supply`], but a leftover variable must not weaken what another source asks for.
+fn supply_client_auth(s: &mut Settings, key: &str, value: &str, variable: &str) -> Result<(), ConfigError> {
+    let strength = |s: &Settings| {
+        let value = s.value_of(key)?;
+        ["none", "requested", "required"].iter().position(|level| level.eq_ignore_ascii_case(value))
+    };
+    let before = strength(s);
+    let source = s.source_of(key).clone();
+    supply(s, key, value, variable)?;
+    if strength(s) < before {
+        return Err(ConfigError::Conflict(format!("{variable} would weaken {key} ({source}): remove one of them")));
     }
     Ok(())
 }
@@ -201,14 +207,19 @@ fn bitnami_pem_keystore(s: &mut Settings, directory: &Path) -> Result<(), Config
 fn bitnami_client_auth(s: &mut Settings) -> Result<(), ConfigError> {
     const SETTING: &str = "ssl.client.auth";
     if let Some(value) = variable(s, CLIENT_AUTH)? {
-        supply(s, SETTING, value.expose(), CLIENT_AUTH)?;
+        supply_client_auth(s, SETTING, value.expose(), CLIENT_AUTH)?;
     } else if !s.is_set(SETTING) && s.listener_protocols().any(|protocol| protocol == super::SecurityProtocol::Ssl) {
         s.replace(SETTING, "required");
         s.warn(format!("{SETTING} defaults to `required`, as in Bitnami's image; {CLIENT_AUTH}=none turns that off"));
     }
     for (name, value) in s.variables.clone() {
         if let Some(listener) = client_auth_listener(&name) {
-            supply(s, &format!("listener.name.{}.{SETTING}", listener.to_lowercase()), value.expose(), &name)?;
+            supply_client_auth(
+                s,
+                &format!("listener.name.{}.{SETTING}", listener.to_lowercase()),
+                value.expose(),
+                &name,
+            )?;
         }
     }
     Ok(())
@@ -226,7 +237,10 @@ pub(super) fn apply_users(s: &mut Settings) -> Result<(), ConfigError> {
         return Err(ConfigError::Conflict(format!("{PASSWORDS} must have one password for each user in {USERS}")));
     }
     if !names.is_empty() && mechanisms.iter().any(|(_, mechanism)| mechanism.starts_with("SCRAM")) {
-        s.warn(format!("the users in {USERS} can log in with SCRAM only after `rookery user create`"));
+        s.warn(format!(
+            "the users in {USERS} can log in only with PLAIN. For SCRAM, run `rookery user create` and remove them \
+             from the variable, whose passwords stay valid until then"
+        ));
     }
     let broker_user = variable(s, BROKER_USER)?.unwrap_or_else(|| "user".into());
     let broker_password = variable(s, BROKER_PASSWORD)?;

@@ -169,7 +169,6 @@ impl JvmProperties {
     /// Checks the declared config providers against the allowed ones.
     pub fn check_providers(&self, s: &Settings) -> Result<(), String> {
         s.list("config.providers")
-            .filter(|provider| *provider != images::PROVIDER)
             .filter_map(|provider| s.provider_option(&format!("config.providers.{provider}.class")))
             .try_for_each(|class| self.check_list("automatic.config.providers", class, class))
     }

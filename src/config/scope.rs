@@ -73,6 +73,11 @@ impl Settings {
         }
     }
 
+    /// The value that was set under this full name.
+    pub(super) fn value_of(&self, key: &str) -> Option<&str> {
+        self.scoped.get(key).map(|entry| entry.value.expose()).or_else(|| self.is_set(key).then(|| self.text(key)))
+    }
+
     /// A mechanism's `sasl.jaas.config`. As in Kafka, it counts only with a prefix.
     pub(super) fn login_module(&self, listener: &str, mechanism: &str) -> Option<&str> {
         let scope = self.listener(listener).mechanism(mechanism);

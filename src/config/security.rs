@@ -90,7 +90,7 @@ impl Settings {
     pub(crate) fn secures_clients(&self) -> bool {
         let is_on = |name: &&str| self.is_set(name) && !["", "false", "none"].contains(&self.text(name));
         self.listener_protocols().any(|protocol| protocol != SecurityProtocol::Plaintext)
-            || ["authorizer.class.name", "http.ssl.enable", "http.authentication"].iter().any(is_on)
+            || ["authorizer.class.name", "http.ssl.enable", "http.authentication", "http.oidc.issuer"].iter().any(is_on)
     }
 }
 
@@ -108,9 +108,8 @@ pub(super) fn apply(s: &mut Settings) -> Result<(), ConfigError> {
     if s.secures_clients() {
         images::apply_users(s)?;
         jvm::apply(s)?;
-    } else {
-        images::check_unused(s)?;
     }
+    images::check_unused(s)?;
     unenforced::check(s)?;
     if s.peer_mode()? == PeerMode::Require { Ok(()) } else { check_nodes_use_plaintext(s) }
 }

@@ -101,7 +101,9 @@ pub(super) fn check(s: &mut Settings) -> Result<(), ConfigError> {
     replace_confluent_authorizer(s)?;
     for (name, (value, source)) in s.ignored.iter().filter(|(name, _)| is_printable(name)) {
         let hint = listener_limit(s, name, value.expose());
-        if let Some(hint) = hint.or_else(|| is_on(value.expose()).then(|| unknown_restriction(s, name)).flatten()) {
+        if let Some(hint) =
+            hint.or_else(|| is_on(value.expose()).then(|| unknown_restriction(s, name, value.expose())).flatten())
+        {
             return Err(refusal(name, source, &hint));
         }
     }
@@ -176,7 +178,7 @@ fn listener_limit(s: &Settings, key: &str, value: &str) -> Option<String> {
 }
 
 /// What to do about an unknown name that looks like a restriction.
-fn unknown_restriction(s: &Settings, key: &str) -> Option<String> {
+fn unknown_restriction(s: &Settings, key: &str, value: &str) -> Option<String> {
     if key.starts_with("zookeeper.") || key.starts_with("config.providers.") {
         return None;
     }
@@ -193,12 +195,12 @@ fn unknown_restriction(s: &Settings, key: &str) -> Option<String> {
     std::iter::once(0).chain(starts).find_map(|at| {
         let (prefix, name) = key.split_at(at);
         let synonym = SYNONYMS.iter().find(|(start, _)| name.starts_with(start)).map(|(_, meant)| *meant);
-        // librdkafka's `ssl.ca.location` and `ssl.key.location` are no typos of `ssl.crl.location`.
+        // librdkafka's `ssl.ca.location` is no typo of `ssl.crl.location`.
         let nearest = || definitions::nearest(name).filter(|meant| is_restriction(meant) && !meant.contains(".crl."));
-        let meant = synonym.or_else(nearest)?;
+        // A short listener name is not part of a typo.
+        let meant = synonym.or_else(nearest).filter(|meant| at == 0 || name.get(..2) == meant.get(..2))?;
         let full = format!("{prefix}{meant}");
-        let value = s.scoped.get(&full).map(|entry| entry.value.expose());
-        if value.or_else(|| s.is_set(&full).then(|| s.text(&full))).is_some_and(is_on) {
+        if s.value_of(&full).is_some_and(|set| set.eq_ignore_ascii_case(value.trim())) {
             None
         } else if at > 0 && scope::overridden(&full).is_none() {
             Some(format!("{meant} does not take this prefix"))

@@ -22,7 +22,6 @@ security:
   # `rookery security init`. Its files appear in /etc/rookery/secrets. Empty means plaintext.
   secretName: ""
   # A Secret with tls.key, tls.crt and ca.crt, such as cert-manager's, instead of node.pem and ca.pem.
-  # It uses the config provider `secrets`: list that too if you set config.providers.
   tlsSecretName: ""
   # The user who gets admin.password.
   admin: admin

@@ -47,10 +47,8 @@ http.authentication: required
 bootstrap.admin.user: {{ quote .Values.security.admin }}
 bootstrap.admin.password.file: /etc/rookery/secrets/admin.password
 {{- if (.Values.security).tlsSecretName }}
-config.providers: secrets
-config.providers.secrets.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
-ssl.keystore.key: ${secrets:/etc/rookery/tls:tls.key}
-ssl.keystore.certificate.chain: ${secrets:/etc/rookery/tls:tls.crt}
+ssl.key.location: /etc/rookery/tls/tls.key
+ssl.certificate.location: /etc/rookery/tls/tls.crt
 {{- else }}
 ssl.keystore.location: /etc/rookery/secrets/node.pem
 {{- end }}
