@@ -132,12 +132,19 @@ fn a_node_and_a_command_take_their_logins_from_a_jaas_file() {
     ];
     cluster.launch_in(0, &[], &environment);
     cluster.wait_ready(0);
-    for (password, is_valid) in [("hunter2", true), ("hunter3", false)] {
+    let run = |password: &str, arguments: &[&str]| {
         let mut command = Command::new(ROOKERY);
-        command.args(["topic", "list", "--bootstrap", &cluster.bootstrap(), "--command-config"]).arg(&client);
-        let output = command.env("KAFKA_OPTS", format!("{options} -Dpassword={password}")).output().unwrap();
+        command.args(arguments).args(["--bootstrap", &cluster.bootstrap(), "--command-config"]).arg(&client);
+        command.env("KAFKA_OPTS", format!("{options} -Dpassword={password}")).output().unwrap()
+    };
+    for (password, is_valid) in [("hunter3", false), ("hunter2", true)] {
+        let output = run(password, &["user", "create", "alice", "--generate"]);
         assert_eq!(output.status.success(), is_valid, "{output:?}");
     }
+    cluster.until("health warns that the fixed password stays valid", || {
+        let report = run("hunter2", &["health", "--cluster"]).stdout;
+        String::from_utf8_lossy(&report).contains("also exist as SCRAM users").then_some(())
+    });
     assert!(!fs::read_to_string(cluster.log(0)).unwrap().contains("hunter"));
 }
 

@@ -168,6 +168,15 @@ impl Sasl {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<_> = self.verifiers().iter().filter_map(|verifier| verifier.keys.warning()).collect();
         warnings.dedup();
+        for (name, server) in &self.listeners {
+            let count = server.fixed_users.keys().filter(|user| self.credentials.for_password(user).is_some()).count();
+            if count > 0 {
+                warnings.push(format!(
+                    "{count} of the fixed PLAIN users of listener {name} also exist as SCRAM users; `rookery user` \
+                     does not end their fixed passwords: remove them from the JAAS config or KAFKA_CLIENT_USERS"
+                ));
+            }
+        }
         warnings
     }
 
