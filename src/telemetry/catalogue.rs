@@ -50,7 +50,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_admin_connections", Gauge, "", "open connections to the HTTP API"),
     metric("rookery_admin_logins_failed_total", Counter, "", "HTTP requests with an invalid password, bearer token or session cookie"),
     metric("rookery_admin_requests_refused_total", Counter, "", "HTTP requests rejected because of too many connections, or too little memory for a large request"),
-    metric("rookery_audit_dropped_events_total", Counter, "", "logins, denials and failed changes that the audit log only counted, because there were too many"),
+    metric("rookery_audit_dropped_events_total", Counter, "", "logins, denials, offset commits and other events that the audit log only counted, because there were too many"),
     metric("rookery_audit_entries_total", Counter, "", "entries written to the audit log"),
     metric("rookery_audit_refused_changes_total", Counter, "", "administrative requests refused because the audit log's queue was full"),
     metric("rookery_audit_write_errors_total", Counter, "", "failed writes to the audit log; each is retried"),

@@ -110,9 +110,18 @@ impl TransactionCoordinator {
     }
 
     pub async fn describe(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {
+        self.read(id, Access::StableRead).await
+    }
+
+    /// Like [`Self::describe`], without waiting for earlier writes to be committed.
+    pub async fn peek(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {
+        self.read(id, Access::Read).await
+    }
+
+    async fn read(&self, id: &str, access: Access) -> Result<TransactionMetadata, ErrorCode> {
         let partition = self.partition_of(id)?;
         let id = id.to_owned();
-        let found = self.runtime.call(partition, Access::StableRead, move |shard, _, _| shard.get(&id).cloned());
+        let found = self.runtime.call(partition, access, move |shard, _, _| shard.get(&id).cloned());
         found.await?.ok_or(ErrorCode::TransactionalIdNotFound)
     }
 

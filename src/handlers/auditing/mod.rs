@@ -22,6 +22,7 @@ use crate::coordinator::transaction::TransactionState;
 use crate::security::audit::{Actor, Audit, AuditUnavailable, Change, SeriesId};
 use requests::Decision;
 use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{ApiKey, RequestKind, ResponseKind};
 
 /// The change of one resource.
@@ -94,9 +95,15 @@ fn commit_series(context: &RequestContext, group: &str) -> SeriesId {
 }
 
 async fn open_transaction(handlers: &Handlers, id: &str) -> Option<Item> {
-    let metadata = handlers.transactions().ok()?.describe(id).await.ok()?;
-    let detail = format!("abort producer_id={} epoch={}", metadata.producer.id, metadata.producer.epoch);
-    (metadata.state == TransactionState::Ongoing).then(|| Item::new("TransactionalId", id, detail))
+    let detail = match handlers.transactions().ok()?.peek(id).await {
+        Ok(open) if open.state == TransactionState::Ongoing => {
+            format!("abort producer_id={} epoch={}", open.producer.id, open.producer.epoch)
+        }
+        Ok(_) | Err(ErrorCode::TransactionalIdNotFound | ErrorCode::NotCoordinator) => return None,
+        // The coordinator may be ready when the handler runs.
+        Err(_) => "abort if a transaction is open".to_owned(),
+    };
+    Some(Item::new("TransactionalId", id, detail))
 }
 
 fn begin_client_change(

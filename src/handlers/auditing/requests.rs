@@ -4,6 +4,7 @@ use super::Item;
 use crate::handlers::Handlers;
 use crate::handlers::apis::unsupported_request;
 use crate::handlers::broker_loggers::LEVELS;
+use crate::secret::without_url_credentials;
 use crate::security::audit::CHANGE_TEXT_BYTES_MAX;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::alter_client_quotas::RequestEntryData;
@@ -99,7 +100,7 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
         DescribeGroups(r) => return Decision::GroupInspection(&r.groups),
         ConsumerGroupDescribe(r) => return Decision::GroupInspection(&r.group_ids),
         StreamsGroupDescribe(r) => return Decision::GroupInspection(&r.group_ids),
-        InitProducerId(r) if r.producer_id < 0 => {
+        InitProducerId(r) => {
             return r.transactional_id.as_deref().map_or(Decision::NoChange, Decision::Fencing);
         }
         LeaveGroup(r) if r.members.iter().any(is_removed) => {
@@ -126,7 +127,6 @@ pub(super) fn decide<'a>(handlers: &Handlers, request: &'a RequestKind) -> Decis
         | EndTxn(_)
         | Fetch(_)
         | Heartbeat(_)
-        | InitProducerId(_)
         | JoinGroup(_)
         | LeaveGroup(_)
         | OffsetCommit(_)
@@ -265,6 +265,7 @@ fn config(name: &str, operation: i8, value: Option<&str>) -> String {
     let is_level = LEVELS.iter().any(|(level, _)| value == Some(*level));
     let is_public = definition.map_or(is_level, |definition| !matches!(definition.kind, ConfigType::Password));
     let value = if is_public { value.unwrap_or_default().trim() } else { "[hidden]" };
+    let value = without_url_credentials(name, value);
     match operation {
         1 => format!("-{name}"),
         2 => format!("{name}+={value}"),
@@ -351,6 +352,7 @@ mod tests {
             assert_eq!(config(name, 0, Some("hunter2")), format!("{name}=[hidden]"));
         }
         assert_eq!(config("retention.ms", 0, Some("5")), "retention.ms=5");
+        assert!(!config("sasl.oauthbearer.jwks.endpoint.url", 0, Some("https://u:hunter2@host")).contains("hunter2"));
         assert_eq!(config("rookery.net", 0, Some("FATAL")), "rookery.net=FATAL");
     }
 }

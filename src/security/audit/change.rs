@@ -5,6 +5,9 @@ use super::{Actor, Audit, AuditEvent, AuditKind, AuditLog, AuditOutcome, SeriesI
 use std::sync::Arc;
 use std::time::Instant;
 
+/// The queue keeps the limited events of a whole window in memory.
+const CLIENT_DETAIL_BYTES_MAX: usize = 1000;
+
 /// The change must not run.
 #[derive(Debug, thiserror::Error)]
 #[error("the change was refused because the audit log's queue is full")]
@@ -15,8 +18,9 @@ pub(crate) struct AuditUnavailable;
 pub(crate) struct Change {
     log: Option<Arc<AuditLog>>,
     events: Vec<AuditEvent>,
-    /// `None` if the queue had no space, and the change runs anyway.
-    reserved_bytes: Option<usize>,
+    reserved_bytes: usize,
+    /// Whether the entries are limited like those of logins, even after a success.
+    is_limited: bool,
     series: Option<SeriesId>,
 }
 
@@ -37,11 +41,11 @@ impl Audit {
             metrics::counter!("rookery_audit_refused_changes_total").increment(1);
             return Err(AuditUnavailable);
         }
-        Ok(Change { log: Some(log.clone()), events, reserved_bytes: Some(reserved_bytes), series: None })
+        Ok(Change { log: Some(log.clone()), events, reserved_bytes, is_limited: false, series: None })
     }
 
-    /// Begins a change by a request that producers or consumers also send. If the queue is full,
-    /// its entry is limited like that of a login. In a series, a failure is not recorded.
+    /// Begins a change by a request that producers or consumers also send. It reserves no space,
+    /// and its entry is limited like that of a login. In a series, a failure is not recorded.
     pub fn begin_client_change(
         &self,
         actor: Actor<'_>,
@@ -51,9 +55,9 @@ impl Audit {
         series: Option<SeriesId>,
     ) -> Change {
         let Some(log) = &self.0 else { return Change::default() };
-        let event = AuditEvent::new(AuditKind::Change, AuditOutcome::Unknown, actor, action).on(resource, detail);
-        let reserved_bytes = log.queue.lock().reserve(event.bytes()).then(|| event.bytes());
-        Change { log: Some(log.clone()), events: vec![event], reserved_bytes, series }
+        let event = AuditEvent::new(AuditKind::Change, AuditOutcome::Unknown, actor, action);
+        let event = event.on(&shorten(resource, TEXT_BYTES_MAX), &shorten(detail, CLIENT_DETAIL_BYTES_MAX));
+        Change { log: Some(log.clone()), events: vec![event], reserved_bytes: 0, is_limited: true, series }
     }
 
     /// Whether the series has used up its entries.
@@ -101,11 +105,13 @@ impl Drop for Change {
             }
         }
         log.update(|queue| {
-            queue.release(self.reserved_bytes.unwrap_or(0));
+            queue.release(self.reserved_bytes);
             for event in self.events.drain(..) {
-                if event.outcome == AuditOutcome::Failure || self.reserved_bytes.is_none() {
+                if event.outcome == AuditOutcome::Failure {
                     let [resource, detail] = [&event.resource, &event.detail].map(|text| shorten(text, TEXT_BYTES_MAX));
                     queue.observe(AuditEvent { resource, detail, ..event });
+                } else if self.is_limited {
+                    queue.observe(event);
                 } else {
                     queue.push(event);
                 }

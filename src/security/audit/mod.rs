@@ -22,7 +22,7 @@
 //! 4. A change runs only once its entries have space in the queue. Other events cannot use that
 //!    space; they are counted when they are dropped.
 //! 5. A request never waits for the disk.
-//! 6. A request that producers or consumers also send is exempt from 4: it is never refused.
+//! 6. A request that producers or consumers also send is limited like a login, never refused.
 
 mod chain;
 mod change;

@@ -230,6 +230,22 @@ fn failures_do_not_use_up_a_series_and_a_full_queue_does_not_stop_it() {
     assert_eq!(queue.lock().take().iter().map(|entry| entry.count).collect::<Vec<_>>(), [1, 19]);
 }
 
+#[test]
+fn a_flood_of_commits_is_counted_and_refuses_no_administrative_change() {
+    let audit = Audit::enabled(Node::new().config, false);
+    let padding = "x".repeat(10_000);
+    for offset in 0..10_000 {
+        let detail = format!("{offset} {padding}");
+        audit.begin_client_change(ALICE, "OffsetCommit", "Group:g", &detail, Some(SeriesId::of(offset))).finish(None);
+    }
+    audit.begin_changes(ALICE, "CreateAcls", [("Group:g", "")]).unwrap().finish(None);
+    let mut queue = audit.log().unwrap().queue.lock();
+    queue.end_window();
+    let entries = queue.take();
+    assert_eq!(entries.len(), 1002);
+    assert_eq!(entries.iter().map(|entry| entry.count).sum::<u64>(), 10_001);
+}
+
 #[tokio::test]
 async fn text_from_clients_cannot_forge_a_line() {
     let mut node = Node::new();

@@ -18,7 +18,7 @@ pub(super) fn entries(admin: &Client, kind: &str) -> String {
     let page = admin.get(&format!("/admin/v1/audit?limit=1000&principal=User:admin&kind={kind}"));
     let line = |entry: &Value| {
         let fields = ["outcome", "action", "resource", "detail"].map(|name| entry[name].as_str().unwrap_or_default());
-        fields.join(" ").trim_end().to_owned() + "\n"
+        (fields.join(" ").trim_end().to_owned() + "\n").repeat(entry["count"].as_u64().unwrap() as usize)
     };
     page["entries"].as_array().unwrap().iter().map(line).collect()
 }
@@ -117,8 +117,15 @@ fn resets_and_removals_are_recorded_and_a_consumer_is_not() {
     }
     let entries = expect(&cluster, &admin, "change", "failure LeaveGroup Group:g members=[i]");
     assert!(!entries.contains("leaves-by-itself"), "{entries}");
-    let offsets = entries.lines().rev().filter_map(|line| line.strip_prefix("success OffsetCommit Group:g topic=t 0="));
-    assert_eq!(offsets.collect::<Vec<_>>().join(" "), "1 2 3 4 5 0 0 0 0 0 0 0 99");
+    // Equal resets are counted in a later entry.
+    let offsets = cluster.until("the repeats are recorded", || {
+        let listed = self::entries(&admin, "change");
+        let offsets = listed.lines().filter_map(|line| line.strip_prefix("success OffsetCommit Group:g topic=t 0="));
+        let mut offsets: Vec<_> = offsets.collect();
+        offsets.sort_unstable();
+        (offsets.len() >= 13).then(|| offsets.join(" "))
+    });
+    assert_eq!(offsets, "0 0 0 0 0 0 0 1 2 3 4 5 99");
 }
 
 #[test]
@@ -149,8 +156,9 @@ fn aborting_a_transaction_is_recorded_and_starting_a_producer_is_not() {
     }
     admin.ok("POST", "/admin/v1/transactions/x/abort", "");
     let entries = expect(&cluster, &admin, "change", "/abort TransactionalId:x\n");
-    assert_eq!(entries.matches("success InitProducerId TransactionalId:x abort").count(), 2, "{entries}");
-    assert_eq!(entries.lines().count(), 3, "{entries}");
+    assert_eq!(entries.matches("success InitProducerId TransactionalId:x abort producer_id").count(), 2, "{entries}");
+    // A start is also recorded while the coordinator is loading.
+    assert_eq!(entries.lines().filter(|line| !line.ends_with("if a transaction is open")).count(), 3, "{entries}");
 }
 
 #[test]
