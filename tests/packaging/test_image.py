@@ -63,7 +63,7 @@ class Compose(PackageTest):
         self.assert_needs_login("127.0.0.1", secrets / "ca.pem")
 
         # The health check outlives the password that it was given.
-        run(*host_client(), "user", "delete", "admin", "--yes", admin)
+        run(*host_client(), "user", "set-password", "admin", "--generate", admin)
         self.until("the login fails", lambda: not succeeds(*nodes["rookery-1"].rookery, "cluster"))
         run(*nodes["rookery-1"].rookery, "health", "--in-sync")
 
