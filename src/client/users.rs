@@ -81,7 +81,7 @@ pub fn set_password(
 }
 
 pub fn delete(user: &str, credentials: &Credentials) -> Vec<AlterUserScramCredentialsRequest> {
-    let existing = MECHANISMS.into_iter().filter(|(_, name)| credentials.contains_key(*name));
+    let existing = MECHANISMS.into_iter().rev().filter(|(_, name)| credentials.contains_key(*name));
     let deletions =
         existing.map(|(mechanism, _)| vec![ScramCredentialDeletion { name: user.into(), mechanism: mechanism as i8 }]);
     deletions.map(|deletions| AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() }).collect()

@@ -104,7 +104,12 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
                 [format!("deleting user {name} disconnects its clients and removes its delegation tokens; its ACLs and quotas stay")],
                 "Delete the user?",
             )?;
-            alter(&mut client, users::delete(&name, &credentials)).await?;
+            // The login's own mechanism goes last, because its deletion can close this connection.
+            let mut requests = users::delete(&name, &credentials);
+            if cluster.properties.security.uses_scram_sha256() {
+                requests.reverse();
+            }
+            alter(&mut client, requests).await?;
             return output.tell(&json!({ "name": name }));
         }
         UserCommand::Revoke { name, confirm } => {
