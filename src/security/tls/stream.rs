@@ -51,8 +51,8 @@ impl TlsStream {
         Arc::downgrade(self.0.get_mut().0.closer.get_or_insert_default())
     }
 
-    fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
-        self.0.get_ref().0.check_open(cx)
+    fn check_open(&self, half: Half, cx: &Context<'_>) -> io::Result<()> {
+        self.0.get_ref().0.check_open(half, cx)
     }
 
     /// A value that only the two ends of this connection share (RFC 9266).
@@ -68,7 +68,7 @@ impl TlsStream {
 
 impl AsyncRead for TlsStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.check_open(cx)?;
+        self.check_open(Half::Read, cx)?;
         // Many clients close without `close_notify`. The length of each message reveals truncation.
         match ready!(Pin::new(&mut self.0).poll_read(cx, out)) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
@@ -77,17 +77,23 @@ impl AsyncRead for TlsStream {
     }
 }
 
-/// Makes every further read and write of a stream fail, and wakes its task.
+enum Half {
+    Read,
+    Write,
+}
+
+/// Makes every further read and write of a stream fail, and wakes those that wait.
 #[derive(Debug, Default)]
 pub(super) struct Closer {
     is_closed: AtomicBool,
-    waker: AtomicWaker,
+    /// By [`Half`], because the halves of a stream are polled with different wakers.
+    wakers: [AtomicWaker; 2],
 }
 
 impl Closer {
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        self.waker.wake();
+        self.wakers.iter().for_each(AtomicWaker::wake);
     }
 }
 
@@ -105,9 +111,9 @@ impl Socket {
         Self { tcp, is_busy: false, ahead: None, closer: None }
     }
 
-    fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
+    fn check_open(&self, half: Half, cx: &Context<'_>) -> io::Result<()> {
         let Some(closer) = &self.closer else { return Ok(()) };
-        closer.waker.register(cx.waker());
+        closer.wakers[half as usize].register(cx.waker());
         match closer.is_closed.load(Ordering::Acquire) {
             true => Err(io::ErrorKind::ConnectionAborted.into()),
             false => Ok(()),
@@ -145,7 +151,7 @@ macro_rules! forward_writes {
     ($wrapper:ty, $field:tt) => {
         impl AsyncWrite for $wrapper {
             fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-                self.check_open(cx)?;
+                self.check_open(Half::Write, cx)?;
                 Pin::new(&mut self.$field).poll_write(cx, bytes)
             }
 
@@ -154,7 +160,7 @@ macro_rules! forward_writes {
                 cx: &mut Context<'_>,
                 slices: &[IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
-                self.check_open(cx)?;
+                self.check_open(Half::Write, cx)?;
                 Pin::new(&mut self.$field).poll_write_vectored(cx, slices)
             }
 
