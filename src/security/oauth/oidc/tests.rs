@@ -3,11 +3,10 @@
 use super::*;
 use crate::config::Settings;
 use crate::security::oauth::tests::{jwk, token};
-use axum::routing::{get, post};
-use axum::{Form, Json, Router};
 use serde_json::json;
 use std::collections::BTreeMap;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 
 const ATTEMPT: &str = "attempt";
 
@@ -17,12 +16,29 @@ fn merged(mut object: Value, changes: &Value) -> Value {
 }
 
 /// Returns the code as the ID token, and never responds to the code `hang`.
-async fn token_endpoint(Form(form): Form<BTreeMap<String, String>>) -> Json<Value> {
+async fn token_endpoint(form: BTreeMap<String, String>) -> Value {
     assert_eq!([&form["client_id"], &form["client_secret"]], ["console", "a&b"]);
     if form["code"] == "hang" {
         std::future::pending::<()>().await;
     }
-    Json(json!({"id_token": form["code"]}))
+    json!({"id_token": form["code"]})
+}
+
+async fn respond(stream: TcpStream, metadata: Value) -> std::io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
+    while stream.read_line(&mut head).await? > "\r\n".len() {}
+    head.make_ascii_lowercase();
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut form = vec![0; length.unwrap_or(0)];
+    stream.read_exact(&mut form).await?;
+    let body = match head.split(" http/").next() {
+        Some("get /.well-known/openid-configuration") => metadata,
+        Some("get /keys") => json!({"keys": [jwk(1)]}),
+        Some("post /token") => token_endpoint(form_urlencoded::parse(&form).into_owned().collect()).await,
+        _ => return stream.write_all(b"HTTP/1.0 404 Not Found\r\n\r\n").await,
+    };
+    stream.write_all(format!("HTTP/1.0 200 OK\r\ncontent-type: application/json\r\n\r\n{body}").as_bytes()).await
 }
 
 /// A client of a provider on loopback whose metadata has `changes`.
@@ -34,11 +50,12 @@ async fn client(user_claim: &str, changes: &Value) -> Arc<OidcClient> {
         "token_endpoint": format!("{issuer}token"), "jwks_uri": format!("{issuer}keys"),
         "token_endpoint_auth_methods_supported": ["client_secret_post"],
     });
-    let router: Router = Router::new()
-        .route("/.well-known/openid-configuration", get(Json(merged(metadata, changes))))
-        .route("/keys", get(Json(json!({"keys": [jwk(1)]}))))
-        .route("/token", post(token_endpoint));
-    tokio::spawn(axum::serve(socket, router).into_future());
+    let metadata = merged(metadata, changes);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = socket.accept().await {
+            tokio::spawn(respond(stream, metadata.clone()));
+        }
+    });
     let settings = Settings::of(&[
         (ISSUER, issuer.as_str()),
         (CLIENT_ID, "console"),
