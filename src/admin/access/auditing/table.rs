@@ -49,13 +49,13 @@ fn admin(method: &str, route: &str) -> Option<Recording> {
         ("POST", "logout") => Logout,
         ("POST", "login/oidc/finish" | "groups/{group}/reset") => InHandler,
         ("PUT" | "DELETE", "users/{user}") | ("POST", "quotas") | ("DELETE", "groups/{group}") => ByBroker,
-        ("POST", "scrub" | "upgrade/finalize" | "quorum/recovery/finish")
-        | ("DELETE", "reassignments" | "reassignments/throttle") => change(&[]),
+        ("POST", "scrub" | "upgrade/finalize") | ("DELETE", "reassignments" | "reassignments/throttle") => change(&[]),
         ("DELETE", "users/{user}/sessions") => change(&["user"]),
         ("PUT", "log/level") => change(&["level"]),
         ("POST", "quorum/add") => change(&["node_id", "peer_address"]),
         ("POST", "quorum/remove") => change(&["node_id"]),
         ("POST", "quorum/transfer") => Recording::Change(Fields { request: &[], done: &["node_id"], refused: None }),
+        ("POST", "quorum/recovery/finish") => change(&["without_brokers"]),
         ("POST", "quorum/recovery/adopt") => change(&["topic", "topic_id"]),
         ("POST", "leaders/elect") => Recording::Change(Fields {
             request: &["topic", "partition", "unclean", "broker"],
