@@ -165,7 +165,10 @@ fn reload_on_hangup(reload: Arc<Notify>) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
-            tracing::info!("SIGHUP reloads only certificates and the cluster secret; other changes need a restart");
+            tracing::info!(
+                "SIGHUP reloads only certificates, revocation lists and the cluster secret; other changes need a \
+                 restart"
+            );
             reload.notify_one();
         }
     });
