@@ -65,9 +65,9 @@ async fn oidc_start(
     caller: Caller,
     body: Result<Json<OidcStart>, JsonRejection>,
 ) -> Result<Json<OidcRedirect>, Problem> {
+    let Json(OidcStart { redirect_uri }) = body?;
     let (client, authenticator) = enabled(&caller)?;
     authenticator.check_transport(caller.identity().remote)?;
-    let Json(OidcStart { redirect_uri }) = body?;
     match client.start(&redirect_uri).await {
         Ok((attempt, url)) => Ok(Json(OidcRedirect { url, attempt: attempt.expose().to_owned() })),
         Err(error) => Err(report(error, &caller, authenticator).await),
@@ -84,10 +84,10 @@ async fn oidc_start(
     responses((status = 204, description = "Logged in"))
 )]
 async fn oidc_finish(caller: Caller, body: Result<Json<OidcFinish>, JsonRejection>) -> Result<Response, Problem> {
+    let Json(body) = body?;
     let (client, authenticator) = enabled(&caller)?;
     let remote = caller.identity().remote;
     authenticator.check_transport(remote)?;
-    let Json(body) = body?;
     let OidcFinish { redirect_uri, attempt, code, state } = &body;
     let user = match client.finish(&Callback { attempt, state, code, redirect_uri, from: remote.address }).await {
         Ok(user) => user,
