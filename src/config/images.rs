@@ -1,5 +1,5 @@
-//! The TLS and SASL variables that the start scripts of Kafka's container images turn into settings:
-//! those of Apache and Confluent, which are the same, and those of Bitnami.
+//! The TLS and SASL variables that the start scripts of Kafka's container images turn into
+//! settings: those of Apache and Confluent, which are the same, and those of Bitnami.
 //!
 //! A variable overrides the config file, and yields to flags and `ROOKERY_*` variables. An image's
 //! defaults apply only to settings that are not set. No default password is taken over.

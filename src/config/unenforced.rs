@@ -7,8 +7,9 @@
 //! | a restriction under a wrong name | `ssl.client.authentication` |
 //! | a restriction with a prefix that matches nothing | `listener.name.TYPO.ssl.client.auth` |
 //!
-//! A setting that only grants access or holds a credential is never refused here: ignoring it admits
-//! no additional client. `jvm` checks system properties, and the TLS and SASL servers their plugins.
+//! A setting that only grants access or holds a credential is never refused here: ignoring it
+//! admits no additional client. `jvm` checks system properties, and the TLS and SASL servers their
+//! plugins.
 
 use super::sources::variable_of;
 use super::{ConfigError, SecurityProtocol, Settings, Source, definitions, scope};
@@ -57,7 +58,7 @@ const RESTRICTIONS: &[&str] = &[
     "ssl.principal.mapping.rules",
 ];
 
-/// The beginnings of names that mean one of the [`RESTRICTIONS`] but are too far from it for a typo.
+/// Prefixes of names that mean one of the [`RESTRICTIONS`] but are too far from it for a typo.
 const SYNONYMS: &[(&str, &str)] = &[
     ("authorizer.class", AUTHORIZER),
     ("cluster.secret", "cluster.secret.file"),

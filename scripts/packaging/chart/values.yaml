@@ -21,7 +21,7 @@ security:
   # An existing Secret with cluster.secret, admin.password, node.pem and ca.pem, as written by
   # `rookery security init`. Its files appear in /etc/rookery/secrets. Empty means plaintext.
   secretName: ""
-  # A Secret with tls.key, tls.crt and ca.crt, such as cert-manager's, instead of node.pem and ca.pem.
+  # A Secret with tls.key, tls.crt and ca.crt, like cert-manager's, instead of node.pem and ca.pem.
   tlsSecretName: ""
   # The user who gets admin.password.
   admin: admin
