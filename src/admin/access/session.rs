@@ -110,7 +110,15 @@ async fn logout(caller: Caller) -> Response {
 #[utoipa::path(delete, path = "/admin/v1/users/{user}/sessions", responses((status = 204, description = "Revoked")))]
 async fn revoke_user(caller: Caller, user: Result<Path<String>, PathRejection>) -> Result<StatusCode, Problem> {
     let Path(user) = user?;
-    end_sessions(&caller, user.strip_prefix("User:").unwrap_or(&user), Ending::Revocation).await
+    let user = user.strip_prefix("User:").unwrap_or(&user);
+    if user.is_empty() {
+        return Err(Problem::bad_request("the user name is empty"));
+    }
+    // Success would suggest that the user is locked out, while this node admits every client.
+    if caller.authenticator().is_none() && matches!(caller.identity().method, LoginMethod::Anonymous) {
+        return Err(Problem::conflict("this node's HTTP port has no logins to revoke: see http.authentication"));
+    }
+    end_sessions(&caller, user, Ending::Revocation).await
 }
 
 #[derive(Clone, Copy, PartialEq)]
