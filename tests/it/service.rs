@@ -98,7 +98,9 @@ fn a_whole_cluster_restart_waits_neither_for_a_later_node_nor_for_a_reassignment
     cluster.launch(0);
     cluster.launch(1);
     (0..2).for_each(|i| wait_for_check(&cluster, i));
-    assert_eq!(cluster.view(1).unwrap()["partitions"]["offline"], 1);
+    // The check skips leaderless partitions, and "moving" elects only after its logs are compared.
+    cluster
+        .until("only one partition is offline", || cluster.view(1).filter(|view| view["partitions"]["offline"] == 1));
     cluster.launch(2);
     (0..3).for_each(|i| wait_for_check(&cluster, i));
     assert!(cluster.admin_well(&["reassign", "status"]).contains("moving-0"));
