@@ -91,7 +91,7 @@ test.describe(() => {
     await expect(broker(page, third)).toContainText("Down");
     await expectAccessible(page);
     await finding(page, "The quorum has no majority").click();
-    await expect(why).toContainText("Start the unreachable voters");
+    await expect(why).toContainText(/Start more voters.*rookery quorum recover/);
   });
 });
 
