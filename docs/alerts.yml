@@ -109,7 +109,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Clients of {{ $labels.instance }} have been waiting for memory for 15 minutes: {{ $labels.part }}"
-          what_to_do: "docs/memory.md explains for each part whether a larger `memory.budget` or a faster disk helps"
+          what_to_do: "docs/operate/memory.md explains for each part whether a larger `memory.budget` or a faster disk helps"
       - alert: RookeryStateNearLimit
         expr: rookery_memory_state_bytes / rookery_memory_state_limit_bytes > 0.8
         for: 5m
@@ -122,7 +122,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} refuses new {{ $labels.kind }}: their memory limit is reached"
-          what_to_do: "The node's log names a refused id and the limit; docs/memory.md says how to free the memory"
+          what_to_do: "The node's log names a refused id and the limit; docs/operate/memory.md says how to free the memory"
       - alert: RookeryLongTransaction
         expr: rookery_replica_oldest_transaction_age_seconds > 300
         labels: { severity: warning }
@@ -135,7 +135,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot fully compact {{ $value }} partitions"
-          what_to_do: "`rookery health` on that node names the cause; docs/compaction.md lists the remedies"
+          what_to_do: "`rookery health` on that node names the cause; docs/develop/compaction.md lists the remedies"
       - alert: RookeryQueueStalled
         expr: rookery_share_partitions_stalled > 0
         for: 5m

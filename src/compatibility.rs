@@ -1,4 +1,4 @@
-//! `docs/compatibility.md`, made of the tables that the code goes by, and of two that only the page needs: Kafka's [`tools`], and the [`checks`] of
+//! `docs/reference/compatibility.md`, made of the tables that the code goes by, and of two that only the page needs: Kafka's [`tools`], and the [`checks`] of
 //! real clients. The test compares; `make fix` writes.
 
 mod checks;
@@ -46,8 +46,8 @@ broker closes the connection, because a response could not repeat it.
 
 | difference | reason |
 |---|---|
-| Some malformed batches that Kafka stores are refused ([validation](validation.md)). | They would stop consumers. |
-| Decompression is [limited](validation.md#limits-on-decompression). | One batch must not exhaust the broker's memory. |
+| Some malformed batches that Kafka stores are refused ([validation](../develop/validation.md)). | They would stop consumers. |
+| Decompression is [limited](../develop/validation.md#limits-on-decompression). | One batch must not exhaust the broker's memory. |
 | For ten minutes after an election, an unknown producer that does not start at sequence 0 gets \
 NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. The retry keeps its records in order. |
 | A write that waits for no follower times out after `timeout_ms`, but no sooner than 30 s. In Kafka it never does. \
@@ -62,7 +62,7 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | InitProducerId with a stale epoch is fenced. Kafka first aborts the open transaction. \
 | A fenced producer must not disturb its successor. |
 | EndTxn 0–4 closes its connection if a newer connection added partitions to the transaction. \
-| It may be a delayed request for an earlier transaction ([protocol versions](transactions.md#protocol-versions)). |
+| It may be a delayed request for an earlier transaction ([protocol versions](../develop/transactions.md#protocol-versions)). |
 | A transaction has at most 100,000 partitions; more get INVALID_REQUEST. | Its state is stored in one record. |
 
 ### Share groups
@@ -70,21 +70,21 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | difference | reason |
 |---|---|
 | Only acquired records count toward `share.partition.max.record.locks`. | One slow record does not stall a partition. |
-| [Late acknowledgements](queues.md#acknowledgements) of finished records are also ignored above the start offset, \
+| [Late acknowledgements](../develop/queues.md#acknowledgements) of finished records are also ignored above the start offset, \
 if they precede the timely ones. | One delayed record can hold the start offset for days. |
 | A dead letter has the key, value and headers by default. | It can be processed after the original is deleted. |
 | A record waits while its dead-letter topic is unwritable. | Kafka archives it, and the dead letter is lost. |
 | The fetch of a member that holds locks waits at most 250 ms. | franz-go cannot acknowledge while it prefetches. |
 | Responses do not name a new leader. | franz-go would follow an outdated hint to a dead broker, and stay there. |
-| The group configs `rookery.share.*` add [backoff, delays and key order](queues.md#configs). | Kafka has none. |
+| The group configs `rookery.share.*` add [backoff, delays and key order](../develop/queues.md#configs). | Kafka has none. |
 
 ### Consumer and streams groups
 
 | difference | reason |
 |---|---|
-| Heartbeats are more frequent after a change ([timing](groups.md#timing)). | Rebalances finish sooner. |
+| Heartbeats are more frequent after a change ([timing](../develop/groups.md#timing)). | Rebalances finish sooner. |
 | Only the built-in assignors are available. | There is no JVM to load others. |
-| [Regular expressions](groups.md#regular-expressions) have size limits and no Unicode classes. \
+| [Regular expressions](../develop/groups.md#regular-expressions) have size limits and no Unicode classes. \
 | Matching must be cheap, and topic names are ASCII. |
 | A new partition is not revoked until the member reports it, for up to 5 s. \
 | An earlier report could be mistaken for the revocation. |
@@ -101,7 +101,7 @@ if they precede the timely ones. | One delayed record can hold the start offset 
 ### Memory limits
 
 A Kafka broker accepts the following until its heap is full. Rookery refuses the one request and keeps serving other
-clients. Each limit can be raised ([memory](memory.md)).
+clients. Each limit can be raised ([memory](../operate/memory.md)).
 
 | limit | setting | when exceeded |
 |---|---|---|
@@ -123,7 +123,7 @@ SyncGroup gets UNKNOWN_SERVER_ERROR and the broker logs the group's size.
 | A group may always use 1,023 KiB. | A low `message.max.bytes` that is meant for producers does not stop groups. |
 | `cleanup.policy` stays `compact`; retention configs have no effect. | They would delete current offsets. \
 The coordinator compacts the topic itself, and `offsets.retention.minutes` expires offsets. |
-| The log start moves, and a fetch below it continues there ([offsets](groups.md#offsets)). | \
+| The log start moves, and a fetch below it continues there ([offsets](../develop/groups.md#offsets)). | \
 The coordinator compacts by copying the current records to the end. |
 | `compression.type` has no effect. | The coordinator's compaction keeps the topic small. |
 | CreatePartitions is refused. | Groups are hashed to partitions, so most groups would lose their offsets. |
@@ -180,7 +180,7 @@ Every topic config of Kafka 4.4 can be set and changed at any time. Invalid valu
 const BROKERS: &str = "
 ## Broker configs
 
-[Configuration](configuration.md) describes how files, unknown names and security settings are read. A *dynamic* config
+[Configuration](../operate/configuration.md) describes how files, unknown names and security settings are read. A *dynamic* config
 can be changed while the cluster runs (`kafka-configs --alter --entity-type brokers`), for one broker or, with
 `--entity-default`, for all.
 
@@ -205,7 +205,7 @@ const OTHERS: &str = "
 const GROUPS: &str = "
 ## Group and client metrics configs
 
-A group config overrides the broker config of the same name with the prefix `group.` ([groups](groups.md)).
+A group config overrides the broker config of the same name with the prefix `group.` ([groups](../develop/groups.md)).
 
 | config | default | description |
 |---|---|---|
@@ -309,7 +309,7 @@ fn difference(key: ApiKey) -> &'static str {
              limits](#memory-limits)"
         }
         ApiKey::Fetch => {
-            "a follower serves only [consumers with `client.rack`](network.md#fetch-from-followers). A request with a \
+            "a follower serves only [consumers with `client.rack`](../operate/network.md#fetch-from-followers). A request with a \
              replica id gets INVALID_REQUEST, because followers use the peer listener. Batches that compaction \
              has emptied are left out unless they end the response, because kafka-go crashes on two in a row"
         }
@@ -326,7 +326,7 @@ fn difference(key: ApiKey) -> &'static str {
         }
         ApiKey::UpdateFeatures => {
             "the levels of `metadata.version` describe Rookery's formats, and `transaction.version` 0 disables \
-             transactions; see [upgrading](upgrading.md)"
+             transactions; see [upgrading](../operate/upgrading.md)"
         }
         ApiKey::IncrementalAlterConfigs => {
             "an unknown operation gets INVALID_REQUEST, which names the cause; Kafka returns UNKNOWN_SERVER_ERROR"
@@ -366,12 +366,12 @@ fn missing(key: ApiKey) -> &'static str {
 
 #[test]
 fn the_page_on_compatibility_is_what_the_tables_say() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/compatibility.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/compatibility.md");
     let text = text();
     if std::env::var_os(FIX).is_some() {
         std::fs::write(&path, &text).expect("the docs can be written");
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     let differs = written.lines().zip(text.lines()).find(|(written, made)| written != made);
-    assert!(written == text, "docs/compatibility.md is not up to date, `make fix` writes it: {differs:?}");
+    assert!(written == text, "docs/reference/compatibility.md is not up to date, `make fix` writes it: {differs:?}");
 }

@@ -1,6 +1,6 @@
 //! One number for memory: `memory.budget`, and what has which part of it.
 //!
-//! `docs/memory.md` has the parts, what happens when one is used up, and what comes on top. They are counted with [`crate::memory`].
+//! `docs/operate/memory.md` has the parts, what happens when one is used up, and what comes on top. They are counted with [`crate::memory`].
 
 use super::sources::{Settings, Source};
 use super::{ConfigError, SecurityProtocol, definitions, size};
@@ -197,7 +197,7 @@ impl MemoryShares {
             let named = named.map(|(name, bytes)| format!("{name} ({bytes})")).collect::<Vec<_>>().join(" and ");
             return Err(ConfigError::Conflict(format!(
                 "{NAME} ({budget}) is too small for {named} plus the other buffers: remove the override, lower it by \
-                 {} bytes, or raise the budget (docs/memory.md)",
+                 {} bytes, or raise the budget (docs/operate/memory.md)",
                 all as u64 - budget
             )));
         }
@@ -206,7 +206,7 @@ impl MemoryShares {
         if set != 0 && groups.saturating_add(producers) as u64 > budget - OWN {
             return Err(ConfigError::Conflict(format!(
                 "group.state.max.bytes ({groups}) and producer.state.max.bytes ({producers}) together exceed {NAME} \
-                 ({budget}) minus {}MiB of fixed overhead: lower one, or raise the budget (docs/memory.md)",
+                 ({budget}) minus {}MiB of fixed overhead: lower one, or raise the budget (docs/operate/memory.md)",
                 OWN / MIB
             )));
         }
@@ -219,7 +219,7 @@ impl MemoryShares {
                 left = left.checked_sub(bytes as u64).ok_or_else(|| {
                     ConfigError::Conflict(format!(
                         "{name} ({bytes}) and the other state limits together exceed {NAME} ({budget}) minus {}MiB \
-                         of fixed overhead: lower one, or raise the budget (docs/memory.md)",
+                         of fixed overhead: lower one, or raise the budget (docs/operate/memory.md)",
                         OWN / MIB
                     ))
                 })?;

@@ -2,7 +2,7 @@
 //!
 //! Rookery's nodes use one peer port for the quorum, replication and gossip. On a controller, that
 //! is Kafka's controller listener. A Kafka broker has no such port, so it gets one on the host of
-//! its inter-broker listener. `docs/configuration.md` lists the order of precedence.
+//! its inter-broker listener. `docs/operate/configuration.md` lists the order of precedence.
 
 use super::listeners::{self, HostPort, Listener};
 use super::{ConfigError, Settings, host};

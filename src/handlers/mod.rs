@@ -43,7 +43,7 @@
 //! 3. Advertise its versions in [`rookery_protocol::versions::APIS`].
 //! 4. If it changes nothing, add it to `only_reads` in `memory.rs`.
 //! 5. Send it in `tests.rs`, which fails until every advertised version is covered, and regenerate
-//!    `docs/compatibility.md` (see `src/compatibility.rs`).
+//!    `docs/reference/compatibility.md` (see `src/compatibility.rs`).
 //!
 //! # Authorize a request
 //!

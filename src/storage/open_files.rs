@@ -83,6 +83,6 @@ mod tests {
             assert!(limit - listeners.iter().sum::<usize>() >= (64 + limit / 4).min(2048), "{shares:?}");
         }
         let kafka = [256, 1024, 4096, 16_384].map(|limit| ListenerShares::of(limit).kafka);
-        assert_eq!(kafka, [76, 424, 1864, 10_224], "as in docs/memory.md");
+        assert_eq!(kafka, [76, 424, 1864, 10_224], "as in docs/operate/memory.md");
     }
 }

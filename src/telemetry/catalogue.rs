@@ -1,4 +1,4 @@
-//! Every metric there is: what `GET /metrics` says of itself, `docs/metrics.md`, and what dashboards and alerts may ask for.
+//! Every metric there is: what `GET /metrics` says of itself, `docs/reference/metrics.md`, and what dashboards and alerts may ask for.
 //!
 //! Names are `rookery_ROOM_WHAT_UNIT`, with Prometheus' base units; counters end in `_total`.
 
@@ -117,7 +117,7 @@ pub const METRICS: &[Metric] = &[
     metric("rookery_gossip_received_bytes_total", Counter, "", "gossip bytes received"),
     metric("rookery_gossip_sent_bytes_total", Counter, "", "gossip bytes sent"),
     metric("rookery_gossip_unsent_datagrams_total", Counter, "", "gossip datagrams that could not be sent"),
-    metric("rookery_memory_spent_total", Counter, "part", "allocations that waited or were rejected because their share of memory.budget was exhausted (docs/memory.md)"),
+    metric("rookery_memory_spent_total", Counter, "part", "allocations that waited or were rejected because their share of memory.budget was exhausted (docs/operate/memory.md)"),
     metric("rookery_memory_state_bytes", Gauge, "kind", "estimated memory of `groups` (with members and offsets) and of `producers`"),
     metric("rookery_memory_state_limit_bytes", Gauge, "kind", "the limits group.state.max.bytes, producer.state.max.bytes, transaction.state.max.bytes and share.state.max.bytes"),
     metric("rookery_memory_state_refused_total", Counter, "kind", "new groups, members, offsets, producer ids and transactional ids rejected at their memory limit"),
@@ -251,8 +251,8 @@ mod tests {
 
     const HEAD: &str = "# Metrics
 
-Every node serves these metrics at `GET /metrics`. [grafana.json](grafana.json) is a Grafana dashboard, and
-[alerts.yml](alerts.yml) has Prometheus rules.
+Every node serves these metrics at `GET /metrics`. [grafana.json](../grafana.json) is a Grafana dashboard, and
+[alerts.yml](../alerts.yml) has Prometheus rules.
 
 `make fix` generates this page from tables in the code. Tests check that it is current, and that the code, the dashboard
 and the alerts use no other metrics.
@@ -305,13 +305,13 @@ any node returns it at `GET /v3/clusters/{cluster_id}/consumer-groups/{group}/la
                 writeln!(page, "| `{name}` | {} | {} | {help} |", kind.as_str(), labels.replace(',', ", ")).unwrap();
             }
         }
-        let path = root().join("docs/metrics.md");
+        let path = root().join("docs/reference/metrics.md");
         if std::env::var_os("ROOKERY_FIX_DOCS").is_some() {
             std::fs::write(&path, &page).unwrap();
         }
         assert!(
             read_to_string(&path).unwrap_or_default() == page,
-            "docs/metrics.md is not up to date: `make fix` writes it"
+            "docs/reference/metrics.md is not up to date: `make fix` writes it"
         );
     }
 

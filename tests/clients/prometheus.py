@@ -20,7 +20,7 @@ TOPIC, RECORDS, READ = "prometheus", 1000, 400
 
 
 def settings():
-    """As docs/metrics.md and docs/alerts.yml say, but often."""
+    """As docs/reference/metrics.md and docs/alerts.yml say, but often."""
     job = {"job_name": "rookery", "params": {"partitions": ["true"]}, "static_configs": [{"targets": NODES}]}
     every = {"scrape_interval": "500ms", "scrape_timeout": "500ms", "evaluation_interval": "500ms"}
     return {"global": every, "rule_files": [str(DOCS / "alerts.yml")], "scrape_configs": [job]}

@@ -1,4 +1,4 @@
-//! `rookery backup` and `rookery restore` with running nodes. `manual` runs docs/backup.md.
+//! `rookery backup` and `rookery restore` with running nodes. `manual` runs docs/operate/backup.md.
 
 use crate::harness::{BINARY, Cluster, Role, expected, refused, rookery, server_args};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! The commands of docs/balancing.md, on real processes.
+//! The commands of docs/operate/balancing.md, on real processes.
 
 use crate::harness::{Cluster, Role, expected};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! A rolled-back replica leads, and the complete one returns too late (docs/divergence.md).
+//! A rolled-back replica leads, and the complete one returns too late (docs/operate/divergence.md).
 
 use crate::harness::{Cluster, Role, expected, rookery};
 use serde_json::Value;

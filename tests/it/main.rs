@@ -13,7 +13,7 @@
 //! | `http` | the HTTP API's resource model of the cluster, asked of a node that is not the controller |
 //! | `conflicts`, `bad_input` | on the same cluster: changes that contradict each other, and requests that cannot be meant |
 //! | `bad_frames` | on Kafka's port: every API with random values, damaged, and with impossible lengths |
-//! | `queues` | `rookery queue`, its HTTP routes, redrive, and the examples of docs/queues.md |
+//! | `queues` | `rookery queue`, its HTTP routes, redrive, and the examples of docs/develop/queues.md |
 //! | `quorum` | the first formation, a majority, wiped voters |
 //! | `quorum_rebuild` | a voter with a damaged metadata log rebuilds it and keeps its partition data |
 //! | `roles` | brokers and controllers in processes of their own |

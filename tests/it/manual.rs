@@ -40,7 +40,7 @@ fn follow(page: &str, expected: &[&str]) {
     }
     let text = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
     let commands: String = text.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
-    assert!(!commands.contains("sudo "), "commands that change the host belong in docs/install.md");
+    assert!(!commands.contains("sudo "), "commands that change the host belong in docs/start/install.md");
 
     let clone = tempfile::tempdir().unwrap();
     for directory in ["scripts", "target/release"] {
@@ -74,10 +74,10 @@ fn the_commands_of_the_readme_work() {
 
 #[test]
 fn the_commands_of_getting_started_work() {
-    follow("docs/getting-started.md", &["book", "lamp", "broker 3"]);
+    follow("docs/start/getting-started.md", &["book", "lamp", "broker 3"]);
 }
 
 #[test]
 fn the_commands_of_the_backup_page_work() {
-    follow("docs/backup.md", &["Verified backups/1", "restored: book", "drill: book"]);
+    follow("docs/operate/backup.md", &["Verified backups/1", "restored: book", "drill: book"]);
 }

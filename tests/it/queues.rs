@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::process::{Child, Command};
 use std::sync::mpsc;
 
-const MANUAL: &str = include_str!("../../docs/queues.md");
+const MANUAL: &str = include_str!("../../docs/develop/queues.md");
 
 /// A cluster, and the HTTP API of its first node.
 struct Queues {

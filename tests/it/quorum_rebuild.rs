@@ -197,8 +197,10 @@ fn the_documented_undo_is_safe_at_every_step_and_keeps_committed_metadata() {
     assert!(error.contains("undoing a rebuild"), "{error}");
     fs::write(&properties, renewed).unwrap();
 
-    let steps: Vec<_> =
-        include_str!("../../docs/operations.md").lines().filter(|line| line.starts_with("mv -T quorum")).collect();
+    let steps: Vec<_> = include_str!("../../docs/operate/operations.md")
+        .lines()
+        .filter(|line| line.starts_with("mv -T quorum"))
+        .collect();
     assert_eq!(steps.len(), 3);
     for (done, step) in steps.iter().enumerate() {
         if done > 0 {

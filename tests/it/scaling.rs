@@ -1,4 +1,4 @@
-//! The procedures of docs/scaling.md, on real processes.
+//! The procedures of docs/operate/scaling.md, on real processes.
 
 use crate::harness::{Cluster, Role, ask, expected, metadata};
 use crate::http::Api;

@@ -183,7 +183,7 @@ fn assert_complete(cluster: &Cluster, topic: &str, stream: Stream) {
     assert!(written > 0 && cluster.consume(topic) == expected(written), "records of {topic} are lost or duplicated");
 }
 
-/// Follows docs/security.md.
+/// Follows docs/secure/security.md.
 #[test]
 fn a_plaintext_cluster_is_secured_and_its_secret_rotated_under_load() {
     let mut cluster = Cluster::start(3);

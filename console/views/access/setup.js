@@ -17,7 +17,7 @@ export function setupGuide() {
           "rookery server --config /etc/rookery/secrets/server.properties …",
         ),
       ],
-      ["A running cluster", html`Follow the rolling restarts in <code>docs/security.md</code>.`],
+      ["A running cluster", html`Follow the rolling restarts in <code>docs/secure/security.md</code>.`],
     ]),
   );
 }

@@ -16,7 +16,7 @@ settings: {}
 # Existing Secrets or ConfigMaps with ROOKERY_* variables, such as `- secretRef: {name: rookery}`.
 envFrom: []
 
-# TLS, logins, ACLs and the audit log, for a new installation. See docs/install.md.
+# TLS, logins, ACLs and the audit log, for a new installation. See docs/start/install.md.
 security:
   # An existing Secret with cluster.secret, admin.password, node.pem and ca.pem, as written by
   # `rookery security init`. Its files appear in /etc/rookery/secrets. Empty means plaintext.

@@ -23,7 +23,7 @@ pub(crate) fn warnings(problems: &[(TopicIdPartition, CompactionProblem)], image
         }
     }
     let uncleanable = first_error.map(|error| {
-        format!("cannot compact {} (docs/compaction.md); the first error is: {error}", list(&uncleanable))
+        format!("cannot compact {} (docs/develop/compaction.md); the first error is: {error}", list(&uncleanable))
     });
     let held_back = held_back.iter().map(|(broker, partitions)| {
         format!(

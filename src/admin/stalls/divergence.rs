@@ -33,7 +33,7 @@ impl ClusterStalls {
         };
         Some(format!(
             "to keep the records of broker {node}, {assign}run {}; {other_side}; the other side saves its records \
-             to a file (docs/divergence.md)",
+             to a file (docs/operate/divergence.md)",
             elect(*node)
         ))
     }

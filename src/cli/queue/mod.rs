@@ -25,7 +25,7 @@ const DELAY_HEADER_ENABLE: &str = "rookery.share.delay.header.enable";
 /// Create queues, and send, receive, inspect and redrive their records
 #[derive(Args)]
 #[command(after_help = "\
-A queue is a share group with a topic and a dead-letter topic; see docs/queues.md.
+A queue is a share group with a topic and a dead-letter topic; see docs/develop/queues.md.
 
   rookery queue create jobs --max-deliveries 3 --backoff 10s
   rookery queue send jobs 'resize photo 7'

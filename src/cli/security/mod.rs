@@ -22,7 +22,7 @@ const CA_DAYS: u16 = 3650;
 /// Create certificates, the cluster secret and a first admin
 #[derive(Args)]
 #[command(after_help = "\
-These commands only write local files; see docs/security.md.
+These commands only write local files; see docs/secure/security.md.
 
   rookery security init secrets --host n1 --host n2 --host n3
   rookery server --config secrets/server.properties

@@ -1,6 +1,6 @@
 """The long-lived consumers of the administration workload on librdkafka; see ../src/administration/.
 
-Each group protocol has one. Neither sets client.rack, because of a defect that docs/clients.md lists.
+Each group protocol has one. Neither sets client.rack, because of a defect that docs/develop/clients.md lists.
 """
 
 import argparse

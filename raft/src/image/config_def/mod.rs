@@ -8,7 +8,7 @@
 //! | `broker` | all others of brokers |
 //! | [`GROUP_CONFIGS`], [`CLIENT_METRICS_CONFIGS`] (`group`) | groups' and subscriptions' to clients' metrics |
 //!
-//! From it follow what a node's settings may name, what the controller accepts, what DescribeConfigs says, and `docs/compatibility.md`.
+//! From it follow what a node's settings may name, what the controller accepts, what DescribeConfigs says, and `docs/reference/compatibility.md`.
 //! Defaults are Kafka's where nothing speaks against it; `min.insync.replicas` is 2 here (a broker that acknowledges with one copy
 //! does not keep the promise). A value is validated before it enters the log, so readers parse without doubt.
 
