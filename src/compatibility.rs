@@ -1,5 +1,6 @@
-//! `docs/reference/compatibility.md`, made of the tables that the code goes by, and of two that only the page needs: Kafka's [`tools`], and the [`checks`] of
-//! real clients. The test compares; `make fix` writes.
+//! Generates `compatibility.md` and `settings.md` in `docs/reference` from the tables that the code
+//! uses, and from two that only the pages need: Kafka's [`tools`], and the [`checks`] with real
+//! clients. The test compares the pages, and `make fix` writes them.
 
 mod checks;
 mod tools;
@@ -23,6 +24,7 @@ const FIX: &str = "ROOKERY_FIX_DOCS";
 const HEAD: &str = "# Compatibility with Apache Kafka 4.4
 
 `make fix` generates this page from tables in the code, and a test checks that it is current.
+[Settings](settings.md) lists the configs.
 
 ## Requests
 
@@ -46,8 +48,10 @@ broker closes the connection, because a response could not repeat it.
 
 | difference | reason |
 |---|---|
-| Some malformed batches that Kafka stores are refused ([validation](../develop/validation.md)). | They would stop consumers. |
-| Decompression is [limited](../develop/validation.md#limits-on-decompression). | One batch must not exhaust the broker's memory. |
+| Some malformed batches that Kafka stores are refused ([validation](../develop/validation.md)). \
+| They would stop consumers. |
+| Decompression is [limited](../develop/validation.md#limits-on-decompression). \
+| One batch must not exhaust the broker's memory. |
 | For ten minutes after an election, an unknown producer that does not start at sequence 0 gets \
 NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. The retry keeps its records in order. |
 | A write that waits for no follower times out after `timeout_ms`, but no sooner than 30 s. In Kafka it never does. \
@@ -62,7 +66,8 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | InitProducerId with a stale epoch is fenced. Kafka first aborts the open transaction. \
 | A fenced producer must not disturb its successor. |
 | EndTxn 0–4 closes its connection if a newer connection added partitions to the transaction. \
-| It may be a delayed request for an earlier transaction ([protocol versions](../develop/transactions.md#protocol-versions)). |
+| It may be a delayed request for an earlier transaction \
+([protocol versions](../develop/transactions.md#protocol-versions)). |
 | A transaction has at most 100,000 partitions; more get INVALID_REQUEST. | Its state is stored in one record. |
 
 ### Share groups
@@ -70,13 +75,14 @@ NOT_LEADER_OR_FOLLOWER once. | Its first batch may have gone to the old leader. 
 | difference | reason |
 |---|---|
 | Only acquired records count toward `share.partition.max.record.locks`. | One slow record does not stall a partition. |
-| [Late acknowledgements](../develop/queues.md#acknowledgements) of finished records are also ignored above the start offset, \
-if they precede the timely ones. | One delayed record can hold the start offset for days. |
+| [Late acknowledgements](../develop/queues.md#acknowledgements) of finished records are also ignored \
+above the start offset, if they precede the timely ones. | One delayed record can hold the start offset for days. |
 | A dead letter has the key, value and headers by default. | It can be processed after the original is deleted. |
 | A record waits while its dead-letter topic is unwritable. | Kafka archives it, and the dead letter is lost. |
 | The fetch of a member that holds locks waits at most 250 ms. | franz-go cannot acknowledge while it prefetches. |
 | Responses do not name a new leader. | franz-go would follow an outdated hint to a dead broker, and stay there. |
-| The group configs `rookery.share.*` add [backoff, delays and key order](../develop/queues.md#configs). | Kafka has none. |
+| The group configs `rookery.share.*` add [backoff, delays and key order](../develop/queues.md#configs). \
+| Kafka has none. |
 
 ### Consumer and streams groups
 
@@ -168,7 +174,11 @@ controller. `--bootstrap-controller` does not work, because the controller liste
 |---|---|---|
 ";
 
-const TOPICS: &str = "
+const TOPICS: &str = "# Settings
+
+`make fix` generates this page from tables in the code, and a test checks that it is current. *Tested by* names the
+checks of `make test-clients` that use a config.
+
 ## Topic configs
 
 Every topic config of Kafka 4.4 can be set and changed at any time. Invalid values are refused as in Kafka.
@@ -180,9 +190,9 @@ Every topic config of Kafka 4.4 can be set and changed at any time. Invalid valu
 const BROKERS: &str = "
 ## Broker configs
 
-[Configuration](../operate/configuration.md) describes how files, unknown names and security settings are read. A *dynamic* config
-can be changed while the cluster runs (`kafka-configs --alter --entity-type brokers`), for one broker or, with
-`--entity-default`, for all.
+[Configuration](../operate/configuration.md) describes how files, unknown names and security settings are read. A
+*dynamic* config can be changed while the cluster runs (`kafka-configs --alter --entity-type brokers`), for one broker
+or, with `--entity-default`, for all.
 
 | config | default | dynamic | description | tested by |
 |---|---|---|---|---|
@@ -218,7 +228,7 @@ The others can be set, described and listed, but have no effect.
 |---|---|
 ";
 
-fn text() -> String {
+fn compatibility_page() -> String {
     let mut out = HEAD.to_owned();
     for key in ApiKey::ALL {
         let row = versions::api(*key);
@@ -233,8 +243,11 @@ fn text() -> String {
     for tool in TOOLS {
         writeln!(out, "| `{}` | {} | {} |", tool.name, tool.here, quoted(tool.checks)).expect("into a string");
     }
-    out += LOGGERS;
-    out += TOPICS;
+    out + LOGGERS
+}
+
+fn settings_page() -> String {
+    let mut out = TOPICS.to_owned();
     for def in TOPIC_CONFIGS {
         let (what, shown) = (def.documentation(), quoted(checks::of_config(def.name)));
         writeln!(out, "| `{}` | {} | {what} | {shown} |", def.name, default(def)).expect("into a string");
@@ -309,9 +322,10 @@ fn difference(key: ApiKey) -> &'static str {
              limits](#memory-limits)"
         }
         ApiKey::Fetch => {
-            "a follower serves only [consumers with `client.rack`](../operate/network.md#fetch-from-followers). A request with a \
-             replica id gets INVALID_REQUEST, because followers use the peer listener. Batches that compaction \
-             has emptied are left out unless they end the response, because kafka-go crashes on two in a row"
+            "a follower serves only [consumers with `client.rack`](../operate/network.md#fetch-from-followers). A \
+             request with a replica id gets INVALID_REQUEST, because followers use the peer listener. Batches that \
+             compaction has emptied are left out unless they end the response, because \
+             kafka-go crashes on two in a row"
         }
         ApiKey::OffsetCommit | ApiKey::JoinGroup | ApiKey::SyncGroup => "see [memory limits](#memory-limits)",
         ApiKey::OffsetFetch => {
@@ -366,12 +380,13 @@ fn missing(key: ApiKey) -> &'static str {
 
 #[test]
 fn the_page_on_compatibility_is_what_the_tables_say() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/compatibility.md");
-    let text = text();
-    if std::env::var_os(FIX).is_some() {
-        std::fs::write(&path, &text).expect("the docs can be written");
+    for (page, text) in [("compatibility.md", compatibility_page()), ("settings.md", settings_page())] {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference").join(page);
+        if std::env::var_os(FIX).is_some() {
+            std::fs::write(&path, &text).expect("the docs can be written");
+        }
+        let written = std::fs::read_to_string(&path).unwrap_or_default();
+        let differs = written.lines().zip(text.lines()).find(|(written, made)| written != made);
+        assert!(written == text, "docs/reference/{page} is not up to date, `make fix` writes it: {differs:?}");
     }
-    let written = std::fs::read_to_string(&path).unwrap_or_default();
-    let differs = written.lines().zip(text.lines()).find(|(written, made)| written != made);
-    assert!(written == text, "docs/reference/compatibility.md is not up to date, `make fix` writes it: {differs:?}");
 }

@@ -23,7 +23,7 @@ const DEFAULT: i8 = 5;
 /// Show and change configs of topics, brokers and groups
 #[derive(Args)]
 #[command(after_help = "\
-Configs use Kafka's names and values; see docs/reference/compatibility.md. Changes take effect without a restart.
+Configs use Kafka's names and values; see docs/reference/settings.md. Changes take effect without a restart.
 
   rookery config get topic orders                      show overrides; --all includes defaults
   rookery config set topic orders retention.ms=3600000 cleanup.policy=delete

@@ -266,9 +266,6 @@ fn print_settings() -> anyhow::Result<()> {
             writeln!(out, "{}\n    {what}{} [{default}]", d.name, definitions::remark(d.name))?;
         }
     }
-    writeln!(
-        out,
-        "\nAll other Kafka broker configs are accepted but have no effect; see docs/reference/compatibility.md."
-    )?;
+    writeln!(out, "\nAll other Kafka broker configs are accepted but have no effect; see docs/reference/settings.md.")?;
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! One number for memory: `memory.budget`, and what has which part of it.
 //!
-//! `docs/operate/memory.md` has the parts, what happens when one is used up, and what comes on top. They are counted with [`crate::memory`].
+//! `docs/operate/memory.md` lists the parts, what happens when one is exhausted, and the memory
+//! outside the budget. The parts are counted with [`crate::memory`].
 
 use super::sources::{Settings, Source};
 use super::{ConfigError, SecurityProtocol, definitions, size};

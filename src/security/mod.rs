@@ -1,4 +1,5 @@
-//! Encryption, authentication, authorization and audit. `docs/secure/security.md` has the threat model.
+//! Encryption, authentication, authorization and audit.
+//! `docs/secure/security.md` has the threat model.
 //!
 //! In: the node's settings, the files that they name, and the metadata image. Out: one [`Security`]
 //! handle, which the Kafka listeners, the handlers, the HTTP API, the peer port and gossip share.

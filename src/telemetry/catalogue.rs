@@ -1,4 +1,5 @@
-//! Every metric there is: what `GET /metrics` says of itself, `docs/reference/metrics.md`, and what dashboards and alerts may ask for.
+//! The list of all metrics. It supplies the help texts of `GET /metrics`, generates
+//! `docs/reference/metrics.md`, and limits what the dashboard and the alerts may query.
 //!
 //! Names are `rookery_ROOM_WHAT_UNIT`, with Prometheus' base units; counters end in `_total`.
 

@@ -8,7 +8,8 @@
 //! | `broker` | all others of brokers |
 //! | [`GROUP_CONFIGS`], [`CLIENT_METRICS_CONFIGS`] (`group`) | groups' and subscriptions' to clients' metrics |
 //!
-//! From it follow what a node's settings may name, what the controller accepts, what DescribeConfigs says, and `docs/reference/compatibility.md`.
+//! It determines which settings a node and the controller accept, what DescribeConfigs returns,
+//! and the content of `docs/reference/settings.md`.
 //! Defaults are Kafka's where nothing speaks against it; `min.insync.replicas` is 2 here (a broker that acknowledges with one copy
 //! does not keep the promise). A value is validated before it enters the log, so readers parse without doubt.
 
