@@ -7,9 +7,6 @@ export { ref } from "../vendor/lit-html/directives/ref.js";
 export { repeat } from "../vendor/lit-html/directives/repeat.js";
 export { html, nothing, render, svg } from "../vendor/lit-html/lit-html.js";
 
-// The only unminified build of lit-html is the development build, which warns about itself.
-Object.assign(globalThis, { litIssuedWarnings: new Set(["dev-mode"]) });
-
 /** @typedef {unknown} Content Anything that lit-html renders. Strings always become text. */
 
 const frames = new EventTarget();
